@@ -185,9 +185,7 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
         split(reads, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
         return Effect.succeed(true)
       }
-      const isUnavailable = exit.cause.reasons.some(
-        (reason) => reason._tag === "Fail" && ["Unavailable", "Overloaded"].includes(reason.error.reason._tag)
-      )
+      const isUnavailable = exit.cause.reasons.some((reason) => reason._tag === "Fail" && reason.error.isOutage)
       if (reads.length === 1 || isUnavailable) {
         for (const read of reads) finish(read, Exit.failCause(exit.cause))
         return Effect.succeed(!isUnavailable)

@@ -108,6 +108,9 @@ export const Reason = Schema.Union([
 ])
 export type Reason = typeof Reason.Type
 
+/** The limits on how many requests may wait. Exceeding one means that the store is busy, not that a request is large. */
+const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
+
 /** A failed store operation. See `reason`. */
 export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", { reason: Reason }) {
   /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
@@ -119,6 +122,21 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
   get isRetryable(): boolean {
     const { reason } = this
     return reason._tag === "Overloaded" || (reason._tag === "Unavailable" && !Stopped.is(reason.cause))
+  }
+
+  /**
+   * Whether the store could not be reached, was overloaded, or did not answer. Any other call would have failed, too.
+   * Unlike `isRetryable`, it doesn't say that a retry is safe.
+   */
+  get isOutage(): boolean {
+    const { _tag } = this.reason
+    return _tag === "Unavailable" || _tag === "Overloaded" || _tag === "CommitUnknown"
+  }
+
+  /** Whether it is an outage, or too many requests were waiting. All other errors come again if the call is repeated. */
+  get isTemporary(): boolean {
+    const { reason } = this
+    return this.isOutage || (reason._tag === "LimitExceeded" && limitsOfWaiting.includes(reason.limit))
   }
 
   /** Whether the store no longer serves this process, however often it asks. Then nothing can wait for a change. */

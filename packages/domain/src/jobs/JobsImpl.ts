@@ -63,7 +63,7 @@ import { failureOf, reasonOf } from "./stored/failureOf.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { events } from "./operations/events.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
-import { isTemporary, runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
 
 /** How many jobs or schedules a list has by default. */
@@ -501,7 +501,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
    */
   #completeOrFail(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return Effect.catch(this.#complete(job, result), (error) =>
-      isTemporary(error)
+      error.isTemporary
         ? Effect.fail(error)
         : Effect.andThen(this.#observer.failed(observedOf(job), Cause.fail(error)), this.#fail(job, Cause.fail(error)))
     )

@@ -7,7 +7,6 @@ import * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
 import * as Scope from "effect/Scope"
 import { StoreError } from "../backend/StoreError.ts"
-import { isTemporary } from "../jobs/worker/runWorker.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Markers from "./marker.ts"
@@ -24,7 +23,7 @@ export interface PartitionStores<out E> {
 }
 
 /** Whether a store did not answer, or was busy. */
-export const isOutage = (error: unknown): error is StoreError => StoreError.is(error) && isTemporary(error)
+export const isTemporary = (error: unknown): error is StoreError => StoreError.is(error) && error.isTemporary
 
 interface Slot<E> {
   partition?: Markers.Partition
@@ -89,7 +88,9 @@ const start = Effect.fnUntraced(function* <E>(
   const results = yield* Effect.forEach(
     slots,
     (_, index) =>
-      Effect.catchIf(Effect.map(look(index), Result.succeed), isOutage, (error) => Effect.succeed(Result.fail(error))),
+      Effect.catchIf(Effect.map(look(index), Result.succeed), isTemporary, (error) =>
+        Effect.succeed(Result.fail(error))
+      ),
     { concurrency: "unbounded" }
   )
   const found = results.flatMap((result) => (Result.isSuccess(result) ? [result.success] : []))

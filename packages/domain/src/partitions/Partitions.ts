@@ -153,7 +153,7 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E>(
   const options: SharingOptions = { ...given, slots: new SharedSlots(concurrency) }
   const serve = (index: number) =>
     Effect.flatMap(
-      Effect.retry(stores.at(index), { while: PartitionStores.isOutage, schedule: Schedule.spaced(storeBackoff) }),
+      Effect.retry(stores.at(index), { while: PartitionStores.isTemporary, schedule: Schedule.spaced(storeBackoff) }),
       (store) =>
         Effect.provideService(
           Effect.raceFirst(jobs.worker(handler, options), relay.sweep(jobs.name, outbox, index)),

@@ -118,7 +118,7 @@ const check = (viewer: Viewer, entry: Catalog.Entry | Catalog.Unreadable): Read<
   return checked.pipe(
     Effect.tap(({ problems, queue }) => Effect.orDie(validate({ problems, queue }))),
     Effect.catchIf(
-      ({ reason }) => reason._tag !== "Unavailable" && reason._tag !== "Overloaded",
+      (error) => !error.isOutage,
       ({ reason }) => Effect.succeed(unreadable(entry.kind, reason.message, true))
     ),
     Effect.catchDefect((defect) => Effect.succeed(unreadable(entry.kind, String(defect), true)))

@@ -51,7 +51,7 @@ import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { startMillis } from "../stored/newJob.ts"
-import { isTemporary, type Running, storeBackoff } from "./runWorker.ts"
+import { type Running, storeBackoff } from "./runWorker.ts"
 
 /** What a dispatcher needs of its queue. */
 export interface Dispatched<A, B> {
@@ -204,7 +204,7 @@ export class Dispatcher<A, B> {
     // The completions may be why the round has failed: a result is invalid, or all together are too large. That must
     // not stop the worker. `#undo` has ended each of these runs in a transaction of its own, where only the bad run
     // fails.
-    return Effect.catch(undone, (error) => (open.length > 0 && !isTemporary(error) ? Effect.void : Effect.fail(error)))
+    return Effect.catch(undone, (error) => (open.length > 0 && !error.isTemporary ? Effect.void : Effect.fail(error)))
   }
 
   #write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {

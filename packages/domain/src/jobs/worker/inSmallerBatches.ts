@@ -5,10 +5,9 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
-import { isTemporary } from "./runWorker.ts"
 
 /** Whether the store has refused a request for its size. */
-export const isTooLarge = (error: StoreError): boolean => error.reason._tag === "LimitExceeded" && !isTemporary(error)
+export const isTooLarge = (error: StoreError): boolean => error.reason._tag === "LimitExceeded" && !error.isTemporary
 
 /**
  * Runs a transaction for at most `max` jobs. If the transaction is too large for the store, runs it again for fewer

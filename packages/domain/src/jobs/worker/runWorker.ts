@@ -15,19 +15,6 @@ import type { WorkerOptions } from "../types/JobTypes.ts"
 /** Backoff after the store did not answer, or was busy. */
 export const storeBackoff = "1 second"
 
-/**
- * The limits on how many requests may wait. Exceeding them means that the store is busy, not that the request is too
- * large.
- */
-const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
-
-/** Whether the store did not answer or was too busy. All other errors would come again. */
-export const isTemporary = ({ reason }: StoreError): boolean =>
-  reason._tag === "Unavailable" ||
-  reason._tag === "Overloaded" ||
-  reason._tag === "CommitUnknown" ||
-  (reason._tag === "LimitExceeded" && limitsOfWaiting.includes(reason.limit))
-
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
 export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
   isGraceOver = false
@@ -83,7 +70,7 @@ export const runWorker = ({
       Effect.forever(
         Effect.catch(self, (error) =>
           Effect.flatMap(isClosing, (ends) =>
-            isTemporary(error) && !error.endsWaits && !ends
+            error.isTemporary && !error.endsWaits && !ends
               ? Effect.andThen(
                   Effect.logWarning(
                     `${label}: the store does not answer, or is busy. The worker tries again. ${error.message}`

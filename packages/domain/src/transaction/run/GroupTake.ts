@@ -19,7 +19,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { WaitList } from "../../core/WaitList.ts"
 import { isInTransaction } from "./runTransaction.ts"
 import type { Engine } from "../engine/Engine.ts"
-import type { TxView } from "./TxView.ts"
 import { eventually } from "./eventually.ts"
 import { fencesOf } from "./LockFences.ts"
 import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
@@ -189,7 +188,7 @@ export class GroupTake<A> {
 /** Whether a failure is an error of the store, which all fibers would get. */
 const isOfStore = (exit: Exit.Failure<unknown, StoreError>): boolean => {
   const error = Exit.findErrorOption(exit)
-  return error._tag === "Some" && ["Unavailable", "Overloaded", "CommitUnknown"].includes(error.value.reason._tag)
+  return error._tag === "Some" && error.value.isOutage
 }
 
 /** Takes from a collection, together with other fibers where possible. */
