@@ -124,18 +124,20 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     this.name = name
     this.predicates = definition.predicates ?? {}
     this.arities = aritiesOf(definition.tuple)
-    this.base = new Collection<T>({
-      name,
-      kind: "TupleSpace",
-      store: definition.store ?? Store,
-      // The constraint of `make` allows only tuples `T`.
-      value: codecOf(byLength(definition.tuple)) as Codec<T>,
-      migrations: definition.migrations?.map((migration) => ({ ...migration, from: byLength(migration.from) })),
-      migrates: "onRewrite"
-    })
+    this.base = new Collection<T>(
+      {
+        name,
+        kind: "TupleSpace",
+        store: definition.store ?? Store,
+        // The constraint of `make` allows only tuples `T`.
+        value: codecOf(byLength(definition.tuple)) as Codec<T>,
+        migrations: definition.migrations?.map((migration) => ({ ...migration, from: byLength(migration.from) })),
+        migrates: "onRewrite"
+      },
+      { prepareRewrite: (tx, items) => prepareRewrite(this.cells, tx, items) }
+    )
     this.limits = limitsOf(definition)
     this.cells = new SpaceCells(this.base, this.limits.maxReturns, definition.maxTuples)
-    this.base.prepareRewrite = (tx, items) => prepareRewrite(this.cells, tx, items)
     this.indexes = new Indexes(this.cells)
     this.isBounded = definition.maxTuples !== undefined
     this.describe = describer(definition.tuple)
@@ -230,7 +232,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
         ? this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
         : Array.from(this.cells.matches(tx, compiled))
       // The other space would get them without the fields of a newer version of the application.
-      this.base.convertAll(all, ({ key, value }) => this.base.checkComplete(tx, value, key))
+      this.base.values.convertAll(all, ({ key, value }) => this.base.values.checkComplete(tx, value, key))
       if (isTake) for (const each of all) this.cells.take(tx, each)
       return all
     })
@@ -239,7 +241,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       if (invalid !== undefined) return Effect.fail(target.invalidTuple(invalid.tuple))
       return target.base.operation("collected", (tx) => {
         const encode = ({ tuple, value }: Found<T>) => target.cells.encodeTuple(tx, tuple, expiryOf(value))
-        for (const add of target.base.convertAll(all, encode)) add()
+        for (const add of target.base.values.convertAll(all, encode)) add()
         return all.length
       })
     }
@@ -298,7 +300,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     const started = Effect.map(this.prepare(template), ({ compiled }) => {
       const stampOf = (key: Key) => decodePart(key, this.cells.keys.tuples.length).part as Stamp
       const decode = (tx: TxView, value: Found<T>["value"], key: Key) => ({
-        tuple: this.base.decode(tx, value, key),
+        tuple: this.base.values.decode(tx, value, key),
         hasExpired: isExpiredNow(tx, value)
       })
       return Changes.items(this.base, stampOf, decode, options).pipe(

@@ -126,7 +126,7 @@ class Impl implements DBytes<any> {
       const blocks = tx.range({ start: this.#blockKey(first), end: this.#blockKey(Math.ceil(end / blockBytes)) })
       for (const { key, value } of blocks) {
         const offset = this.#offsetOf(key)
-        const block = this.#base.decode(tx, value, key)
+        const block = this.#base.values.decode(tx, value, key)
         const skip = Math.max(0, start - offset)
         bytes.set(block.subarray(skip, end - offset), offset + skip - start)
       }
@@ -142,11 +142,11 @@ class Impl implements DBytes<any> {
   #writeBlock(tx: TxView, block: number, offset: number, bytes: Uint8Array): void {
     const key = this.#blockKey(block)
     const old = bytes.length === blockBytes ? undefined : tx.get(key)
-    const before = old === undefined ? new Uint8Array(0) : this.#base.decode(tx, old, key)
+    const before = old === undefined ? new Uint8Array(0) : this.#base.values.decode(tx, old, key)
     const next = new Uint8Array(Math.max(before.length, offset + bytes.length))
     next.set(before)
     next.set(bytes, offset)
-    tx.set(key, this.#base.encode(tx, next, key))
+    tx.set(key, this.#base.values.encode(tx, next, key))
   }
 
   #write(tx: TxView, offset: number, bytes: Uint8Array): void {
@@ -182,7 +182,7 @@ class Impl implements DBytes<any> {
   readonly resize = (size: number): Effect.Effect<void, StoreError, any> => {
     const atOnce = this.#base.operation("resize", (tx) => {
       const end = wholeNumber("The size", size)
-      this.#base.registerSchema(tx)
+      this.#base.values.registerSchema(tx)
       if (end < tx.counter(this.#base.sizeKey)) this.#truncate(tx, end)
       tx.set(this.#base.sizeKey, fromCounter(end))
     })
@@ -214,8 +214,9 @@ class Impl implements DBytes<any> {
     const block = Math.floor(end / blockBytes)
     const key = this.#blockKey(block)
     const last = tx.get(key)
-    const kept = last === undefined ? undefined : this.#base.decode(tx, last, key).slice(0, end - block * blockBytes)
-    const next = kept === undefined || kept.length === 0 ? undefined : this.#base.encode(tx, kept, key)
+    const kept =
+      last === undefined ? undefined : this.#base.values.decode(tx, last, key).slice(0, end - block * blockBytes)
+    const next = kept === undefined || kept.length === 0 ? undefined : this.#base.values.encode(tx, kept, key)
     tx.deleteRange(key, prefixEnd(this.#base.items))
     if (next !== undefined) tx.set(key, next)
   }
@@ -224,7 +225,7 @@ class Impl implements DBytes<any> {
     return Changes.items<number, Uint8Array>(
       this.#base,
       (key) => this.#offsetOf(key),
-      (tx, value, key) => this.#base.decode(tx, value, key),
+      (tx, value, key) => this.#base.values.decode(tx, value, key),
       options
     )
   }

@@ -186,7 +186,7 @@ class Impl implements DCounter<any> {
 
   readonly add = (delta: number) => {
     return this.#base.operation("add", (tx) => {
-      this.#base.registerSchema(tx)
+      this.#base.values.registerSchema(tx)
       tx.add(this.#base.items, this.#checkInteger(delta))
     })
   }
@@ -201,7 +201,7 @@ class Impl implements DCounter<any> {
 
   readonly addAndGet = (delta: number) => {
     return this.#base.operation("addAndGet", (tx) => {
-      this.#base.registerSchema(tx)
+      this.#base.values.registerSchema(tx)
       const sum = this.#checkInteger(tx.counter(this.#base.items) + this.#checkInteger(delta))
       tx.set(this.#base.items, fromCounter(sum))
       return sum
@@ -210,7 +210,7 @@ class Impl implements DCounter<any> {
 
   readonly set = (value: number) => {
     return this.#base.operation("set", (tx) => {
-      this.#base.registerSchema(tx)
+      this.#base.values.registerSchema(tx)
       tx.set(this.#base.items, fromCounter(this.#checkInteger(value)))
     })
   }

@@ -266,7 +266,7 @@ class Impl<A> implements DList<A, any> {
   }
 
   #decode(tx: TxView, item: Item | undefined): Option.Option<A> {
-    return item === undefined ? Option.none() : Option.some(this.#base.decode(tx, item.value, item.key))
+    return item === undefined ? Option.none() : Option.some(this.#base.values.decode(tx, item.value, item.key))
   }
 
   readonly get = (index: number) => {
@@ -277,9 +277,9 @@ class Impl<A> implements DList<A, any> {
     return this.#base.operation("set", (tx) => {
       const item = this.#itemAt(tx, index)
       if (item === undefined) return Option.none<A>()
-      const next = this.#base.encode(tx, value, item.key)
+      const next = this.#base.values.encode(tx, value, item.key)
       // A value that this process cannot read can still be replaced.
-      const before = Result.getSuccess(this.#base.tryDecode(tx, item.value, item.key))
+      const before = Result.getSuccess(this.#base.values.decodeOrError(tx, item.value, item.key))
       tx.set(item.key, next)
       return before
     })
@@ -287,7 +287,9 @@ class Impl<A> implements DList<A, any> {
 
   /** Writes new items from a position on. */
   #write(tx: TxView, values: ReadonlyArray<A>, from: number): void {
-    const encoded = this.#base.convertAll(values, (value) => this.#base.encode(tx, value, this.#base.items))
+    const encoded = this.#base.values.convertAll(values, (value) =>
+      this.#base.values.encode(tx, value, this.#base.items)
+    )
     for (let i = 0; i < encoded.length; i++) tx.set(this.#itemKey(from + i), encoded[i]!)
   }
 
@@ -331,7 +333,7 @@ class Impl<A> implements DList<A, any> {
       const [start, end] = this.#bounds(tx)
       const position = this.#positionOf(tx, index)
       if (position < start || position > end) return false
-      const encoded = this.#base.encode(tx, value, this.#base.items)
+      const encoded = this.#base.values.encode(tx, value, this.#base.items)
       const isNearStart = position - start < end - position
       if (isNearStart) this.#move(tx, start, position, -1)
       else this.#move(tx, position, end, 1)
@@ -373,7 +375,7 @@ class Impl<A> implements DList<A, any> {
     const isEqual = Schema.toEquivalence(this.#schema)
     for (let start = base.items, limit = firstPageItems; ;) {
       const page = tx.range({ start, end: prefixEnd(base.items), limit })
-      const read = base.convertAll(page, (item) => base.tryDecode(tx, item.value, item.key))
+      const read = base.values.convertAll(page, (item) => base.values.decodeOrError(tx, item.value, item.key))
       for (const [i, item] of read.entries()) {
         if (isEqual(Result.getOrThrow(item), value)) yield this.#positionOfKey(page[i]!.key)
       }
@@ -431,7 +433,7 @@ class Impl<A> implements DList<A, any> {
         start: this.#itemKey(start),
         end: end === undefined ? prefixEnd(items) : this.#itemKey(end)
       })
-      return this.#base.convertAll(found, (item) => this.#base.decode(tx, item.value, item.key))
+      return this.#base.values.convertAll(found, (item) => this.#base.values.decode(tx, item.value, item.key))
     })
   }
 
@@ -474,7 +476,7 @@ class Impl<A> implements DList<A, any> {
     return Changes.items<number, A>(
       this.#base,
       (key) => this.#positionOfKey(key),
-      (tx, value, key) => this.#base.decode(tx, value, key),
+      (tx, value, key) => this.#base.values.decode(tx, value, key),
       options
     )
   }

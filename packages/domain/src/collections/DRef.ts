@@ -164,12 +164,10 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   options: MakeOptions<S, Id>
 ): DRef<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   const { initial, store, value } = options
-  const base = new Collection<S["Type"]>({ ...options, name, kind: "DRef", value: codecOf(value) })
-  base.expiring = {
-    key: base.items,
-    store: base.store,
-    evict: base.operation("evict", (tx) => evict(tx, base.items))
-  }
+  const base: Collection<S["Type"]> = new Collection(
+    { ...options, name, kind: "DRef", value: codecOf(value) },
+    { evict: () => base.operation("evict", (tx) => evict(tx, base.items)) }
+  )
   return withDescription(new Impl<S["Type"]>(base, initial), { kind: "DRef", base, store, value })
 }
 
@@ -201,7 +199,9 @@ class Impl<A> implements DRef<A, any> {
 
   #read(tx: TxView, value = this.#liveValue(tx)): A {
     const { items } = this.#base
-    return value === undefined ? this.#base.copyInitial(this.#initial, items) : this.#base.decode(tx, value, items)
+    return value === undefined
+      ? this.#base.values.copyInitial(this.#initial, items)
+      : this.#base.values.decode(tx, value, items)
   }
 
   /**
@@ -210,7 +210,7 @@ class Impl<A> implements DRef<A, any> {
    */
   #write(tx: TxView, value: A, options?: SetOptions, before?: Value): void {
     const { items } = this.#base
-    const encoded = this.#base.encode(tx, value, items)
+    const encoded = this.#base.values.encode(tx, value, items)
     const expiry = this.#base.expiryAfterUpdate(tx, before, options?.timeToLive)
     if (expiry === undefined) return tx.set(items, encoded)
     tx.set(items, withExpiry(encoded, expiry))
@@ -232,7 +232,7 @@ class Impl<A> implements DRef<A, any> {
     return this.#base.operation(label, (tx) => {
       const live = this.#liveValue(tx)
       const before = this.#read(tx, live)
-      const [result, next] = this.#base.callOnce(f, before)
+      const [result, next] = this.#base.values.callOnce(f, before)
       this.#write(tx, next, undefined, live)
       return result
     })
@@ -241,7 +241,7 @@ class Impl<A> implements DRef<A, any> {
   readonly getAndSet = (value: A, options?: SetOptions) => {
     return this.#base.operation("getAndSet", (tx) => {
       const live = this.#liveValue(tx)
-      const before = live === undefined ? this.#read(tx) : this.#base.peek(tx, live, this.#base.items)
+      const before = live === undefined ? this.#read(tx) : this.#base.values.decodeUntracked(tx, live, this.#base.items)
       this.#write(tx, value, options)
       return before
     })
@@ -274,7 +274,7 @@ class Impl<A> implements DRef<A, any> {
       const isExpected =
         current === undefined ? expected === "empty" || expected === 0 : tx.versionOf(items) === expected
       if (!isExpected) return false
-      if (current !== undefined) this.#base.beginUpdate(tx, current, items)
+      if (current !== undefined) this.#base.values.beginUpdate(tx, current, items)
       this.#write(tx, value, options)
       return true
     })

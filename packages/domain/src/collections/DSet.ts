@@ -179,8 +179,8 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 ): DSet<S["Type"], Id> => {
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
   const { store, timeToLive } = options
-  const base = new Collection<void>({ name, kind: "DSet", store, timeToLive, key })
-  base.expiring = Items.expiringOf(base)
+  const base: Collection<void> = new Collection({ name, kind: "DSet", store, timeToLive, key }, { evict: () => evict })
+  const evict = Items.evictionOf(base)
   return withDescription(new Impl<S["Type"]>(base, key), { kind: "DSet", base, store, key: options.value })
 }
 
@@ -190,7 +190,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     const isNew = stored === undefined || isExpiredNow(tx, stored)
     const expiry = this.base.expiry(tx, timeToLive)
     if (isNew || expiry !== expiryOf(stored)) {
-      this.base.registerSchema(tx)
+      this.base.values.registerSchema(tx)
       this.base.write(tx, cellKey, stored, presenceMarker, expiry)
     }
     return isNew

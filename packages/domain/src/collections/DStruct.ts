@@ -9,7 +9,7 @@ import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import * as Changes from "./base/Changes.ts"
-import { codecOf, Collection } from "./base/Collection.ts"
+import { codecOf, Collection, type Hooks } from "./base/Collection.ts"
 import { Parts } from "./base/Parts.ts"
 import type { Codec } from "../schema/Codec.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
@@ -142,8 +142,16 @@ export const make = <const F extends Fields, Id = Store>(
 ): DStruct<TypeOf<F>, Id | ServicesOf<F>> => {
   const { fields, initial, migrations, store } = options
   const value = codecOf(schemaOf(fields))
-  const base = new Collection<any>({ name, kind: "DStruct", store, value, migrations, migrates: "onWhole" })
-  return withDescription(new Impl<TypeOf<F>>(base, fields, initial), { kind: "DStruct", base, store, fields })
+  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items) }
+  const base = new Collection<any>({ name, kind: "DStruct", store, value, migrations, migrates: "onWhole" }, hooks)
+  const cells = cellsOf(base.items, fields)
+  const parts = partsOf(base, cells)
+  return withDescription(new Impl<TypeOf<F>>(base, { cells, fields, parts }, initial), {
+    kind: "DStruct",
+    base,
+    store,
+    fields
+  })
 }
 
 interface FieldCell {
@@ -169,7 +177,7 @@ const joinerOf = (base: Collection<any>, from: Schema.Constraint) => {
     Object.fromEntries(
       items.map(({ key, value }) => {
         const { codec, name } = cells.find(({ cellKey }) => cellKey === key)!
-        return [name, base.decodeBy(codec, value, key)]
+        return [name, base.values.decodeIgnoringSchema(codec, value, key)]
       })
     )
 }
@@ -195,6 +203,21 @@ const replacedFieldWasSet = (key: Key, added: ReadonlyArray<string>): StoreError
     { key: format(key) }
   )
 
+const partsOf = (base: Collection<any>, cells: ReadonlyArray<FieldCell>): Parts =>
+  new Parts(base, {
+    joinerOf: (from) => joinerOf(base, from),
+    split: (tx, whole) =>
+      cells
+        .filter(({ name }) => Object.hasOwn(whole, name))
+        .map(({ cellKey, codec, name }) => [cellKey, base.values.encode(tx, whole[name], cellKey, codec)] as const)
+  })
+
+interface Layout {
+  readonly fields: Fields
+  readonly cells: ReadonlyArray<FieldCell>
+  readonly parts: Parts
+}
+
 class Impl<A extends object> implements DStruct<A, any> {
   readonly name: string
   readonly #base: Collection<any>
@@ -204,20 +227,14 @@ class Impl<A extends object> implements DStruct<A, any> {
   readonly #parts: Parts
   readonly #replacements: ReadonlyArray<Replacement>
 
-  constructor(base: Collection<any>, fields: Fields, initial: Readonly<Record<string, unknown>>) {
+  constructor(base: Collection<any>, { cells, fields, parts }: Layout, initial: Readonly<Record<string, unknown>>) {
     this.name = base.name
     this.#base = base
     this.#initial = initial
-    this.#cells = cellsOf(base.items, fields)
+    this.#cells = cells
     this.#byName = new Map(this.#cells.map((cell) => [cell.name, cell]))
     this.#replacements = base.registration.migrations.map(({ from }) => replacementOf(base.items, from, fields))
-    this.#parts = new Parts(base, {
-      joinerOf: (from) => joinerOf(base, from),
-      split: (tx, whole) =>
-        this.#cells
-          .filter(({ name }) => Object.hasOwn(whole, name))
-          .map(({ cellKey, codec, name }) => [cellKey, base.encode(tx, whole[name], cellKey, codec)] as const)
-    })
+    this.#parts = parts
   }
 
   #cell(field: string): FieldCell {
@@ -243,20 +260,20 @@ class Impl<A extends object> implements DStruct<A, any> {
       if (migrated !== undefined && Object.hasOwn(migrated, name)) return migrated[name]
       const value = migrated === undefined ? values[i] : undefined
       return value === undefined
-        ? this.#base.copyInitial(this.#initial[name], cellKey, codec)
-        : this.#base.decode(tx, value, cellKey, codec)
+        ? this.#base.values.copyInitial(this.#initial[name], cellKey, codec)
+        : this.#base.values.decode(tx, value, cellKey, codec)
     })
   }
 
   #isOld(tx: TxView, key: Key): boolean {
     const value = tx.get(key)
-    return value !== undefined && this.#base.readingOf(tx, schemaNumberOf(value.bytes))?.how === "migrate"
+    return value !== undefined && this.#base.values.readingOf(tx, schemaNumberOf(value.bytes))?.how === "migrate"
   }
 
   #write(tx: TxView, fields: ReadonlyArray<readonly [string, unknown]>): void {
     const writes = fields.map(([field, value]) => {
       const { cellKey, codec } = this.#cell(field)
-      return [cellKey, this.#base.encode(tx, value, cellKey, codec)] as const
+      return [cellKey, this.#base.values.encode(tx, value, cellKey, codec)] as const
     })
     if (this.#parts.hasMigrations) {
       const setAnew = this.#replacements.filter(({ added }) =>
@@ -294,7 +311,7 @@ class Impl<A extends object> implements DStruct<A, any> {
   readonly modifyField = <F extends keyof A & string>(field: F, f: (value: A[F]) => A[F]) => {
     return this.#base.operation("modifyField", (tx): A[F] => {
       const [before] = this.#read(tx, [this.#cell(field)])
-      this.#write(tx, [[field, this.#base.callOnce(f, before)]])
+      this.#write(tx, [[field, this.#base.values.callOnce(f, before)]])
       return before
     })
   }
@@ -313,7 +330,7 @@ class Impl<A extends object> implements DStruct<A, any> {
       (key) => decodePart(key, items.length).part as keyof A & string,
       (tx, value, key) => {
         const cell = this.#cells.find(({ cellKey }) => cellKey === key)
-        return this.#base.decodeField(tx, value, key, cell?.codec)
+        return this.#base.values.decodeKnownField(tx, value, key, cell?.codec)
       },
       options
     )

@@ -138,8 +138,10 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const label = `job queue ${JSON.stringify(name)}`
   const ids = new KeyOf<string>(Schema.String, label)
   const value = codecOf(options.value)
-  const base = new Collection<S["Type"]>({ name, kind: "DJobs", key: ids, value, store, migrations })
-  base.prepareRewrite = (tx, items) => prepareJobRewrite(base, tx, items)
+  const base: Collection<S["Type"]> = new Collection(
+    { name, kind: "DJobs", key: ids, value, store, migrations },
+    { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items) }
+  )
   const cells = new JobStates(name)
   if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
   if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)

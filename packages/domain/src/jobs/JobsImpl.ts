@@ -232,7 +232,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   }
 
   #decode(tx: TxView, { id, value }: StoredJob): Result.Result<A, StoreError> {
-    return this.#base.tryDecode(tx, value!, this.#cells.jobs + encodePart(id))
+    return this.#base.values.decodeOrError(tx, value!, this.#cells.jobs + encodePart(id))
   }
 
   // Running ----------------------------------------------------------------------------------------------------------
@@ -256,7 +256,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     }
     // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
     // are decoded before any job is made active.
-    const values = this.#base.convertAll(jobs, (job) => this.#decode(tx, job))
+    const values = this.#base.values.convertAll(jobs, (job) => this.#decode(tx, job))
     this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
     return jobs.map((job, i) => {
       const read = values[i]!
@@ -282,7 +282,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
           : cells.activeJob(tx, entry.key)
       if (job !== undefined) found.push({ key: entry.key, cell, job })
     }
-    const values = this.#base.convertAll(found, ({ job }) => this.#decode(tx, job))
+    const values = this.#base.values.convertAll(found, ({ job }) => this.#decode(tx, job))
     const opened = found.map(({ cell, job, key }, i) => {
       const read = values[i]!
       if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
@@ -560,7 +560,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       const start =
         after === undefined ? cells.lists[state] : successor(cells.listKey(after.id, listPositionOf(after, state)))
       const jobs = cells.listJobs(tx, state, { start, limit })
-      return this.#base.convertAll(jobs, (job) => this.#toJob(tx, job))
+      return this.#base.values.convertAll(jobs, (job) => this.#toJob(tx, job))
     })
   }
 

@@ -51,7 +51,7 @@ export class Outbox<A> {
   put(target: number, value: A, { engine }: StoreShape): Effect.Effect<void, StoreError, any> {
     const base = this.#base
     const encoded = base.operation("send", (tx) => {
-      const job = base.encode(tx, value, base.items)
+      const job = base.values.encode(tx, value, base.items)
       checkRoomToGrow(tx, base.items, job, maxRecordBytes)
       // The time comes first, so that old jobs leave first.
       const id = `${Math.floor(tx.nowMillis()).toString(36).padStart(9, "0")}${engine.clientId}${engine.uniqueNumber().toString(36)}`
@@ -88,11 +88,11 @@ export class Outbox<A> {
       if (batch.length === 0) return false
       const jobs = yield* inSource(
         base.operation("relay", (tx) =>
-          base.convertAll(batch, ([, bytes]) => {
+          base.values.convertAll(batch, ([, bytes]) => {
             const job = new Value(bytes)
             // A job with fields that this process does not know waits for a newer one.
-            base.checkComplete(tx, job, base.items)
-            return { value: base.decode(tx, job, base.items) }
+            base.values.checkComplete(tx, job, base.items)
+            return { value: base.values.decode(tx, job, base.items) }
           })
         )
       )

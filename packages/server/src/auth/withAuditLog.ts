@@ -28,7 +28,7 @@ const { base } = Description.of(audit)!
 export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> = Effect.gen(function* () {
   // Reading the oldest record removes those that have expired.
   yield* Effect.forkScoped(Effect.repeat(Effect.ignore(audit.values({ limit: 1 })), Schedule.spaced("1 hour")))
-  return yield* base.operation("audit", (tx) => base.registerSchema(tx))
+  return yield* base.operation("audit", (tx) => base.values.registerSchema(tx))
 })
 
 /** Returns the store with a record of each commit. `user`: `undefined` for an administrator. */

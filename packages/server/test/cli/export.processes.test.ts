@@ -75,7 +75,7 @@ it("a collection of an unknown kind fails the export, and the earlier file stays
   await weft("export", "--output", file)
   const earlier = fs.readFileSync(file, "utf8")
   const graph = new Collection({ name: "graph", kind: "DGraph" })
-  await run(graph.operation("write", (tx) => graph.registerSchema(tx)) as Effect.Effect<number, unknown, Store>)
+  await run(graph.operation("write", (tx) => graph.values.registerSchema(tx)) as Effect.Effect<number, unknown, Store>)
   const errors = expect.stringContaining('"graph" can\'t be exported')
   expect(await weft("export")).toEqual({ printed: "", errors, exitCode: 1 })
   expect(await weft("export", "--output", file)).toEqual({ printed: "", errors, exitCode: 1 })

@@ -111,7 +111,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const since = tx.versionOf(registry)
     const start = at?.since === since ? at.from : this.keys.tuples
     const items = tx.range({ start, end: prefixEnd(this.keys.tuples), limit: max })
-    const tuples = this.base.convertAll(items, ({ key, value }) => this.base.tryDecode(tx, value, key))
+    const tuples = this.base.values.convertAll(items, ({ key, value }) =>
+      this.base.values.decodeOrError(tx, value, key)
+    )
     // The index would miss an unreadable tuple. Leave it to a process that can read all. Until then takes check every
     // tuple.
     if (tuples.some(({ _tag }) => _tag === "Failure")) return undefined
@@ -134,7 +136,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** As `addTuple`, but returns how to add it. So all are encoded before the first is added: a codec may stop that. */
   encodeTuple(tx: TxView, tuple: T, expiry: number | undefined): () => void {
-    const encoded = this.base.encode(tx, tuple, this.keys.tuples)
+    const encoded = this.base.values.encode(tx, tuple, this.keys.tuples)
     const value = expiry === undefined ? encoded : withExpiry(encoded, expiry)
     return () => {
       if (this.#capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.#capacity.max)
@@ -161,7 +163,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
         const tupleKeys = entries.map(({ key }) => this.keys.tuples + stampOf(key))
         tx.prefetch(tupleKeys, [])
         const read = ({ key }: { readonly key: Key }) => this.#readTuple(tx, stampOf(key), "skipExpired")
-        if (this.base.mayNeedEffect) this.base.convertAll(entries, read)
+        if (this.base.mayNeedEffect) this.base.values.convertAll(entries, read)
       }
       let bytes = 0
       for (const entry of entries) {
@@ -181,7 +183,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const key = this.keys.tuples + stamp
     const value = tx.get(key)
     if (value === undefined) return undefined
-    const read = this.base.tryDecode(tx, value, key)
+    const read = this.base.values.decodeOrError(tx, value, key)
     // Leave it to a process that can read it.
     if (read._tag === "Failure") return undefined
     const tuple = read.success
@@ -269,7 +271,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const end = prefixEnd(this.keys.dead)
     for (let start = this.keys.dead; ;) {
       const items = tx.range({ start, end, limit: max })
-      const tuples = this.base.convertAll(items, ({ key, value }) => this.base.tryDecode(tx, value, key))
+      const tuples = this.base.values.convertAll(items, ({ key, value }) =>
+        this.base.values.decodeOrError(tx, value, key)
+      )
       const taken = items.flatMap(({ key, value }, i) => {
         const tuple = tuples[i]!
         if (tuple._tag === "Failure") return []
@@ -423,7 +427,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     if (cleanup.kind !== "restore") return undefined
     const storedValue = tx.get(cleanup.inFlight)
     if (storedValue === undefined) return "gone"
-    const tuple = this.base.decode(tx, storedValue, cleanup.inFlight)
+    const tuple = this.base.values.decode(tx, storedValue, cleanup.inFlight)
     return { tuple, value: storedValue, restore: cleanup, returns: deliveriesOf(storedValue) }
   }
 

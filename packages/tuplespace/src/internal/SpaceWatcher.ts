@@ -254,7 +254,9 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     const decoded = this.withStore(
       base.operation("hear", (tx) => {
         const live = added.filter(({ value }) => !isExpiredNow(tx, value))
-        return base.convertAll(live, ({ key, value }) => base.tryDecodeAt(tx, value, key, change.version))
+        return base.values.convertAll(live, ({ key, value }) =>
+          base.values.decodePastOrError(tx, value, key, change.version)
+        )
       })
     )
     return Effect.map(decoded, (tuples) => {

@@ -119,7 +119,7 @@ export const tuplesFor = <T extends ReadonlyArray<unknown>>(
       if (isOwn) return "outdated"
       continue
     }
-    const read = cells.base.tryDecode(tx, value, key)
+    const read = cells.base.values.decodeOrError(tx, value, key)
     if (read._tag === "Failure" || !doesMatch(compiled, read.success)) return "irregular"
     if (isExpiredNow(tx, value)) {
       cells.removeExpired(tx, [stamp])

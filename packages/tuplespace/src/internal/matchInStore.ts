@@ -82,7 +82,7 @@ function* tuplesAt<T extends ReadonlyArray<unknown>>(
   for (const [i, key] of keys.entries()) {
     if (i > 0 && i % readAtOnce === 0) tx.prefetch(keys.slice(i, i + readAtOnce), [])
     const value = tx.get(key)
-    const read = value === undefined ? undefined : cells.base.tryDecode(tx, value, key)
+    const read = value === undefined ? undefined : cells.base.values.decodeOrError(tx, value, key)
     if (read?._tag === "Success") yield { key, stamp: stampOf(key), value: value!, tuple: read.success }
   }
 }

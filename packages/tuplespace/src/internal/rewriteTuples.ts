@@ -10,17 +10,17 @@ import { classesOf, stampOf } from "./SpaceKeys.ts"
 
 type Tuple = ReadonlyArray<unknown>
 
-/** `Collection.prepareRewrite` of a tuple space. */
+/** `Hooks.prepareRewrite` of a tuple space. */
 export const prepareRewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
   const { base, keys } = cells
   const entriesOf = (tuple: Tuple, key: Key) =>
     classesOf(tuple, cells.masks(tx, tuple.length)).map((each) => keys.entries + each + stampOf(key))
-  const writes = base.convertAll(items, ({ key, value }) => {
-    const next = base.upgrade(tx, value, key)
-    const reading = base.readingOf(tx, schemaNumberOf(value.bytes))
+  const writes = base.values.convertAll(items, ({ key, value }) => {
+    const next = base.values.reencode(tx, value, key)
+    const reading = base.values.readingOf(tx, schemaNumberOf(value.bytes))
     if (reading?.how !== "migrate" || key.startsWith(keys.dead)) return { key, next, removed: [], added: [] }
-    const before = entriesOf(base.decodeBy(reading.migrations[0]!.codec, value, key), key)
-    const after = entriesOf(base.decodeBy(base.codec!, next, key), key)
+    const before = entriesOf(base.values.decodeIgnoringSchema(reading.migrations[0]!.codec, value, key), key)
+    const after = entriesOf(base.values.decodeIgnoringSchema(base.codec!, next, key), key)
     const removed = before.filter((entry) => !after.includes(entry))
     const added = after.filter((entry) => !before.includes(entry))
     // The cleanup action of its session has the entries under which it would come back.

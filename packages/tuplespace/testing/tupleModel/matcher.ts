@@ -91,7 +91,7 @@ const addedTuples = (
 ): ReadonlyArray<AddedTuple & { readonly isBack: boolean }> =>
   changes.flatMap(({ after: cell, key }) => {
     if (cell === undefined || !key.startsWith(cells.keys.tuples)) return []
-    const { value } = runOperation(store, (tx) => cells.base.decode(tx, cell.value, key), now)
+    const { value } = runOperation(store, (tx) => cells.base.values.decode(tx, cell.value, key), now)
     const { version } = cell
     return [{ key, tuple: value!, version, isBack: versionOf(stampOf(key)) !== version }]
   })

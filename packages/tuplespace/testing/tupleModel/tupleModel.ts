@@ -134,7 +134,7 @@ const initial = (
 // Checks of states
 
 const tupleAt = ({ cells }: SpaceSetup, { now, store }: State, key: Key): Tuple =>
-  runOperation(store, (tx) => cells.base.decode(tx, tx.get(key)!, key), now).value!
+  runOperation(store, (tx) => cells.base.values.decode(tx, tx.get(key)!, key), now).value!
 
 /** Ids of the tuples under a prefix. */
 const idsUnder = (setup: SpaceSetup, state: State, prefix: Key): ReadonlyArray<number> =>

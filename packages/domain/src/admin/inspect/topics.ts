@@ -36,7 +36,7 @@ export const newest = (
       const { entries, next } = readPage({ label: `topic ${JSON.stringify(name)}`, prefix: items, read }, range, cursor)
       const messages = entries.map(({ key, value }) => ({
         publishedMillis: publishedMillisOf(key.slice(items.length)),
-        value: base.tryDecode(tx, value, key)
+        value: base.values.decodeOrError(tx, value, key)
       }))
       return { messages, next }
     })

@@ -128,7 +128,7 @@ export class Rewriter<E, R> {
     )
     if (others.length === 0) return undefined
     const numbers = others.map(({ number }) => number).filter((number) => !history.dropped.includes(number))
-    if (numbers.length > 0) this.#base.registerSchema(tx)
+    if (numbers.length > 0) this.#base.values.registerSchema(tx)
     return numbers.filter((number) => !history.retired.includes(number))
   }
 
@@ -137,7 +137,7 @@ export class Rewriter<E, R> {
    * migration back.
    */
   #isOldSchema(tx: TxView, number: number): boolean {
-    const reading = this.#base.readingOf(tx, number)
+    const reading = this.#base.values.readingOf(tx, number)
     return reading?.how !== "newer" && !(reading?.how === "refuse" && reading.isNewer)
   }
 
@@ -146,7 +146,9 @@ export class Rewriter<E, R> {
     return Effect.gen({ self: this }, function* () {
       for (const number of new Set(entries.map(numberOf))) {
         if (this.#isOld.has(number)) continue
-        const isOld = this.#operation((tx) => number !== this.#base.registerSchema(tx) && this.#isOldSchema(tx, number))
+        const isOld = this.#operation(
+          (tx) => number !== this.#base.values.registerSchema(tx) && this.#isOldSchema(tx, number)
+        )
         this.#isOld.set(number, yield* isOld)
       }
       this.#scanned += entries.filter((entry) => numberOf(entry) !== 0).length

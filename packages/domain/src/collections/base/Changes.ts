@@ -7,7 +7,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
-import { type Collection, tryRead } from "./Collection.ts"
+import type { Collection } from "./Collection.ts"
 import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../../core/commits/Commit.ts"
 import { expiryOf, isExpired } from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -20,6 +20,7 @@ import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
 import { type Page, scan } from "../../transaction/scan.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
 
 /** A position in a change stream, from which it can resume. Every change has one. */
 export interface Position {
@@ -269,7 +270,7 @@ const entriesOf = <K, V>(base: Collection<V>, key: KeyOf<K>): Source<K, V> => {
     start: items,
     end: prefixEnd(items),
     keyOf: (at) => key.decode(at, items.length),
-    valueOf: (tx, value, at) => base.decode(tx, value, at)
+    valueOf: (tx, value, at) => base.values.decode(tx, value, at)
   }
 }
 
@@ -290,7 +291,7 @@ export const pages = <K, V>(
     base.operation("stream", (tx) => {
       const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
       const live = entries.filter(({ cell }) => !base.isExpired(tx, cell.value))
-      const values = base.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
+      const values = base.values.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
       const readable: Array<readonly [K, V]> = []
       const unreadable: Array<UnreadableEntry<K>> = []
       for (const [i, value] of values.entries()) {
@@ -367,7 +368,7 @@ export const cell = <A>(
       start: base.items,
       end: successor(base.items),
       keyOf: () => undefined,
-      valueOf: (tx, value, key) => base.decode(tx, value, key)
+      valueOf: (tx, value, key) => base.values.decode(tx, value, key)
     },
     options
   )

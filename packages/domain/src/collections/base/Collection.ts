@@ -1,43 +1,33 @@
 /**
- * The base of all collections, such as `DMap` and `DQueue`. It has the name, the prefix of the keys in the store, the
- * codecs and the registered schema. Each kind adds its own methods.
+ * The base of all collections, such as `DMap` and `DQueue`. It has the collection's name, the prefixes of its keys, its
+ * registered schema, and the rules for values that expire. `values` encodes and decodes. Each kind adds its own methods.
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
-import { Codec, undecodableValue } from "../../schema/Codec.ts"
-import { CodecEffects } from "../../schema/CodecEffects.ts"
-import type { Reading } from "../../schema/Comparison.ts"
-import type { Migration, PreparedMigration } from "../../schema/Migration.ts"
-import { newerReads, type ValueReader, wouldLoseFields } from "../../schema/newerValues.ts"
-import {
-  expiryOf,
-  hasSameContent,
-  withExpiry,
-  withMetadataOf,
-  withoutMetadata
-} from "../../core/values/ValueMetadata.ts"
-import type { Version } from "../../core/commits/Version.ts"
-import { fromBytes, type Key } from "../../core/keys/Key.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
+import { unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
+import { typeId } from "../../core/typeId.ts"
 import { Value } from "../../core/values/Value.ts"
-import { encodeString, schemaNumberOf, withSchemaNumber } from "../../core/values/ValueCodec.ts"
+import { encodeString } from "../../core/values/ValueCodec.ts"
+import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
+import { Codec } from "../../schema/Codec.ts"
+import { CollectionValues, type Migrates } from "../../schema/CollectionValues.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import type { Migration } from "../../schema/Migration.ts"
+import { Registration } from "../../schema/SchemaRegistry.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { Opening } from "../../transaction/run/OperationSpec.ts"
-import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import type { KeyOf } from "../../schema/Key.ts"
-import { Registration } from "../../schema/SchemaRegistry.ts"
 import { Store } from "../../transaction/Store.ts"
-import { unavailable, undecodable } from "../../backend/errors.ts"
-import { StoreError } from "../../backend/StoreError.ts"
-import { millisOf, millisOption } from "../../transaction/run/durations.ts"
-import { typeId } from "../../core/typeId.ts"
-import { sharedByCopies } from "../../backend/copies.ts"
 
 /** Options of all collections. */
 export interface Options<Id> {
@@ -60,7 +50,10 @@ export interface SetOptions {
   readonly timeToLive?: Duration.Input | undefined
 }
 
-/** Thrown if an operation must first index more entries than fit into one transaction. */
+/**
+ * Thrown by an operation that finds too many entries missing from an index to add them in its own transaction. The
+ * operation runs again after `Hooks.indexes.catchUp` has added them.
+ */
 export const outdatedIndex = sharedByCopies("outdatedIndex", () =>
   unavailable("Other processes have changed more entries than this one has indexed. Nothing was written. Try again")
 )
@@ -68,8 +61,27 @@ export const outdatedIndex = sharedByCopies("outdatedIndex", () =>
 /** The value of index cells. Only their presence matters. */
 export const presenceMarker = new Value(encodeString("", 0))
 
-/** What changes an item, if not an operation of the user. */
+/** The tool that changes an item, if an operation of the user does not. */
 export type ChangedBy = "import" | "migrate"
+
+/**
+ * What a kind of collection adds to the base. Each hook is a function that is first called after the constructor has
+ * returned, so it may use objects that are made from the collection.
+ */
+export interface Hooks {
+  /** Returns the effect that removes some expired values (`ExpiringCollection.evict`). */
+  readonly evict?: (() => ExpiringCollection["evict"]) | undefined
+  /** Whether `evict` depends on the handle's time to live. Otherwise one handle evicts for all with the same name. */
+  readonly evictsByTimeToLive?: boolean | undefined
+  /** Called before an item of a map changes, to update the indexes. */
+  readonly beforeChange?:
+    | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy) => void)
+    | undefined
+  /** For a map that declares indexes. `open` runs once per store, and `catchUp` after `outdatedIndex` was thrown. */
+  readonly indexes?: Readonly<Record<"open" | "catchUp", () => Effect.Effect<void, StoreError, any>>> | undefined
+  /** Replaces `Collection.prepareRewrite`, for a kind whose other cells must change with its values. */
+  readonly prepareRewrite?: ((tx: TxView, items: ReadonlyArray<Item>) => () => void) | undefined
+}
 
 export interface CollectionOptions<A> {
   readonly name: string
@@ -79,11 +91,7 @@ export interface CollectionOptions<A> {
   readonly value?: Codec<A> | undefined
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
-  /**
-   * When migrations run, if not at each read of a value. `onWhole`: they convert an object of many cells (`Parts.ts`).
-   * `onRewrite`: only in `migrate`, because the stored form of a value decides where it is found.
-   */
-  readonly migrates?: "onWhole" | "onRewrite" | undefined
+  readonly migrates?: Migrates | undefined
 }
 
 /** A collection without the methods of its kind. */
@@ -91,11 +99,11 @@ export class Collection<A> {
   static readonly is = typeId(this, "Collection")
   readonly name: string
   readonly store: StoreKey<any>
-  /** `(name, true)`: items. */
+  /** The prefix of the items: `(name, true)`. */
   readonly items: Key
-  /** `(name, false)`: indexes. */
+  /** The prefix of the indexes: `(name, false)`. */
   readonly index: Key
-  /** `(name, null)`: counters. */
+  /** The prefix of counters and markers: `(name, null)`. */
   readonly meta: Key
   /** The counter of the items of a map or set, or of the bytes of a `DBytes`. */
   readonly sizeKey: Key
@@ -104,29 +112,15 @@ export class Collection<A> {
   /** `Infinity` if values live forever. */
   readonly timeToLiveMillis: number
   readonly registration: Registration
-  /** Removes expired items, for collections that support it. */
-  expiring: ExpiringCollection | undefined = undefined
-  /** What to do once per store before the first operation. */
-  opening: Opening<any>
-  /** Called with the cell of an item before it changes, for collections with indexes. */
-  beforeChange:
-    | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy) => void)
-    | undefined = undefined
-  /** Runs when an operation has thrown `outdatedIndex`. Then the operation runs again. */
-  catchUpIndexes: Effect.Effect<void, StoreError, any> | undefined = undefined
-  /**
-   * Encodes old values under the current schema, for `migrate`. Returns how to write them. A kind replaces it if other
-   * cells follow from its values.
-   */
-  prepareRewrite = (tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
-    const upgraded = this.convertAll(items, ({ key, value }) => this.upgrade(tx, value, key))
-    return () => items.forEach(({ key }, i) => tx.set(key, upgraded[i]!))
-  }
-  readonly #migrates: CollectionOptions<A>["migrates"]
-  /** Defined if values may be encoded and decoded by effects. */
-  readonly #codecEffects: CodecEffects | undefined
+  readonly values: CollectionValues<A>
+  /** What the engine needs to remove expired values. `undefined` for kinds whose values never expire. */
+  readonly expiring: ExpiringCollection | undefined
+  /** What runs once per store, before the first operation. */
+  readonly opening: Opening<any>
+  readonly beforeChange: Hooks["beforeChange"]
+  readonly #hooks: Hooks
 
-  constructor(options: CollectionOptions<A>) {
+  constructor(options: CollectionOptions<A>, hooks: Hooks = {}) {
     const { key, kind, name } = options
     if (typeof name !== "string" || name.length === 0) throw new RangeError(`A ${kind} needs a name that is not empty`)
     this.name = name
@@ -137,7 +131,6 @@ export class Collection<A> {
     this.sizeKey = this.meta + encodePart("size")
     this.codec = options.value
     this.timeToLiveMillis = millisOption(`timeToLive of ${JSON.stringify(name)}`, options.timeToLive ?? Infinity)
-    this.#codecEffects = options.value?.mayNeedEffect === true ? new CodecEffects() : undefined
     this.registration = new Registration({
       name,
       kind,
@@ -147,212 +140,65 @@ export class Collection<A> {
       migrations: options.migrations,
       mustMigrateFirst: options.migrates === "onRewrite"
     })
-    this.#migrates = options.migrates
-    this.opening = this.registration
+    this.values = new CollectionValues(this.registration, options.value, options.migrates)
+    const { evict, evictsByTimeToLive = false, indexes } = hooks
+    this.expiring = evict && {
+      key: evictsByTimeToLive ? this.items + encodePart(this.timeToLiveMillis) : this.items,
+      store: this.store,
+      evict: Effect.suspend(evict)
+    }
+    this.opening =
+      indexes === undefined
+        ? this.registration
+        : { name, open: Effect.flatMap(this.registration.open, indexes.open), openedIn: undefined }
+    this.beforeChange = hooks.beforeChange
+    this.#hooks = hooks
   }
 
-  /** Whether values may be encoded and decoded by effects. */
+  /** Whether the Schema of the values needs services or may suspend. */
   get mayNeedEffect(): boolean {
-    return this.#codecEffects !== undefined
+    return this.values.effects !== undefined
   }
 
   /**
-   * Makes an operation. `run` must encode and decode before it writes. Then a run that stops for a codec has written
-   * nothing.
+   * Makes an operation of this collection. A codec that runs as an effect stops `run`, which then runs again. So `run`
+   * must encode and decode before it writes, or the writes of the stopped run would remain.
    */
   operation<B>(label: string, run: (tx: TxView) => B, opening = this.opening): Effect.Effect<B, StoreError, any> {
-    const { catchUpIndexes } = this
-    if (this.#codecEffects !== undefined) return this.#codecEffects.operation(this.store, label, run, opening)
+    const { effects } = this.values
+    if (effects !== undefined) return effects.operation(this.store, label, run, opening)
     const operation = Operation.make(this.store, label, run, opening)
-    if (catchUpIndexes === undefined) return operation
-    const again = () => Effect.andThen(catchUpIndexes, this.operation(label, run, opening))
+    const { indexes } = this.#hooks
+    if (indexes === undefined) return operation
+    const again = () => Effect.andThen(indexes.catchUp(), this.operation(label, run, opening))
     return Effect.catchIf(operation, (error) => error === outdatedIndex, again)
   }
 
-  /**
-   * Returns the schema number for new values. The first write registers the schema. Operations that write without
-   * `encode` call this first.
-   */
-  registerSchema(tx: TxView): number {
-    const schemas = this.registration.schemasIn(tx.store)
-    return schemas.number ?? this.registration.register(tx, schemas)
-  }
-
-  /**
-   * Encodes a value to be written at `key`. Throws `StoreError`: `InvalidInput`, or `Undecodable` if it is an update that
-   * would lose a field of a newer version of the application.
-   */
-  encode(tx: TxView, input: unknown, key: Key, codec: Codec<any> = this.codec!): Value {
-    const encoded = this.#encodeAs(this.registerSchema(tx), input, key, codec)
-    return newerReads.isAny ? this.#keepNewFields(tx, input, encoded, key, codec) : encoded
-  }
-
-  /**
-   * A value that is written back unchanged keeps its bytes, also under another key. Any other write of a key that the
-   * transaction has read is an update, which must not lose what this process could not see.
-   */
-  #keepNewFields(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
-    const origin = typeof input === "object" && input !== null ? newerReads.origins.get(input) : undefined
-    if (origin?.codec === codec && origin.store === tx.store) {
-      const known = this.#knownPart(origin.value, key, codec)
-      const isUnchanged = hasSameContent(known, encoded) && !hasSameContent(known, origin.value)
-      if (isUnchanged) return new Value(withoutMetadata(origin.value.bytes))
-    }
-    const stored = newerReads.hasKey(tx, key) ? tx.get(key) : undefined
-    if (stored !== undefined) this.checkComplete(tx, stored, key, codec)
-    return encoded
-  }
-
-  /** Throws `StoreError` (`Undecodable`) if a value that this process has read has a field that it could not see. */
-  checkComplete(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): void {
-    const number = schemaNumberOf(value.bytes)
-    if (this.readingOf(tx, number)?.how !== "newer") return
-    if (!hasSameContent(this.#knownPart(value, key, codec), value)) throw wouldLoseFields(key, number)
-  }
-
-  /** What is left of a newer value if this process reads and writes it. */
-  #knownPart(value: Value, key: Key, codec: Codec<any>): Value {
-    const decoded = this.#rememberFor(value, key, () => this.#decodeBy(undefined, new Value(value.bytes), key, codec))
-    return this.#encodeAs(0, decoded, key, codec)
-  }
-
-  /** Says that the next write of a key is an update of `stored`, which the caller has read in an earlier transaction. */
-  beginUpdate(tx: TxView, stored: Value, key: Key): void {
-    if (stored.codec === this.codec || this.readingOf(tx, schemaNumberOf(stored.bytes))?.how !== "newer") return
-    if (Result.isSuccess(this.tryDecode(tx, stored, key))) newerReads.noteKey(tx, key)
-  }
-
-  #encodeAs(schemaNumber: number, input: unknown, key: Key, codec: Codec<any>): Value {
-    return this.#codecEffects === undefined
-      ? codec.encode(input, schemaNumber, key)
-      : this.#codecEffects.encode(codec, input, schemaNumber, key)
-  }
-
-  /** Decodes the value of `key`, whichever schema it was written under. Throws `StoreError` (`Undecodable`). */
-  decode(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined = this.codec): A {
-    if (codec === undefined || value.codec === codec) return value.decoded as A
-    const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
-    if (reading?.how === "newer") newerReads.noteKey(tx, key)
-    return this.#decodeAs(tx, reading, value, key, codec)
-  }
-
-  /** Like `decode`, for a value that the caller does not update: a later write of its key may replace all of it. */
-  peek(tx: TxView, value: Value, key: Key): A {
-    const { codec } = this
-    if (codec === undefined || value.codec === codec) return value.decoded as A
-    return this.#decodeAs(tx, this.readingOf(tx, schemaNumberOf(value.bytes)), value, key, codec)
-  }
-
-  /** How this process reads the values of a schema number. `undefined`: as they are. */
-  readingOf(tx: TxView, number: number): Reading | undefined {
-    const schemas = this.registration.schemasIn(tx.store)
-    return number === schemas.number ? undefined : this.registration.reading(tx, schemas, number)
-  }
-
-  #decodeAs(tx: TxView, reading: Reading | undefined, value: Value, key: Key, codec: Codec<any>): A {
-    if (reading === undefined) return this.#decodeBy(undefined, value, key, codec)
-    if (reading.how === "refuse") throw reading.error(key)
-    if (reading.how === "migrate") {
-      if (this.#migrates !== undefined) throw notMigrated(key, this.#migrates)
-      return this.#migrate(reading.migrations[0]!, value, key)
-    }
-    const decoded = this.#decodeBy(reading.read, value, key, codec)
-    if (reading.how === "newer") newerReads.noteOrigin(decoded, { store: tx.store, codec, value })
-    return decoded
-  }
-
-  #migrate(migration: PreparedMigration, value: Value, key: Key): A {
-    return this.#rememberFor(value, key, () => this.convert(migration, this.decodeBy(migration.codec, value, key), key))
-  }
-
-  /** Runs a migration. Throws `StoreError` (`Undecodable`) if it throws, or if its result does not fit. */
-  convert({ up }: PreparedMigration, old: unknown, key: Key): A {
-    let migrated: unknown
-    try {
-      migrated = up(old)
-    } catch (error) {
-      throw undecodableValue(key, `the migration threw ${String(error)}`)
-    }
-    this.codec!.checkMigrated(migrated, key)
-    return migrated as A
-  }
-
-  /** Returns an old value under the current schema, with its expiry time and its deliveries. */
-  upgrade(tx: TxView, value: Value, key: Key): Value {
-    const number = this.registerSchema(tx)
-    const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
-    if (reading === undefined) return new Value(withSchemaNumber(value.bytes, number))
-    const isConverted = reading.how === "migrate" && this.#migrates !== "onWhole"
-    const current = isConverted ? this.#migrate(reading.migrations[0]!, value, key) : this.peek(tx, value, key)
-    return withMetadataOf(this.#encodeAs(number, current, key, this.codec!), value)
-  }
-
-  /** Decodes a value with a codec, whatever its schema number is. */
-  decodeBy(codec: Codec<any>, value: Value, key: Key): any {
-    return this.#decodeBy(undefined, value, key, codec)
-  }
-
-  /** Returns the same result when an operation runs again for a codec, which knows its input by its identity. */
-  remember<B>(id: string, make: () => B): B {
-    return this.#codecEffects === undefined ? make() : this.#codecEffects.remember(id, make)
-  }
-
-  #rememberFor<B>(value: Value, key: Key, make: () => B): B {
-    return this.#codecEffects === undefined ? make() : this.remember(`${key}\xff${fromBytes(value.bytes)}`, make)
-  }
-
-  /**
-   * Decodes a field that has a codec of its own. Throws `StoreError` (`Undecodable`) if only a newer version of the
-   * application has one.
-   */
-  decodeField(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined): any {
-    if (codec !== undefined) return this.decode(tx, value, key, codec)
-    const message = `This process does not know ${format(key)}, which a newer one has written. It is unchanged`
-    throw undecodable(message, { key: format(key) })
-  }
-
-  #decodeBy(reader: ValueReader | undefined, value: Value, key: Key, codec: Codec<any>): A {
-    const read = () => (reader === undefined ? codec.decode(value, key) : reader(value, key, codec))
-    return (this.#codecEffects === undefined ? read() : this.#codecEffects.decode(codec, value, key, read)) as A
-  }
-
-  /**
-   * Copies the initial value, which is not stored, so that a caller can't change it for others. Throws `StoreError`
-   * (`InvalidInput`), which names `key`.
-   */
-  copyInitial(initial: A, key: Key, codec: Codec<any> = this.codec!): A {
-    if (typeof initial !== "object" || initial === null) return initial
-    return this.#decodeBy(undefined, this.#encodeAs(0, initial, key, codec), key, codec)
-  }
-
-  /** Like `peek`, or returns why this process cannot read the value. Throws all errors other than `Undecodable`. */
-  tryDecode(tx: TxView, value: Value, key: Key): Result.Result<A, StoreError> {
-    return tryRead(() => this.peek(tx, value, key))
-  }
-
-  /** Like `tryDecode`, for a value that was read at `version`, outside this transaction. */
-  tryDecodeAt(tx: TxView, value: Value, key: Key, version: Version): Result.Result<A, StoreError> {
-    return tryRead(() => {
-      this.registration.checkSchemaOf(tx, value, key, version)
-      return this.peek(tx, value, key)
-    })
+  /** For `Migrations.migrate`: encodes old values under the current schema. Returns a function that writes them. */
+  prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
+    if (this.#hooks.prepareRewrite !== undefined) return this.#hooks.prepareRewrite(tx, items)
+    const next = this.values.convertAll(items, ({ key, value }) => this.values.reencode(tx, value, key))
+    return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
   }
 
   /** Decodes the value of a key, if there is one that has not expired. */
   read(tx: TxView, key: Key): Option.Option<A> {
     const value = this.getLive(tx, key)
-    return value === undefined ? Option.none() : Option.some(this.decode(tx, value, key))
-  }
-
-  /** What a write returns of the value that it replaces or removes. A value that does not decode must not stop it. */
-  readable(tx: TxView, stored: Value | undefined, key: Key): Option.Option<A> {
-    const live = this.unlessExpired(tx, stored)
-    return live === undefined ? Option.none() : Result.getSuccess(this.tryDecode(tx, live, key))
+    return value === undefined ? Option.none() : Option.some(this.values.decode(tx, value, key))
   }
 
   /**
-   * Sets an item without an expiry time, in a map without indexes, and does not read it. If the old one had an expiry
-   * time, its cell in the expiry index stays until then.
+   * Decodes the value that a write replaces or removes, for the write's result. Returns `None` if the value does not
+   * decode, because an error would leave the user no way to replace it.
+   */
+  readable(tx: TxView, stored: Value | undefined, key: Key): Option.Option<A> {
+    const live = this.unlessExpired(tx, stored)
+    return live === undefined ? Option.none() : Result.getSuccess(this.values.decodeOrError(tx, live, key))
+  }
+
+  /**
+   * Sets an item of a map without reading the old item. Only for items without an expiry time, in maps without indexes.
+   * If the old item had an expiry time, its cell in the expiry index remains, and the eviction at that time removes it.
    */
   overwrite(tx: TxView, key: Key, value: Value): void {
     tx.setCounted(key, value, this.sizeKey)
@@ -360,8 +206,8 @@ export class Collection<A> {
 
   /**
    * Writes an item of a map or set. `stored` is the current value of its cell, expired or not. An item with an expiry
-   * time also has a cell in an index ordered by expiry time. Writers add to the number of items without reading it, so
-   * they don't conflict.
+   * time also has a cell in the expiry index, which is ordered by that time. Writers add to the counter of items without
+   * reading it, so writers of different keys don't conflict.
    */
   write(
     tx: TxView,
@@ -393,19 +239,6 @@ export class Collection<A> {
   #removeExpiryEntry(tx: TxView, key: Key, stored: Value): void {
     const expiry = expiryOf(stored)
     if (expiry !== undefined) tx.delete(this.expiryKey(expiry, key), presenceMarker)
-  }
-
-  /** Decodes or encodes many values. Codecs that need effects run together. */
-  convertAll<B, C>(items: ReadonlyArray<B>, convert: (item: B) => C): ReadonlyArray<C> {
-    return this.#codecEffects === undefined ? items.map(convert) : this.#codecEffects.convertAll(items, convert)
-  }
-
-  /**
-   * Calls the user's function. An operation that runs again for a codec does not call it again. An operation can have
-   * one such call.
-   */
-  callOnce<B, C>(f: (given: B) => C, given: B): C {
-    return this.#codecEffects === undefined ? f(given) : this.#codecEffects.callOnce(f, given)
   }
 
   /**
@@ -446,8 +279,8 @@ export class Collection<A> {
 }
 
 /**
- * Whether a value has expired by the clock of this attempt. If not, a waiting attempt wakes at the expiry time. Reads
- * the clock only for values with an expiry time.
+ * Whether a value has expired by the clock of this attempt. A value expires without a commit, so a transaction that
+ * waits for a change would miss that. So for a value that expires later, this asks to wake the transaction then.
  */
 export const isExpiredNow = (tx: TxView, value: Value): boolean => {
   const expiry = expiryOf(value)
@@ -455,25 +288,6 @@ export const isExpiredNow = (tx: TxView, value: Value): boolean => {
   if (expiry <= tx.nowMillis()) return true
   tx.wakeAt(expiry)
   return false
-}
-
-/** Returns the result, or why this process cannot read it. Throws all errors other than `Undecodable`. */
-export const tryRead = <A>(read: () => A): Result.Result<A, StoreError> => {
-  try {
-    return Result.succeed(read())
-  } catch (error) {
-    if (StoreError.is(error) && error.reason._tag === "Undecodable") return Result.fail(error)
-    throw error
-  }
-}
-
-const notMigrated = (key: Key, migrates: "onWhole" | "onRewrite"): StoreError => {
-  const advice =
-    migrates === "onRewrite"
-      ? "Stop the old process, and run Migrations.migrate"
-      : "A migration converts only the whole object, not this part alone. Set the part again, or reset the object"
-  const message = `The value of ${format(key)} was written by an old process. It is unchanged. ${advice}`
-  return undecodable(message, { key: format(key) })
 }
 
 /** Makes the codec for a collection's values. */

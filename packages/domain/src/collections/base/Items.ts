@@ -31,8 +31,8 @@ export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boole
  * removed instead of rewritten, because other entries may have taken their unique keys by now.
  */
 export const prepareRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
-  const upgraded = base.convertAll(items, ({ key, value }) =>
-    isExpiredNow(tx, value) ? undefined : base.upgrade(tx, value, key)
+  const upgraded = base.values.convertAll(items, ({ key, value }) =>
+    isExpiredNow(tx, value) ? undefined : base.values.reencode(tx, value, key)
   )
   return () =>
     items.forEach(({ key, value }, i) => {
@@ -40,7 +40,7 @@ export const prepareRewrite = (base: Collection<any>, tx: TxView, items: Readonl
       if (next === undefined) return base.remove(tx, key, value)
       // A value that needs no migration only gets another schema number. Its index keys stay the same, so the indexes
       // are not told.
-      if (base.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined)
+      if (base.values.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined)
         base.beforeChange?.(tx, key, value, next, "migrate")
       tx.set(key, next)
     })
@@ -180,16 +180,17 @@ export const clear = (
 const maxEvictedItems = 1_000
 
 /** How expired items are removed from a map or set. */
-export const expiringOf = (base: Collection<any>): ExpiringCollection => ({
-  key: base.items,
-  store: base.store,
-  evict: inSmallSteps(maxEvictedItems, (limit) =>
-    base.operation("evict", (tx) => {
-      evictExpired(base, tx, limit())
-      return nextExpiry(base, tx, base.index)
-    })
+export const evictionOf = (base: Collection<any>): ExpiringCollection["evict"] =>
+  inSmallSteps(maxEvictedItems, (limit) =>
+    base.operation(
+      "evict",
+      (tx) => {
+        evictExpired(base, tx, limit())
+        return nextExpiry(base, tx, base.index)
+      },
+      base.registration
+    )
   )
-})
 
 /** Removes expired items. Checks the expiry time of each, so an item that was set again stays. */
 export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): number => {

@@ -38,14 +38,16 @@ export class Parts {
     this.marker = markerOf(base)
     this.#base = base
     this.#division = division
-    base.prepareRewrite = (tx, items) => {
-      const convert = this.#prepareConversion(tx)
-      if (convert !== undefined) return convert
-      const next = items.map(({ key, value }) =>
-        key === this.marker ? this.#markerValue(tx) : base.upgrade(tx, value, key)
-      )
-      return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
-    }
+  }
+
+  /** `Hooks.prepareRewrite` of the object. */
+  prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
+    const convert = this.#prepareConversion(tx)
+    if (convert !== undefined) return convert
+    const next = items.map(({ key, value }) =>
+      key === this.marker ? this.#markerValue(tx) : this.#base.values.reencode(tx, value, key)
+    )
+    return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
   }
 
   get hasMigrations(): boolean {
@@ -53,7 +55,7 @@ export class Parts {
   }
 
   #markerValue(tx: TxView): Value {
-    return new Value(encodeString("", this.#base.registerSchema(tx)))
+    return new Value(encodeString("", this.#base.values.registerSchema(tx)))
   }
 
   /**
@@ -74,13 +76,13 @@ export class Parts {
     const base = this.#base
     const marker = tx.get(this.marker)
     const number = marker === undefined ? 0 : schemaNumberOf(marker.bytes)
-    const reading = number === 0 ? undefined : base.readingOf(tx, number)
+    const reading = number === 0 ? undefined : base.values.readingOf(tx, number)
     if (reading?.how === "refuse") throw reading.error(base.items)
     if (!this.hasMigrations || number === base.registration.schemasIn(tx.store).number) return undefined
     const cells = tx.range({ start: base.items, end: prefixEnd(base.items) })
     const numbers = cells.length > 0 ? cells.map(({ value }) => schemaNumberOf(value.bytes)) : [number]
     const [first, ...others] = [...new Set(numbers)].map((each) => {
-      const found = each === 0 ? undefined : base.readingOf(tx, each)
+      const found = each === 0 ? undefined : base.values.readingOf(tx, each)
       return found?.how === "migrate" ? found.migrations : []
     })
     // One migration must match all cells. If an old process has written a part after the conversion, no migration does.
@@ -90,7 +92,9 @@ export class Parts {
     const content = cells.map(({ key, value }) => [key, fromBytes(value.bytes)])
     const join = this.#joiners.get(migration) ?? this.#division.joinerOf(migration.from)
     this.#joiners.set(migration, join)
-    return base.remember(JSON.stringify(content), () => base.convert(migration, join(cells), base.items))
+    return base.values.remember(JSON.stringify(content), () =>
+      base.values.runMigration(migration, join(cells), base.items)
+    )
   }
 
   /**

@@ -22,7 +22,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Store } from "../../transaction/Store.ts"
 import * as Changes from "../base/Changes.ts"
-import { Collection } from "../base/Collection.ts"
+import { Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { DocNode } from "./DocNode.ts"
 import { Parts } from "../base/Parts.ts"
@@ -114,10 +114,12 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   const { initial, store, value } = options
   const node = new DocNode(value.ast)
   const codec = new Codec<S["Type"]>(value, false, (ast) => new DocNode(ast).cells())
-  const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" })
+  const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items) }
+  const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" }, hooks)
   if (node.codec !== undefined)
     throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)
-  return withDescription(Impl.whole<S["Type"]>(base, node, initial), { kind: "DDoc", base, store, value })
+  const { handle, parts } = Impl.whole<S["Type"]>(base, node, initial)
+  return withDescription(handle, { kind: "DDoc", base, store, value })
 }
 
 /** Where a part is stored. The keys of all its cells begin with `prefix`. */
@@ -155,18 +157,18 @@ class Impl<A> implements DDoc<A, any> {
     this.#root = root
   }
 
-  /** Makes the handle of the whole object. */
-  static whole<A>(base: Collection<any>, node: DocNode, initial: unknown): Impl<A> {
+  /** Makes the handle of the whole object, and the `Parts` that migrate it. */
+  static whole<A>(base: Collection<any>, node: DocNode, initial: unknown): { handle: Impl<A>; parts: Parts } {
     const handleOf = (top: DocNode): Impl<A> =>
       new Impl(base, { node, initial, parts }, { prefix: base.items, node: top, path: [], optional: undefined })
     const parts: Parts = new Parts(base, {
       joinerOf: (from) => {
         const old = handleOf(new DocNode(from.ast))
-        return (cells) => old.#join(cells, (codec, value, key) => base.decodeBy(codec, value, key))
+        return (cells) => old.#join(cells, (codec, value, key) => base.values.decodeIgnoringSchema(codec, value, key))
       },
       split: (tx, value) => handleOf(node).#encode(tx, value)
     })
-    return handleOf(node)
+    return { handle: handleOf(node), parts }
   }
 
   readonly at = (key: string): DDoc<any, any> => {
@@ -214,7 +216,8 @@ class Impl<A> implements DDoc<A, any> {
     const { prefix, node, optional, path } = this.#location
     const { initial, parts } = this.#root
     tx.prefetch([parts.marker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
-    if (tx.get(parts.marker) === undefined) return partOf(this.#base.copyInitial(initial, this.#base.items), path)
+    if (tx.get(parts.marker) === undefined)
+      return partOf(this.#base.values.copyInitial(initial, this.#base.items), path)
     const migrated = parts.migrated(tx)
     if (migrated !== undefined) return partOf(migrated, path)
     const items = this.#readItems(tx)
@@ -223,13 +226,13 @@ class Impl<A> implements DDoc<A, any> {
     // A newer release has stored leaves that this process doesn't know. If this transaction goes on to `set` the part,
     // it would delete them unseen. So the read is noted, and `set` then keeps these leaves, as `update` does.
     if (items.some(({ key }) => this.#leafAt(key) === undefined)) newerReads.noteKey(tx, prefix)
-    return this.#join(items, (codec, value, key) => this.#base.decode(tx, value, key, codec))
+    return this.#join(items, (codec, value, key) => this.#base.values.decode(tx, value, key, codec))
   }
 
   /** Decodes the leaves of this part, and builds its value. */
   #join(items: ReadonlyArray<Item>, decode: (codec: Codec<any>, value: Value, key: Key) => unknown): unknown {
     const { prefix, node } = this.#location
-    const values = this.#base.convertAll(items, ({ key, value }) => {
+    const values = this.#base.values.convertAll(items, ({ key, value }) => {
       const codec = this.#leafAt(key)?.cell.codec
       return codec === undefined ? undefined : decode(codec, value, key)
     })
@@ -290,12 +293,12 @@ class Impl<A> implements DDoc<A, any> {
   /** Encodes a value as the cells of its leaves, each with its key. `at` is the key of `node`. */
   #leaves(tx: TxView, node: DocNode, at: Key, value: any): ReadonlyArray<readonly [Key, Value]> {
     if (node.codec !== undefined)
-      return node.isLeftOut(value) ? [] : [[at, this.#base.encode(tx, value, at, node.codec)]]
+      return node.isLeftOut(value) ? [] : [[at, this.#base.values.encode(tx, value, at, node.codec)]]
     if (typeof value !== "object" || value === null || Array.isArray(value)) {
       throw this.#invalid(`expects an object at ${format(at)}, not ${JSON.stringify(value)}`)
     }
     const keys = new Set([...node.fields.keys(), ...(node.entry === undefined ? [] : Object.keys(value))])
-    const leaves = this.#base.convertAll([...keys], (key) => {
+    const leaves = this.#base.values.convertAll([...keys], (key) => {
       const child = node.child(key)!
       const isAbsent = !Object.hasOwn(value, key) || (child.codec === undefined && value[key] === undefined)
       return child.isOptional && isAbsent ? [] : this.#leaves(tx, child, this.#keyOf(at, key), value[key])
@@ -305,7 +308,7 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   #emptyObject(tx: TxView, node: DocNode, at: Key): Value {
-    return this.#base.encode(tx, {}, at, node.cell.codec)
+    return this.#base.values.encode(tx, {}, at, node.cell.codec)
   }
 
   /** Encodes a new value of this part. */
@@ -362,7 +365,7 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   readonly update = (f: (value: A) => A) => {
-    return this.#base.operation("update", (tx) => this.#update(tx, this.#base.callOnce(f, this.#read(tx))))
+    return this.#base.operation("update", (tx) => this.#update(tx, this.#base.values.callOnce(f, this.#read(tx))))
   }
 
   /**
@@ -407,7 +410,7 @@ class Impl<A> implements DDoc<A, any> {
       this.#base,
       prefix,
       (key) => decodeFrom(key, this.#base.items.length) as ReadonlyArray<string>,
-      (tx, value, key) => this.#base.decodeField(tx, value, key, this.#leafAt(key)?.cell.codec),
+      (tx, value, key) => this.#base.values.decodeKnownField(tx, value, key, this.#leafAt(key)?.cell.codec),
       options
     )
   }

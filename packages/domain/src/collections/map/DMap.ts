@@ -20,7 +20,13 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { type Collection as CollectionOf, codecOf, Collection, type SetOptions, tryRead } from "../base/Collection.ts"
+import {
+  type Collection as CollectionOf,
+  codecOf,
+  Collection,
+  type Hooks,
+  type SetOptions
+} from "../base/Collection.ts"
 import * as Changes from "../base/Changes.ts"
 import * as Description from "../base/Description.ts"
 import { makePair } from "../../core/commits/shortLived.ts"
@@ -44,6 +50,7 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Store } from "../../transaction/Store.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
 
 export type { DMap, IndexOptions, MapIndex, Page, PageOptions, StoredIndex, Versioned } from "./MapTypes.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
@@ -201,9 +208,17 @@ const build = <K, V>(
   // A write computes the index keys of the old and the new value in the middle of an operation, where it can't wait for
   // an effect. So the codec of an indexed map must be synchronous.
   const codec = codecOf(options.value, declared !== undefined)
-  const base = new Collection<V>({ ...options, name, kind: "DMap", key, value: codec })
-  base.expiring = Items.expiringOf(base)
-  base.prepareRewrite = (tx, items) => Items.prepareRewrite(base, tx, items)
+  const hooks: Hooks = {
+    evict: () => evict,
+    beforeChange: (tx, cellKey, before, after, by) => indexes.update(tx, cellKey, before, after, by),
+    indexes:
+      Object.keys(declared ?? {}).length === 0
+        ? undefined
+        : { open: () => indexes.open, catchUp: () => indexes.catchUp },
+    prepareRewrite: (tx, items) => Items.prepareRewrite(base, tx, items)
+  }
+  const base = new Collection<V>({ ...options, name, kind: "DMap", key, value: codec }, hooks)
+  const evict = Items.evictionOf(base)
   const indexes = new MapIndexes(base, key, declared)
   const { store, value } = options
   const map = new Impl<K, V>(base, key, indexes)
@@ -235,7 +250,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   }
 
   #decodeOption(tx: TxView, value: Value | undefined, cellKey: Key): Option.Option<V> {
-    return value === undefined ? Option.none() : Option.some(this.base.decode(tx, value, cellKey))
+    return value === undefined ? Option.none() : Option.some(this.base.values.decode(tx, value, cellKey))
   }
 
   readonly get = (key: K) => {
@@ -247,7 +262,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return this.base.operation("getMany", (tx) => {
       const cellKeys = given.map((key) => this.cellKey(key))
       tx.prefetch(cellKeys, [])
-      return this.base.convertAll(cellKeys, (cellKey) => this.base.read(tx, cellKey))
+      return this.base.values.convertAll(cellKeys, (cellKey) => this.base.read(tx, cellKey))
     })
   }
 
@@ -262,16 +277,16 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly set = (key: K, value: V, options?: SetOptions) => {
     return this.base.operation("set", (tx) => {
       const cellKey = this.cellKey(key)
-      this.#setAll(tx, [[cellKey, this.base.encode(tx, value, cellKey)]], options)
+      this.#setAll(tx, [[cellKey, this.base.values.encode(tx, value, cellKey)]], options)
     })
   }
 
   readonly setMany = (entries: Iterable<readonly [K, V]>, options?: SetOptions) => {
     const given = Array.from(entries)
     return this.base.operation("setMany", (tx) => {
-      const writes = this.base.convertAll(given, ([key, value]) => {
+      const writes = this.base.values.convertAll(given, ([key, value]) => {
         const cellKey = this.cellKey(key)
-        return makePair(cellKey, this.base.encode(tx, value, cellKey))
+        return makePair(cellKey, this.base.values.encode(tx, value, cellKey))
       })
       this.#setAll(tx, writes, options)
     })
@@ -296,7 +311,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return this.base.operation("getAndSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const next = this.base.encode(tx, value, cellKey)
+      const next = this.base.values.encode(tx, value, cellKey)
       const before = this.base.readable(tx, stored, cellKey)
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return before
@@ -308,9 +323,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
-      if (current !== undefined) return this.base.decode(tx, current, cellKey)
-      const given = this.base.callOnce(value, undefined)
-      const next = this.base.encode(tx, given, cellKey)
+      if (current !== undefined) return this.base.values.decode(tx, current, cellKey)
+      const given = this.base.values.callOnce(value, undefined)
+      const next = this.base.values.encode(tx, given, cellKey)
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return given
     })
@@ -325,8 +340,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       const isExpected =
         expected === "empty" ? current === undefined : current !== undefined && tx.versionOf(cellKey) === expected
       if (!isExpected) return false
-      if (current !== undefined) this.base.beginUpdate(tx, current, cellKey)
-      const next = this.base.encode(tx, value, cellKey)
+      if (current !== undefined) this.base.values.beginUpdate(tx, current, cellKey)
+      const next = this.base.values.encode(tx, value, cellKey)
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return true
     })
@@ -348,8 +363,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
       if (current === undefined) return Option.none()
-      const before = this.base.decode(tx, current, cellKey)
-      const next = this.base.encode(tx, this.base.callOnce(f, before), cellKey)
+      const before = this.base.values.decode(tx, current, cellKey)
+      const next = this.base.values.encode(tx, this.base.values.callOnce(f, before), cellKey)
       const expiry = this.base.expiryAfterUpdate(tx, current, options?.timeToLive)
       this.base.write(tx, cellKey, stored, next, expiry)
       return Option.some(before)
@@ -362,19 +377,19 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
       const before = this.#decodeOption(tx, current, cellKey)
-      const after = this.base.callOnce(f, before)
+      const after = this.base.values.callOnce(f, before)
       if (Option.isNone(after)) {
         if (stored !== undefined) this.base.remove(tx, cellKey, stored)
         return
       }
-      const next = this.base.encode(tx, after.value, cellKey)
+      const next = this.base.values.encode(tx, after.value, cellKey)
       const expiry = this.base.expiryAfterUpdate(tx, current, options?.timeToLive)
       this.base.write(tx, cellKey, stored, next, expiry)
     })
   }
 
   #valuesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<V> {
-    return this.base.convertAll(items, (item) => this.base.decode(tx, item.value, item.key))
+    return this.base.values.convertAll(items, (item) => this.base.values.decode(tx, item.value, item.key))
   }
 
   #entriesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<readonly [K, V]> {
@@ -399,7 +414,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly results = (range?: Range<K>) => {
     return this.base.operation("results", (tx) => {
       const items = this.range(tx, range)
-      const read = this.base.convertAll(items, ({ key, value }) => tryRead(() => this.base.decode(tx, value, key)))
+      const read = this.base.values.convertAll(items, ({ key, value }) =>
+        tryRead(() => this.base.values.decode(tx, value, key))
+      )
       return items.map((item, i) => [this.keyOf(item), read[i]!] as const)
     })
   }
@@ -415,7 +432,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   #first(tx: TxView, range: Range<K> | undefined, take: boolean): Option.Option<readonly [K, V]> {
     const item = this.range(tx, { ...range, limit: 1 })[0]
     if (item === undefined) return Option.none()
-    const value = this.base.decode(tx, item.value, item.key)
+    const value = this.base.values.decode(tx, item.value, item.key)
     if (take) this.base.remove(tx, item.key, item.value)
     return Option.some([this.keyOf(item), value] as const)
   }

@@ -18,9 +18,10 @@ import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { type Collection, isExpiredNow, presenceMarker, tryRead } from "../base/Collection.ts"
+import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import type { IndexOptions } from "./MapTypes.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
 
 /** Most stale cells that one read removes. */
 const maxRemovedCells = 500
@@ -103,7 +104,7 @@ export class IndexCells<K, V> {
     if (value === undefined) return Result.succeed(noCells)
     const { items } = this.base
     const { of } = this.#options
-    const read = this.base.tryDecode(tx, value, cellKey)
+    const read = this.base.values.decodeOrError(tx, value, cellKey)
     if (Result.isFailure(read)) return Result.fail(read.failure)
     const key = tryRead(() => this.#entryKey.decode(cellKey, items.length))
     // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
@@ -127,7 +128,9 @@ export class IndexCells<K, V> {
    * writer's `of` may have used these fields.
    */
   #isNewer(tx: TxView, value: Value): boolean {
-    return value.codec !== this.base.codec && this.base.readingOf(tx, schemaNumberOf(value.bytes))?.how === "newer"
+    return (
+      value.codec !== this.base.codec && this.base.values.readingOf(tx, schemaNumberOf(value.bytes))?.how === "newer"
+    )
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------

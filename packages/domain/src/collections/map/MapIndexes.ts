@@ -62,7 +62,6 @@ export class MapIndexes<K, V> {
     this.base = base
     this.key = key
     this.records = new IndexRecords(base)
-    const { registration } = base
     this.declared = Object.entries(indexes).map(([name, options]) => ({
       options,
       definition: {
@@ -72,22 +71,19 @@ export class MapIndexes<K, V> {
         key: Shape.of(options.key)
       }
     }))
-    base.beforeChange = (tx, cellKey, before, after, by) => this.#update(tx, cellKey, before, after, by)
-    if (this.declared.length === 0) {
-      registration.usuallyAbsent = this.records.listKey
-      return
-    }
-    base.opening = { name: base.name, open: Effect.andThen(registration.open, this.#open), openedIn: undefined }
-    base.catchUpIndexes = Effect.withFiber((fiber) => {
-      const complete = outsideTransactions(this.complete)
-      return attemptOf(fiber) === undefined
-        ? complete
-        : Effect.andThen(
-            complete,
-            this.operation((tx) => tx.restart())
-          )
-    })
+    if (this.declared.length === 0) base.registration.usuallyAbsent = this.records.listKey
   }
+
+  /** Completes the indexes outside the caller's transaction. That transaction then restarts, to see them. */
+  readonly catchUp: Effect.Effect<void, StoreError, any> = Effect.withFiber((fiber) => {
+    const complete = outsideTransactions(this.complete)
+    return attemptOf(fiber) === undefined
+      ? complete
+      : Effect.andThen(
+          complete,
+          this.operation((tx) => tx.restart())
+        )
+  })
 
   #inStore(store: object): InStore<K, V> {
     const known = this.#byStore.get(store) ?? { indexes: new Map(), builder: Semaphore.makeUnsafe(1) }
@@ -127,7 +123,7 @@ export class MapIndexes<K, V> {
    * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
    *   are. It only leaves notes for the others.
    */
-  #update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
+  update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     const generations = this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
     if (after !== undefined && by === undefined) {
       for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
@@ -136,8 +132,8 @@ export class MapIndexes<K, V> {
     if (before !== undefined && after !== undefined && isExpiredNow(tx, before)) {
       // The old value has expired, so another entry may have taken its unique keys since. The change counts as a
       // removal and an insertion, so that all keys of the new value are checked.
-      this.#update(tx, cellKey, before, undefined)
-      return this.#update(tx, cellKey, undefined, after, by)
+      this.update(tx, cellKey, before, undefined)
+      return this.update(tx, cellKey, undefined, after, by)
     }
     for (const generation of generations) {
       if (generation.state === "dropping") continue
@@ -256,7 +252,7 @@ export class MapIndexes<K, V> {
    * Runs before the first operation on a store. It takes one step of each build, which completes the index of a small
    * map. A user who may only read can't add an index, but can use the map and its other indexes.
    */
-  readonly #open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
+  readonly open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
     const { indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
     for (const declared of this.declared) {
       const begin = Effect.flatMap(this.#choose(declared, indexes), (index) => this.#buildStep(index))

@@ -5,7 +5,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { tryRead } from "../base/Collection.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
@@ -14,6 +13,7 @@ import { rangeWithin } from "./IndexRecords.ts"
 import { isDenied, type MapIndexes } from "./MapIndexes.ts"
 import type { MapIndex } from "./MapTypes.ts"
 import { readPage } from "./pages.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
 
 /**
  * A read inside a transaction indexes changed entries only in memory, and undoes these writes afterwards. If that needs
@@ -77,7 +77,7 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
   const { base, key } = indexes
   const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
-    matches.map(({ item }) => [keyOf(item.key), base.decode(tx, item.value, item.key)] as const)
+    matches.map(({ item }) => [keyOf(item.key), base.values.decode(tx, item.value, item.key)] as const)
   const entries = ({ cells, index, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, cells))
   /**
    * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
@@ -93,7 +93,7 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
       row(
         item.key,
         item.value,
-        tryRead(() => base.decode(tx, item.value, item.key))
+        tryRead(() => base.values.decode(tx, item.value, item.key))
       )
     )
     return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]

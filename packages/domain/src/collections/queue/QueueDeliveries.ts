@@ -61,7 +61,7 @@ const startDelivery = <A>(
   item: Item,
   session: Sessions.Session
 ): InFlight<A> | Unreadable => {
-  const read = base.tryDecode(tx, item.value, item.key)
+  const read = base.values.decodeOrError(tx, item.value, item.key)
   const stamp = cells.stampOf(item.key)
   const label = labelOf(stamp)
   if (read._tag === "Failure") {
@@ -98,7 +98,7 @@ export const inFlightAt = <A>(
   const stored = tx.get(cleanup.inFlight)
   if (stored === undefined) return undefined
   const stamp = cells.stampOf(cleanup.inFlight)
-  const delivery = { value: base.decode(tx, stored, cleanup.inFlight), deliveries: deliveriesOf(stored), stamp }
+  const delivery = { value: base.values.decode(tx, stored, cleanup.inFlight), deliveries: deliveriesOf(stored), stamp }
   return { delivery, session, label: labelOf(stamp), sinceMillis: tx.nowMillis(), cleanup, cleanupKey }
 }
 

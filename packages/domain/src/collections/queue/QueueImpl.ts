@@ -86,7 +86,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   // Offers -----------------------------------------------------------------------------------------------------------
 
   #encode(tx: TxView, value: A, options: PriorityOptions | undefined): Value {
-    const encoded = this.base.encode(tx, value, this.cells.items)
+    const encoded = this.base.values.encode(tx, value, this.cells.items)
     const expiry = this.base.expiry(tx, options?.timeToLive)
     if (expiry === undefined) return encoded
     tx.scheduleEviction(this.base.expiring!, expiry, "ownWrite")
@@ -96,7 +96,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   /** Appends as many items as the strategy allows. Returns how many. */
   #offer(tx: TxView, values: ReadonlyArray<A>, options: PriorityOptions | undefined, strategy: string): number {
     const { cells } = this
-    const encoded = this.base.convertAll(values, (value) => this.#encode(tx, value, options))
+    const encoded = this.base.values.convertAll(values, (value) => this.#encode(tx, value, options))
     const priority = options?.priority ?? 0
     if (typeof priority !== "number" || Number.isNaN(priority)) {
       throw invalidInput(`A priority must be a number, not ${priority}. Nothing was offered`)
@@ -145,7 +145,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   // Takes ------------------------------------------------------------------------------------------------------------
 
   #decode(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Result.Result<A, StoreError>> {
-    return this.base.convertAll(items, ({ key, value }) => this.base.tryDecode(tx, value, key))
+    return this.base.values.convertAll(items, ({ key, value }) => this.base.values.decodeOrError(tx, value, key))
   }
 
   /**
@@ -325,7 +325,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return Changes.items<Stamp, A>(
       this.base,
       (key: Key) => this.cells.stampOf(key),
-      (tx, value, key) => this.base.decode(tx, value, key),
+      (tx, value, key) => this.base.values.decode(tx, value, key),
       options
     )
   }

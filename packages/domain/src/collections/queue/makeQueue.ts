@@ -5,7 +5,7 @@ import type { Range } from "../../core/commits/Commit.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
-import { codecOf, Collection } from "../base/Collection.ts"
+import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
 import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
@@ -74,22 +74,21 @@ export const makeQueue = <S extends Schema.Constraint>(
   if (typeof redeliverAfter !== "function") millisOption(`redeliverAfter of ${label}`, redeliverAfter)
   checkWord(`The strategy of ${label}`, strategy, ["suspend", "dropping", ...(kind === "DQueue" ? ["sliding"] : [])])
   if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
-  const base = new Collection<S["Type"]>({
-    ...options,
-    name,
-    // The order of priorities is encoded in the keys, so it can't change later. As a part of the kind, a change fails
-    // with `SchemaMismatch`.
-    kind: first === "highest" ? `${kind} (highest first)` : kind,
-    value: codecOf(options.value)
-  })
+  const hooks: Hooks = { evict: () => evictExpired(base, cells) }
+  const base = new Collection<S["Type"]>(
+    {
+      ...options,
+      name,
+      // The order of priorities is encoded in the keys, so it can't change later. As a part of the kind, a change fails
+      // with `SchemaMismatch`.
+      kind: first === "highest" ? `${kind} (highest first)` : kind,
+      value: codecOf(options.value)
+    },
+    hooks
+  )
   const backoffMillis = (deliveries: number) =>
     millisOf("redeliverAfter", typeof redeliverAfter === "function" ? redeliverAfter(deliveries) : redeliverAfter)
   const cells = new QueueCells(base, capacity, maxDeliveries, backoffMillis, first)
-  base.expiring = {
-    key: base.items,
-    store: base.store,
-    evict: evictExpired(base, cells)
-  }
   cells.observing = { key: cells.inFlight, store: base.store, evict: observeHandlers(base, cells) }
   const { store, value } = options
   return withDescription(new QueueImpl(base, cells, strategy), { kind, base, store, value, queueCells: cells })

@@ -24,7 +24,7 @@ import { wholeNumber } from "../../transaction/run/numbers.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Store } from "../../transaction/Store.ts"
 import type { Transaction } from "../../transaction/Transaction.ts"
-import { codecOf, Collection } from "../base/Collection.ts"
+import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { liveItems } from "../base/Items.ts"
 import { inSmallSteps, nextPageLength } from "../../transaction/scan.ts"
@@ -226,8 +226,11 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   options: MakeOptions<S, Id>
 ): DTopic<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   const { store, timeToLive = "7 days", value } = options
-  const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) })
-  return withDescription(new Impl<S["Type"]>(base), { kind: "DTopic", base, store, value })
+  // Which messages a sweep passes as long-lived depends on the handle's time to live (`Retention.ts`).
+  const hooks: Hooks = { evict: () => retention.evict, evictsByTimeToLive: true }
+  const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) }, hooks)
+  const retention = new Retention(base)
+  return withDescription(new Impl<S["Type"]>(base, retention), { kind: "DTopic", base, store, value })
 }
 
 /** Most messages that a reader can go back by number. */
@@ -248,20 +251,13 @@ class Impl<A> implements DTopic<A, any> {
   readonly #committedEnd: Key
   readonly #retention: Retention
 
-  constructor(base: Collection<A>) {
+  constructor(base: Collection<A>, retention: Retention) {
     this.name = base.name
     this.#base = base
     this.#names = new KeyOf(Schema.String, `the subscriptions of topic ${JSON.stringify(base.name)}`)
     this.#subscriptionPrefix = subscriptionPrefixOf(base.index)
     this.#committedEnd = base.items + placeholderStamp(0)
-    this.#retention = new Retention(base)
-    // The evictor watches each `key` once. Which messages are long-lived depends on the handle's time to live
-    // (`Retention.ts`), so handles with different times to live need different keys.
-    base.expiring = {
-      key: base.items + encodePart(base.timeToLiveMillis),
-      store: base.store,
-      evict: this.#retention.evict
-    }
+    this.#retention = retention
   }
 
   #cursorOf(key: Key): Cursor {
@@ -293,7 +289,7 @@ class Impl<A> implements DTopic<A, any> {
   #publish(given: ReadonlyArray<A>, random: number) {
     return this.#base.operation("publish", (tx) => {
       const { expiring, items } = this.#base
-      const encoded = this.#base.convertAll(given, (value) => this.#base.encode(tx, value, items))
+      const encoded = this.#base.values.convertAll(given, (value) => this.#base.values.encode(tx, value, items))
       const expiry = this.#base.expiry(tx, undefined)
       const tag = encodePart(tagOf(tx.nowMillis(), random))
       for (const value of encoded) {
@@ -324,7 +320,9 @@ class Impl<A> implements DTopic<A, any> {
       }
       if (live.length > 0) {
         const next = live.slice(0, max)
-        const read = this.#base.convertAll(next, ({ key, value }) => this.#base.tryDecode(tx, value, key))
+        const read = this.#base.values.convertAll(next, ({ key, value }) =>
+          this.#base.values.decodeOrError(tx, value, key)
+        )
         const messages: Array<Message<A>> = []
         for (const [i, item] of next.entries()) {
           const result = read[i]!
@@ -479,7 +477,7 @@ class Impl<A> implements DTopic<A, any> {
       const key = this.#subscriptionKey(name)
       if (tx.get(key) !== undefined) return
       const cursor = this.#startCursor(tx, from)
-      this.#base.registerSchema(tx)
+      this.#base.values.registerSchema(tx)
       tx.set(key, cursorValue(cursor))
       tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : tx.epoch))
     })
@@ -581,7 +579,7 @@ class Impl<A> implements DTopic<A, any> {
       const { items } = this.#base
       const range = { start: items, end: prefixEnd(items), limit: wholeNumber("The limit", page.limit) }
       const live = liveItems(this.#base, tx, range)
-      return this.#base.convertAll(live, ({ key, value }) => this.#base.decode(tx, value, key))
+      return this.#base.values.convertAll(live, ({ key, value }) => this.#base.values.decode(tx, value, key))
     })
   }
 

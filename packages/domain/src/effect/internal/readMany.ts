@@ -20,7 +20,7 @@ export const readMany = <K, V>(map: DMap<K, V>) => {
         tx.prefetch(all, [])
         return all.map((at): V | undefined => {
           const value = base.getLive(tx, at)
-          return value === undefined ? undefined : base.decode(tx, value, at)
+          return value === undefined ? undefined : base.values.decode(tx, value, at)
         })
       }),
     /** Returns the entries of each range. */
@@ -33,7 +33,7 @@ export const readMany = <K, V>(map: DMap<K, V>) => {
             .range(range)
             .map(({ key, value }): readonly [K, V] => [
               keys.decode(key, base.items.length),
-              base.decode(tx, value, key)
+              base.values.decode(tx, value, key)
             ])
         )
       })

@@ -101,7 +101,7 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
 }
 
 export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options: AddOptions = {}): Added =>
-  addEncoded(queue, tx, queue.base.encode(tx, value, queue.cells.jobs), options)
+  addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options)
 
 /**
  * Fetches the jobs with the given ids, their groups and their children together, instead of in round trips for each
@@ -127,6 +127,6 @@ export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<N
   prefetch(queue, tx, jobs)
   // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values are
   // encoded before the first write.
-  const values = base.convertAll(jobs, ({ value }) => base.encode(tx, value, cells.jobs))
+  const values = base.values.convertAll(jobs, ({ value }) => base.values.encode(tx, value, cells.jobs))
   return jobs.map((job, i) => addEncoded(queue, tx, values[i]!, job))
 }

@@ -71,7 +71,7 @@ export const setSchedule = <A>(
       `The id ${JSON.stringify(id)} belongs to a job that is not done. Give the schedule another id, or remove the job`
     )
   }
-  const encoded = base.encode(tx, value, cells.jobs)
+  const encoded = base.values.encode(tx, value, cells.jobs)
   const time = old === undefined ? next : timeAfterReplacing(old, before!.record.ready, schedule, next, now)
   const ready = unlessEnded(schedule, time)
   // The schedule has no time left before its end. That is no error, because programs set their schedules at each start,
@@ -97,12 +97,12 @@ export const listSchedules = <A>(
     tx,
     found.map((id) => [cells, id])
   )
-  return base.convertAll(found, (id) => {
+  return base.values.convertAll(found, (id) => {
     const { record, value } = cells.getJob(tx, id)!
     const { end, last, overlap, skipped = 0, start, times } = record.schedule!
     return {
       id,
-      value: Result.getSuccess(base.tryDecode(tx, value!, cells.jobs + encodePart(id))),
+      value: Result.getSuccess(base.values.decodeOrError(tx, value!, cells.jobs + encodePart(id))),
       times: typeof times === "number" ? times : cronOf(times),
       startMillis: start,
       endMillis: end,

@@ -49,7 +49,7 @@ export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: n
       if (JSON.stringify(after) === JSON.stringify(none)) return tx.delete(key)
       // The queue may have no jobs yet. Without a stored schema it would be missing from the catalog, and an export
       // would lose its pause.
-      base.registerSchema(tx)
+      base.values.registerSchema(tx)
       tx.set(key, jsonValue(after))
     })
   return {

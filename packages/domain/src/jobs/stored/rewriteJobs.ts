@@ -8,10 +8,10 @@ import { decodeJob, encodeJob } from "./JobValue.ts"
 
 /** Prepares `migrate`'s rewrite of some jobs, and returns the function that writes them. */
 export const prepareJobRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
-  const jobs = base.convertAll(items, ({ key, value: stored }) => {
+  const jobs = base.values.convertAll(items, ({ key, value: stored }) => {
     const { record, value } = decodeJob(stored)
     // Only a `used` record has no value. Its schema number is 0, so `migrate` never passes it here.
-    const next = base.upgrade(tx, value!, key)
+    const next = base.values.reencode(tx, value!, key)
     checkRoomToGrow(tx, key, next, maxRecordBytes)
     return { record, value: next }
   })
