@@ -1,7 +1,7 @@
 /**
  * Lets an application read values that a newer release has written, which may have optional fields that the application
  * does not know. It reads them without these fields. Writing such a value back would silently lose the fields. So these
- * reads are remembered, and `Collection.encode` either keeps the fields or refuses the update.
+ * reads are remembered, and `CollectionValues.encode` either keeps the fields or refuses the update.
  */
 import { undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"

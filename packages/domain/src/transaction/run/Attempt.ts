@@ -8,9 +8,9 @@
  * - It discards the attempt. Every further read then throws the signal `restart`, so the body ends soon.
  *
  * A nested transaction, and each side of `Tx.orElse`, is a *branch*: an attempt that reads from the one around it.
- * Nobody else sees its writes until it succeeds and `merge` passes them on. Branches can run concurrently. If
- * something that a branch read has changed when it merges, its body runs again. What a branch reads from the store is
- * in the read set of the whole transaction, even if the branch fails.
+ * That one is its *parent*. The parent sees the branch's writes only when the branch has succeeded and `merge` passes
+ * them on. Branches can run concurrently. If another branch has changed what a branch read, that branch runs again.
+ * What a branch reads from the store is in the read set of the whole transaction, even if the branch fails.
  *
  * The fiber of the body and fibers forked inside it can use an attempt. Any use after its end is the defect
  * `TransactionEnded`.
@@ -39,14 +39,15 @@ import { hasEndedBySignal, isRetry, restart, restartExit, retryExit, suspend } f
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { type Item, retry, type TxView } from "./TxView.ts"
 
-/** Most keys that an engine remembers as absent. */
+/** The maximum number of keys that an engine remembers for `getUsuallyAbsent`. */
 const maxAbsentKeys = 65_536
 
-/** Reads for a branch. It reads from the attempt around it instead of the store. */
+/** The reader of a branch, which asks the parent instead of the store. */
 const branchReader = (parent: Attempt): Reader => ({
   cell: (_, entry) => {
     const value = parent.get(entry.key)
-    // The entry stays unknown. So each read asks the parent again, which adds the key to its own read set.
+    // `entry.known` stays false, so the next read asks the parent again. If an operation is undone and runs again, the
+    // key thus returns to the parent's read set.
     entry.base = value && { value, version: 0 }
   },
   range: (_, range) => parent.range(range).map(({ key, value }) => ({ key, cell: { value, version: 0 } })),
@@ -68,21 +69,24 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   declare readonly opened: object
   declare readonly parent: Attempt | undefined
   declare readonly reader: Reader
-  /** Of a branch: `changeCount` of its parent's journal when it last read there, or -1. */
+  /** Only in a branch: `changeCount` of the parent's journal at the branch's last operation, or -1 before the first. */
   private parentChanges = -1
-  /** Fibers that asked to wait for a change of something they read. */
+  /** The fibers of the body that have asked to wait for a change (`Tx.retry`). */
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
-  /** Wall time at which a wait of this attempt ends in any case. */
+  /** If this attempt waits for a change, the wait ends at this wall time at the latest (`wakeAt`). */
   wakeMillis = Number.POSITIVE_INFINITY
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   private clockMillis = -1
-  /** Whether its external commit took effect, or may have. Then the body never runs again. */
+  /**
+   * Set if the attempt was committed together with the user's SQL, and that commit took effect or may have. The body must
+   * then not run again, because its writes could be applied twice.
+   */
   declare isDecided: true | undefined
-  /** The branch of an open savepoint in an external transaction, and which fibers are inside it. */
+  /** While the user's SQL has a savepoint open: the branch that collects the writes since, and which fibers use it. */
   declare savepoint: Savepoint | undefined
-  /** Of a branch: called once, when it has merged or is discarded. */
+  /** Only in a branch: called once, when the branch has merged or is discarded. */
   declare onEnd: ((isMerged: boolean) => void) | undefined
 
   constructor(engine: Engine, transaction: RunningTransaction, parent?: Attempt) {
@@ -139,9 +143,9 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   /**
    * Whether the attempt must wait for a change, although its body has ended with `exit`.
    *
-   * A fiber that asks to wait gets a signal that should end it. If it did not end that way, the body has caught the
-   * signal, and must wait all the same. If it did, the code that forked the fiber has seen its failure. That code may
-   * go on without the fiber, as a race does when another fiber wins.
+   * `Tx.retry` ends its fiber with a signal. A body could catch that signal with `catchCause`, and commit although its
+   * condition is not met. So the attempt waits if any such fiber has not ended with the signal. A forked fiber that has
+   * ended with it does not count: the body may go on without that fiber, as a race does when another fiber wins.
    */
   isBlocked(exit: Exit.Exit<unknown, unknown>): boolean {
     if (Exit.isFailure(exit) && isRetry(exit.cause)) return true
@@ -175,6 +179,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     }
   }
 
+  /** Refuses a write inside a SQL transaction of the user that this attempt is not part of. A rollback would not undo it. */
   private checkWrite({ context }: Fiber.Fiber<any, any>): void {
     if (this.transaction.options.external !== undefined) return
     const error = this.engine.backend.external?.refuseWrite(context)
@@ -193,12 +198,13 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   }
 
   /**
-   * Moves a branch to the present state of its parent, which doesn't change until the running operation has ended. If
-   * something that the branch read there was overwritten, its body runs again.
+   * Other branches may have merged into the parent since the last operation of this branch. If they have overwritten what
+   * this branch read, it would see two different states. So it is abandoned, and its body runs again. One check for each
+   * operation is enough, because operations are synchronous.
    */
   private catchUpWithParent(parent: Attempt): void {
     const { journal } = this
-    // Other branches have appended and merged in the meantime. Appends of this branch come after theirs.
+    // Merged branches may have used the same append indexes as this one. Its appends get new ones, after theirs.
     if (journal.firstAppendIndex <= parent.lastAppendIndex) {
       journal.renumber(parent.lastAppendIndex + 1)
       this.nextFreeIndex = 0
@@ -224,7 +230,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     if (this.parent !== undefined) this.parent.rollback(reads)
   }
 
-  /** Passes the writes of a branch to its parent. If something it read has changed, throws and changes nothing. */
+  /** Passes the writes of a branch to its parent. Throws, and changes nothing, if what the branch read has changed. */
   merge(): void {
     const parent = this.parent!
     parent.check()
@@ -241,7 +247,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     this.reportEnd(true)
   }
 
-  /** Says that a branch will not merge, unless it has. */
+  /** Tells `onEnd` that a branch has ended without a merge. Does nothing after a merge. */
   discard(): void {
     this.reportEnd(false)
   }
@@ -256,7 +262,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   /** Reads a cell from the snapshot and adds it to the read set. Returns its entry. */
   private readCell(key: Key, known: JournalEntry | undefined): JournalEntry {
     const entry = known ?? new JournalEntry(key)
-    // With priority, a key is protected before it is read. So no local commit can change it while it is being fetched.
+    // A local commit could change the key while it is being fetched. So a transaction with priority adds the key to its
+    // footprint first, which makes such commits wait.
     if (!entry.read && this.transaction.isPrioritized) this.transaction.footprint?.addKey(entry.key)
     if (!entry.known) this.reader.cell(this, entry)
     if (known === undefined) this.journal.addEntry(entry)
@@ -320,6 +327,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     throw notCounter(key)
   }
 
+  /** Returns a counter with this attempt's additions. Each key of `setCounted` adds 1 if it is absent in the store. */
   private sum(entry: JournalEntry): number {
     if (this.journal.isInDeletedRange(entry.key)) return entry.delta
     const uncounted = entry.counted?.filter(isUncounted) ?? []
@@ -355,7 +363,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return items
   }
 
-  /** Whether a read has ended at an append of this branch. What other branches append further on may yet come before it. */
+  /**
+   * Whether a range read has reached its limit at an append of this branch. If another branch merges first, that branch's
+   * appends come before this one, although their placeholder keys may be greater now. The read would then be wrong. So
+   * the whole range goes into the read set, not only the part up to `last`.
+   */
   private mayBeOvertaken(last: Key | undefined, { reverse }: Range): boolean {
     if (this.parent === undefined || last === undefined || reverse === true) return false
     return this.journal.find(last)?.appendedKey !== undefined
@@ -369,7 +381,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   assume(key: Key, cell: Cell | undefined): void {
     const isFirstAttempt = this.parent === undefined && this.transaction.number === 1
     if (!isFirstAttempt || this.engine.sync !== undefined) return
-    // An operation that runs again after a fetch finds its entries, but they have forgotten their cells.
+    // If the operation runs again after a fetch, its journal entries still exist, but `rollback` has cleared their cells.
     const entry = this.journal.find(key) ?? this.journal.addEntry(new JournalEntry(key))
     if (entry.known || entry.kind !== WriteKind.none) return
     entry.base = cell
@@ -390,7 +402,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     this.check()
-    // A read of an own write needs no store.
+    // A key whose value this transaction has written needs no fetch.
     const isOwn = this.journal.hasWrites && this.engine.sync === undefined
     this.reader.prefetch(this, isOwn ? keys.filter((key) => !this.determines(key)) : keys, ranges)
   }
@@ -419,8 +431,9 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   setCounted(key: Key, value: Value, counter: Key): void {
     this.checkKey(key)
     this.checkValue(key, value)
-    // After a read of the counter, each further read would look at all keys again. After a deletion of the counter, a
-    // branch may hold a copy of it, which the store can't count in.
+    // Usually the store finds out at the commit whether the key is new. In two cases the attempt reads the key instead.
+    // If the transaction has read the counter, each further `sum` would have to look at all such keys again. If the
+    // parent has deleted the counter, this branch may set it to a number (see `add`), to which the store can't add.
     const isCounterKnown = this.root.journal.find(counter)?.read === true || this.parent?.determines(counter) === true
     if (this.engine.sync !== undefined || isCounterKnown) this.get(key)
     const failed = this.journal.setCounted(key, value, counter)
@@ -439,8 +452,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   add(key: Key, delta: number): void {
     this.checkKey(key)
-    // If the parent's writes determine the value, the branch adds to a copy. So an addition to a string fails here, not
-    // in `merge`.
+    // The parent may have set the key to something that is no counter. Then the addition would fail only in `merge`, where
+    // the body can't handle the error. So the branch copies the parent's value, and adds to that now.
     if (this.parent?.determines(key) === true && (this.journal.find(key)?.kind ?? WriteKind.none) === WriteKind.none) {
       const value = this.get(key)
       if (value === undefined) this.journal.delete(key)
