@@ -12,17 +12,17 @@ const constructorOf =
   (message: string, ...[details]: {} extends Details<Fields> ? [Details<Fields>?] : [Details<Fields>]) =>
     Reasons.make(new Reason({ message, ...details } as Fields))
 
-export const unavailable = constructorOf(Reasons.Unavailable)
-export const overloaded = constructorOf(Reasons.Overloaded)
-export const commitUnknown = constructorOf(Reasons.CommitUnknown)
-export const denied = constructorOf(Reasons.Denied)
-export const limitExceeded = constructorOf(Reasons.LimitExceeded)
-export const invalidInput = constructorOf(Reasons.InvalidInput)
-export const undecodable = constructorOf(Reasons.Undecodable)
-export const corrupt = constructorOf(Reasons.Corrupt)
-export const schemaMismatch = constructorOf(Reasons.SchemaMismatch)
-export const notUnique = constructorOf(Reasons.NotUnique)
-export const unsupportedEffect = constructorOf(Reasons.UnsupportedEffect)
+export const unavailable = /* @__PURE__ */ constructorOf(Reasons.Unavailable)
+export const overloaded = /* @__PURE__ */ constructorOf(Reasons.Overloaded)
+export const commitUnknown = /* @__PURE__ */ constructorOf(Reasons.CommitUnknown)
+export const denied = /* @__PURE__ */ constructorOf(Reasons.Denied)
+export const limitExceeded = /* @__PURE__ */ constructorOf(Reasons.LimitExceeded)
+export const invalidInput = /* @__PURE__ */ constructorOf(Reasons.InvalidInput)
+export const undecodable = /* @__PURE__ */ constructorOf(Reasons.Undecodable)
+export const corrupt = /* @__PURE__ */ constructorOf(Reasons.Corrupt)
+export const schemaMismatch = /* @__PURE__ */ constructorOf(Reasons.SchemaMismatch)
+export const notUnique = /* @__PURE__ */ constructorOf(Reasons.NotUnique)
+export const unsupportedEffect = /* @__PURE__ */ constructorOf(Reasons.UnsupportedEffect)
 
 /** The error of a call after the store was closed. */
 export const closedError = (): Reasons.StoreError =>

@@ -83,6 +83,6 @@ export const queryMember = (declaration: Declaration, local?: AnyQuery): Member 
   client: (caller) => queryHandle(caller, wire(declaration.success))
 })
 
-export const queryKind = kind<QueryKind>((local: AnyQuery) =>
+export const queryKind = /* @__PURE__ */ kind<QueryKind>((local: AnyQuery) =>
   hasProperty(local, "~serverQuery") ? queryMember(local["~serverQuery"], local) : undefined
 )

@@ -210,7 +210,7 @@ export const treeMember = (description: TreeDescription): Member => ({
   client: (caller) => treeHandle(caller, description)
 })
 
-export const treeKind = kind<TreeKind>((handle) => {
+export const treeKind = /* @__PURE__ */ kind<TreeKind>((handle) => {
   const description = lockDescriptionOf(handle)
   return description?.kind === "tree" ? treeMember(description) : undefined
 })

@@ -37,10 +37,11 @@ export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
   readonly notices: (template: unknown, from: Position) => Stream.Stream<PlacedNotice<T>, StoreError, any>
 }
 
-const descriptions = descriptionsOf<SpaceForClients<any>>("tuple space")
+const descriptions = /* @__PURE__ */ descriptionsOf<SpaceForClients<any>>("tuple space")
 
 /** Records what a server needs of a space in a store. */
-export const offerToClients = descriptions.set
+export const offerToClients = <A extends object>(handle: A, description: SpaceForClients<any>): A =>
+  descriptions.set(handle, description)
 
 /** Returns `undefined` for anything but a space in a store. */
-export const forClients = descriptions.get
+export const forClients = (handle: unknown): SpaceForClients<any> | undefined => descriptions.get(handle)

@@ -54,13 +54,14 @@ export type ServicesOf<C> = C extends unknown
 /** Every kind of collection has an effect under one of these names. `ServicesOf` reads the services from its type. */
 type TypicalOperation = "size" | "get" | "counts" | "subscriptions" | "interests"
 
-const descriptions = descriptionsOf<Description>("collection")
+const descriptions = /* @__PURE__ */ descriptionsOf<Description>("collection")
 
 /** Records the description of a handle. Returns the handle. */
-export const withDescription = descriptions.set
+export const withDescription = <A extends object>(handle: A, description: Description): A =>
+  descriptions.set(handle, description)
 
 /**
  * Returns the description of a collection, or `undefined` for anything else. Throws `StoreError` for a collection of
  * another version of Weft.
  */
-export const of = descriptions.get
+export const of = (handle: unknown): Description | undefined => descriptions.get(handle)

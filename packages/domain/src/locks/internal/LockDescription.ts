@@ -33,10 +33,11 @@ export interface CoordinationDescription extends InStore {
 
 type LockDescription = TreeDescription | CoordinationDescription
 
-const descriptions = descriptionsOf<LockDescription>("lock")
+const descriptions = /* @__PURE__ */ descriptionsOf<LockDescription>("lock")
 
 /** Records the description of a handle. Returns the handle. */
-export const withLockDescription = descriptions.set
+export const withLockDescription = <A extends object>(handle: A, description: LockDescription): A =>
+  descriptions.set(handle, description)
 
 /** Returns the description of a lock tree or a coordination tool, or `undefined` for anything else. */
-export const lockDescriptionOf = descriptions.get
+export const lockDescriptionOf = (handle: unknown): LockDescription | undefined => descriptions.get(handle)

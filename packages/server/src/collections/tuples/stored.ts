@@ -303,7 +303,7 @@ export const storedTuplesMember = (
   local?: SpaceForClients<any>
 ): Member => ({ name, store, table: storedTuplesTable(local!, wire(byLength(tuple))), client: storedTuplesHandle })
 
-export const storedTuplesKind = kind<StoredTuplesKind>((handle) => {
+export const storedTuplesKind = /* @__PURE__ */ kind<StoredTuplesKind>((handle) => {
   const h = forClients(handle)
   return h && storedTuplesMember(h.space.name, h, h)
 })
