@@ -137,15 +137,15 @@ export const transactWith: {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
+  <A, E, R, const O extends Options>(
+    self: Effect.Effect<A, E, R>,
+    options: O
+  ): Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
   <const O extends Options>(
     options: O
   ): <A, E, R>(
     self: Effect.Effect<A, E, R>
   ) => Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
-  <A, E, R, const O extends Options>(
-    self: Effect.Effect<A, E, R>,
-    options: O
-  ): Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
 } = dual(2, (self: Effect.Effect<any, any, any>, options: Options) => run(self, options.store ?? Store, options))
 
 /**
@@ -409,13 +409,13 @@ export const orElse: {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  <B, E2, R2>(
-    that: () => Effect.Effect<B, E2, R2>
-  ): <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A | B, E | E2, R | R2 | Transaction>
   <A, E, R, B, E2, R2>(
     self: Effect.Effect<A, E, R>,
     that: () => Effect.Effect<B, E2, R2>
   ): Effect.Effect<A | B, E | E2, R | R2 | Transaction>
+  <B, E2, R2>(
+    that: () => Effect.Effect<B, E2, R2>
+  ): <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A | B, E | E2, R | R2 | Transaction>
 } = dual(
   2,
   (self: Effect.Effect<any, any, any>, that: () => Effect.Effect<any, any, any>): Effect.Effect<any, any, any> =>
