@@ -19,6 +19,7 @@ import type { ImportError } from "@weft/domain/Archive"
 import * as Catalog from "@weft/domain/internal/Catalog"
 import { StoreError } from "@weft/domain/StoreError"
 import { onStore, refuse, target } from "./common.ts"
+import { toggle } from "./flags.ts"
 import { printRows } from "./output.ts"
 import { escaped } from "./output.ts"
 import { progress } from "./progress.ts"
@@ -216,14 +217,8 @@ export const imported = Command.make(
   {
     ...target,
     file: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("What `weft export` has written")),
-    replace: Flag.Boolean("replace").pipe(
-      Flag.withDescription("Replaces what the collections contain. Otherwise they must be empty"),
-      Flag.withDefault(false)
-    ),
-    dryRun: Flag.Boolean("dry-run").pipe(
-      Flag.withDescription("Only checks the file and the store. --replace does that first, too"),
-      Flag.withDefault(false)
-    )
+    replace: toggle("replace", "Replaces what the collections contain. Otherwise they must be empty"),
+    dryRun: toggle("dry-run", "Only checks the file and the store. --replace does that first, too")
   },
   Effect.fnUntraced(function* ({ dryRun, file, json, replace, ...options }) {
     const fs = yield* FileSystem.FileSystem

@@ -7,7 +7,6 @@ import * as Layer from "effect/Layer"
 import { PlatformError } from "effect/PlatformError"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
-import * as Flag from "effect/cli/Flag"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend } from "@weft/domain/Backend"
 import * as Backup from "@weft/domain/Backup"
@@ -15,14 +14,12 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import { checkAddress, fileOf, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import { toggle } from "./flags.ts"
 import { settingsOf } from "./file.ts"
 import { printRows } from "./output.ts"
 import { progress } from "./progress.ts"
 
 type FileSettings = NonNullable<ReturnType<typeof fileOf>>
-
-const flag = (name: string, description: string) =>
-  Flag.Boolean(name).pipe(Flag.withDescription(description), Flag.withDefault(false))
 
 const units = { backup: "bytes copied", verify: "bytes verified", clear: "bytes written", write: "bytes written" }
 
@@ -91,7 +88,10 @@ export const backup = Command.make(
   {
     ...target,
     to: Argument.Path("file").pipe(Argument.withDescription("The new file")),
-    isCorrupted: flag("corrupted", "Saves what can still be read of a corrupt file store. No process may have it open")
+    isCorrupted: toggle(
+      "corrupted",
+      "Saves what can still be read of a corrupt file store. No process may have it open"
+    )
   },
   ({ isCorrupted, json, to, ...options }) =>
     Effect.gen(function* () {
@@ -131,8 +131,8 @@ export const restore = Command.make(
   {
     ...target,
     from: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("What `weft backup` has written")),
-    replace: flag("replace", "Deletes everything that the store has. Otherwise it must be empty"),
-    isCheck: flag("check", "Only checks that the backup is complete and unchanged. Needs no store")
+    replace: toggle("replace", "Deletes everything that the store has. Otherwise it must be empty"),
+    isCheck: toggle("check", "Only checks that the backup is complete and unchanged. Needs no store")
   },
   ({ from, isCheck, json, replace, ...options }) => {
     let hasBegun = false

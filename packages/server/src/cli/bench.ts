@@ -7,7 +7,8 @@ import * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
 import { DMap, type Store, Tx } from "@weft/domain"
 import type { StoreError } from "@weft/domain/StoreError"
-import { duration, onStore, showStoreError, target, whole } from "./common.ts"
+import { onStore, showStoreError, target } from "./common.ts"
+import { duration, whole } from "./flags.ts"
 import { printRows, type Row } from "./output.ts"
 
 const entries = DMap.make("weft-bench", { key: Schema.Int, value: Schema.String })

@@ -13,7 +13,8 @@ import * as RaftChaos from "@weft/backends/testing/RaftChaos"
 import { faults } from "../chaos/faults.ts"
 import { stackChaos, type Stalls } from "../chaos/stackChaos.ts"
 import { type Findings, reportPage } from "./chaosReport.ts"
-import { duration, json, refuse, whole } from "./common.ts"
+import { refuse } from "./common.ts"
+import { duration, json, optional, toggle, whole } from "./flags.ts"
 import { table } from "./output.ts"
 import { progress } from "./progress.ts"
 
@@ -83,23 +84,14 @@ const options = {
     "max-stall",
     "Fails if a fault stalls clients for longer. Default: only if they stop for a minute"
   ),
-  disks: Flag.Boolean("disks").pipe(
-    Flag.withDescription("Tests nodes without servers and clients, with several faults at once and failing disks"),
-    Flag.withDefault(false)
-  ),
+  disks: toggle("disks", "Tests nodes without servers and clients, with several faults at once and failing disks"),
   nodes: whole("nodes", "Nodes of the cluster", 3, 9),
-  seed: Flag.Int("seed").pipe(
-    Flag.withDescription("Chooses the faults and operations. Default: a random one"),
-    Flag.optional
+  seed: optional(Flag.Int("seed"), "Chooses the faults and operations. Default: a random one"),
+  dir: optional(
+    Flag.Directory("dir"),
+    "Where the nodes write, to test another disk. Default: the folder for temporary files"
   ),
-  dir: Flag.Directory("dir").pipe(
-    Flag.withDescription("Where the nodes write, to test another disk. Default: the folder for temporary files"),
-    Flag.optional
-  ),
-  report: Flag.String("report").pipe(
-    Flag.withDescription("Also writes a web page with plots to this file"),
-    Flag.optional
-  ),
+  report: optional(Flag.String("report"), "Also writes a web page with plots to this file"),
   json
 }
 

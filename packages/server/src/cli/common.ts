@@ -21,6 +21,7 @@ import { Store } from "@weft/domain"
 import { StoreError } from "@weft/domain/StoreError"
 import * as RemoteStore from "../RemoteStore.ts"
 import { defaultPort } from "../StoreServer.ts"
+import { json, optional } from "./flags.ts"
 import { escaped } from "./output.ts"
 
 export const token = Flag.Redacted("token").pipe(
@@ -29,14 +30,8 @@ export const token = Flag.Redacted("token").pipe(
   Flag.optional
 )
 
-export const json = Flag.Boolean("json").pipe(
-  Flag.withDescription("Prints JSON to stdout, one object per line"),
-  Flag.withDefault(false)
-)
-
 /** An option that names a file, and has its contents. */
-const file = (name: string, description: string) =>
-  Flag.FileText(name).pipe(Flag.withDescription(description), Flag.optional)
+const file = (name: string, description: string) => optional(Flag.FileText(name), description)
 
 /** Who this client is, and whom it trusts. */
 export const credentials = {
@@ -95,31 +90,6 @@ export const target = {
   ...credentials,
   json
 }
-
-/** A time such as `5 minutes`. */
-export const duration = (name: string, description: string) =>
-  Flag.String(name).pipe(Flag.withSchema(Schema.DurationFromString), Flag.withDescription(description), Flag.optional)
-
-/** A whole number from 1 on. */
-export const whole = (name: string, description: string, fallback: number, most: number) =>
-  Flag.Int(name).pipe(
-    Flag.withSchema(Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: most }))),
-    Flag.withDescription(description),
-    Flag.withDefault(fallback)
-  )
-
-const defaultLimit = 100
-
-export const limit = Flag.Int("limit").pipe(
-  Flag.withDescription("Handles at most this many"),
-  Flag.withDefault(defaultLimit)
-)
-
-/** Tells people who gave no limit that there may be more. */
-export const noteLimit = (limit: number, count: number): Effect.Effect<void> =>
-  limit === defaultLimit && count === limit
-    ? Console.error(`Stopped after ${limit}. If there are more, add --limit.`)
-    : Effect.void
 
 export interface Target extends Credentials {
   readonly store: string

@@ -2,10 +2,10 @@
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Command from "effect/cli/Command"
-import * as Flag from "effect/cli/Flag"
 import * as Migrations from "@weft/domain/Migrations"
 import { name } from "./collections.ts"
 import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
+import { toggle } from "./flags.ts"
 import { progress } from "./progress.ts"
 
 export const drop = Command.make(
@@ -13,7 +13,7 @@ export const drop = Command.make(
   {
     ...target,
     name,
-    yes: Flag.Boolean("yes").pipe(Flag.withDescription("Confirms that the data may be lost"), Flag.withDefault(false))
+    yes: toggle("yes", "Confirms that the data may be lost")
   },
   Effect.fnUntraced(
     function* ({ json, name, yes, ...options }) {

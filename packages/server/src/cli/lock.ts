@@ -6,14 +6,14 @@ import * as Runtime from "effect/Runtime"
 import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
-import * as Flag from "effect/cli/Flag"
 import * as ChildProcess from "effect/process/ChildProcess"
 import { ChildProcessSpawner, type ExitStatus } from "effect/process/ChildProcessSpawner"
 import * as Lock from "@weft/domain/Lock"
 import { dateOf } from "../admin/columns.ts"
 import { lockRequests } from "../admin/processes.ts"
 import { administrator } from "../admin/Viewer.ts"
-import { duration, onStore, refuse, showStoreError, target } from "./common.ts"
+import { onStore, refuse, showStoreError, target } from "./common.ts"
+import { duration, toggle } from "./flags.ts"
 import { printRows, type Row } from "./output.ts"
 
 const tree = Lock.make("default")
@@ -40,10 +40,7 @@ const run = Command.make(
       Argument.withDescription("The program and its arguments. Write -- before it"),
       Argument.atLeast(1)
     ),
-    shared: Flag.Boolean("shared").pipe(
-      Flag.withDescription("Others may hold the lock at the same time, if they also say --shared"),
-      Flag.withDefault(false)
-    ),
+    shared: toggle("shared", "Others may hold the lock at the same time, if they also say --shared"),
     timeout: duration("timeout", "How long to wait for the lock, such as `5 minutes`. Default: until it is free")
   },
   Effect.fnUntraced(function* ({ path, program, shared, timeout, ...options }) {

@@ -13,7 +13,8 @@ import type { Part } from "@weft/domain/Key"
 import { findEntries } from "../admin/maps.ts"
 import { Entry, rights } from "../auth/Rights.ts"
 import { fromText, name, open, toJson, writable } from "./collections.ts"
-import { duration, limit, noteLimit, NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
+import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
+import { duration, limit, noteLimit, optional, toggle } from "./flags.ts"
 import { printRows, printValue, type Row, textOf } from "./output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
@@ -61,10 +62,7 @@ export const set = Command.make(
       "ttl",
       "Deletes the entry after this time, such as `5 minutes`. Default: it keeps its expiry time, if it has one"
     ),
-    create: Flag.Boolean("create").pipe(
-      Flag.withDescription("Makes the map if there is none. Its keys are strings, its values JSON"),
-      Flag.withDefault(false)
-    )
+    create: toggle("create", "Makes the map if there is none. Its keys are strings, its values JSON")
   },
   Effect.fnUntraced(function* ({ create, key, name, timeToLive, value, ...options }) {
     const write = Effect.gen(function* () {
@@ -117,7 +115,7 @@ export const range = Command.make(
     until: keyFlag("until", "Prints keys below this one, such as the next page in --reverse"),
     prefix: keyFlag("prefix", "Prints keys that begin with this text. For tuples: their first parts, as a JSON array"),
     limit,
-    reverse: Flag.Boolean("reverse").pipe(Flag.withDescription("Starts at the highest key"), Flag.withDefault(false))
+    reverse: toggle("reverse", "Starts at the highest key")
   },
   Effect.fnUntraced(function* ({ after, from, json, limit, name, prefix, reverse, until, ...options }) {
     const read = Effect.gen(function* () {
@@ -192,10 +190,7 @@ export const find = Command.make(
     ...target,
     name,
     search: Argument.String("text").pipe(Argument.withDescription("A key or an index key, or its beginning")),
-    index: Flag.String("index").pipe(
-      Flag.withDescription("Looks only in this index. Default: among the keys, then in each index"),
-      Flag.optional
-    )
+    index: optional(Flag.String("index"), "Looks only in this index. Default: among the keys, then in each index")
   },
   Effect.fnUntraced(function* ({ index, json, name, search, ...options }) {
     const by = Option.getOrUndefined(Option.map(index, (index) => ({ index })))

@@ -13,7 +13,8 @@ import { Store } from "@weft/domain/Store"
 import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { readable } from "./collections.ts"
-import { checkAddress, connectionTo, json, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import { checkAddress, connectionTo, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import { json, optional, toggle } from "./flags.ts"
 import { printRows } from "./output.ts"
 
 /** Asks the server that the options name. */
@@ -52,7 +53,7 @@ const add = Command.make(
   {
     ...target,
     id: id("The name of the new member, which no other one ever had"),
-    replaces: Flag.String("replaces").pipe(Flag.withDescription("The lost member whose place it takes"), Flag.optional)
+    replaces: optional(Flag.String("replaces"), "The lost member whose place it takes")
   },
   Effect.fnUntraced(function* ({ id, json, replaces, ...options }) {
     const { members, name: cluster } = yield* onMembers(options, ({ list }) => list)
@@ -97,13 +98,10 @@ const recover = Command.make(
       Argument.withDescription("The stopped node that is left, as in `weft serve`. Default: WEFT_STORE"),
       Argument.withFallbackConfig(Config.String("WEFT_STORE"))
     ),
-    dryRun: Flag.Boolean("dry-run").pipe(
-      Flag.withDescription("Changes nothing, and shows how far the log reaches"),
-      Flag.withDefault(false)
-    ),
-    allowIncomplete: Flag.Boolean("allow-incomplete").pipe(
-      Flag.withDescription("Accepts a log that is corrupted or was still being copied, up to its first gap"),
-      Flag.withDefault(false)
+    dryRun: toggle("dry-run", "Changes nothing, and shows how far the log reaches"),
+    allowIncomplete: toggle(
+      "allow-incomplete",
+      "Accepts a log that is corrupted or was still being copied, up to its first gap"
     ),
     json
   },

@@ -5,12 +5,13 @@ import * as Option from "effect/Option"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { refuse } from "./common.ts"
+import { optional } from "./flags.ts"
 
 export const postgresSql = Command.make(
   "postgres-sql",
   {
-    schema: Flag.String("schema").pipe(Flag.withDescription("The schema for the tables. Default: weft"), Flag.optional),
-    role: Flag.String("role").pipe(Flag.withDescription("Also grant this role all that a store needs"), Flag.optional)
+    schema: optional(Flag.String("schema"), "The schema for the tables. Default: weft"),
+    role: optional(Flag.String("role"), "Also grant this role all that a store needs")
   },
   Effect.fnUntraced(function* ({ role, schema }) {
     const { migrationSql } = yield* Effect.promise(() => import("@weft/backends/PostgresBackend"))

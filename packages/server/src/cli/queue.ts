@@ -5,7 +5,8 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { fromText, name, open, writable } from "./collections.ts"
-import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "./common.ts"
+import { NothingThere, onStore, showStoreError, target } from "./common.ts"
+import { duration, limit, noteLimit, toggle, withDefault } from "./flags.ts"
 import { printRows, printValue, type Row } from "./output.ts"
 
 const openQueue = (name: string) => open(name, "DQueue", "DPriorityQueue")
@@ -16,7 +17,7 @@ const offer = Command.make(
     ...target,
     name,
     value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
-    priority: Flag.Int("priority").pipe(Flag.withDescription("Only for a priority queue"), Flag.withDefault(0)),
+    priority: withDefault(Flag.Int("priority"), 0, "Only for a priority queue"),
     delay: duration("delay", "Hides the item for this time, such as `5 minutes`")
   },
   Effect.fnUntraced(function* ({ delay, name, priority, value, ...options }) {
@@ -34,7 +35,7 @@ const take = Command.make(
   {
     ...target,
     name,
-    wait: Flag.Boolean("wait").pipe(Flag.withDescription("Waits for an item"), Flag.withDefault(false))
+    wait: toggle("wait", "Waits for an item")
   },
   Effect.fnUntraced(function* ({ json, name, wait, ...options }) {
     const takeAndPrint = Effect.gen(function* () {
@@ -53,10 +54,7 @@ const list = Command.make(
   {
     ...target,
     name,
-    dead: Flag.Boolean("dead").pipe(
-      Flag.withDescription("Lists dead letters: items that failed too often"),
-      Flag.withDefault(false)
-    ),
+    dead: toggle("dead", "Lists dead letters: items that failed too often"),
     limit
   },
   Effect.fnUntraced(function* ({ dead, json, limit, name, ...options }) {

@@ -32,7 +32,8 @@ import * as Monitoring from "../Monitoring.ts"
 import * as Page from "../Page.ts"
 import { readCredentials } from "../serve/credentialFiles.ts"
 import * as StoreServer from "../StoreServer.ts"
-import { announceWait, fileOf, json, refuse, showStoreError, token } from "./common.ts"
+import { announceWait, fileOf, refuse, showStoreError, token } from "./common.ts"
+import { json, optional, toggle, withDefault } from "./flags.ts"
 import { loadModule } from "./userModule.ts"
 
 /** A whole number from 1 on. The server has the default. */
@@ -46,12 +47,7 @@ const setting = (name: string, description: string) =>
 
 /** The path of a file that the server reads again when it changes. */
 const followed = (name: string, description: string) =>
-  Flag.String(name).pipe(
-    Flag.withMetavar("file"),
-    Flag.withDescription(description),
-    Flag.optional,
-    Flag.map(Option.getOrUndefined)
-  )
+  Flag.map(optional(Flag.withMetavar(Flag.String(name), "file"), description), Option.getOrUndefined)
 
 const options = {
   store: Argument.String("store").pipe(
@@ -61,23 +57,19 @@ const options = {
     Argument.withFallbackConfig(Config.String("WEFT_STORE")),
     Argument.withDefault("file:weft.db")
   ),
-  host: Flag.String("host").pipe(
-    Flag.withDescription("Address to listen on. 0.0.0.0: all of this machine, which needs a token or --tls-ca"),
-    Flag.withDefault("127.0.0.1")
+  host: withDefault(
+    Flag.String("host"),
+    "127.0.0.1",
+    "Address to listen on. 0.0.0.0: all of this machine, which needs a token or --tls-ca"
   ),
-  port: Flag.Int("port").pipe(
-    Flag.withDescription("Port to listen on. 0: any free one"),
-    Flag.withDefault(StoreServer.defaultPort)
+  port: withDefault(Flag.Int("port"), StoreServer.defaultPort, "Port to listen on. 0: any free one"),
+  module: optional(
+    Flag.String("module"),
+    "A module that exports collections, locks, tuple spaces and functions. The port offers only them, also over WebSockets"
   ),
-  module: Flag.String("module").pipe(
-    Flag.withDescription(
-      "A module that exports collections, locks, tuple spaces and functions. The port offers only them, also over WebSockets"
-    ),
-    Flag.optional
-  ),
-  rawStore: Flag.Boolean("raw-store").pipe(
-    Flag.withDescription("With --module: offers the whole store and the web page to all, not only to administrators"),
-    Flag.withDefault(false)
+  rawStore: toggle(
+    "raw-store",
+    "With --module: offers the whole store and the web page to all, not only to administrators"
   ),
   origins: Flag.String("origin").pipe(
     Flag.withDescription(
@@ -92,22 +84,10 @@ const options = {
   cert: followed("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
   key: followed("tls-key", "The key of the certificate, as PEM"),
   ca: followed("tls-ca", "The authorities that sign the certificates of clients, as PEM. Others are refused"),
-  admin: Flag.String("admin").pipe(
-    Flag.withDescription("Common name in the administrator's certificate. All others are users"),
-    Flag.optional
-  ),
-  audit: Flag.Boolean("audit").pipe(
-    Flag.withDescription("Records who changes what, in the collection weft.audit"),
-    Flag.withDefault(false)
-  ),
-  allowAnyone: Flag.Boolean("allow-anyone").pipe(
-    Flag.withDescription("Listens beyond this machine without tokens or client certificates"),
-    Flag.withDefault(false)
-  ),
-  maxConnections: Flag.Int("max-connections").pipe(
-    Flag.withDescription("Connections that may be open at once"),
-    Flag.withDefault(1024)
-  ),
+  admin: optional(Flag.String("admin"), "Common name in the administrator's certificate. All others are users"),
+  audit: toggle("audit", "Records who changes what, in the collection weft.audit"),
+  allowAnyone: toggle("allow-anyone", "Listens beyond this machine without tokens or client certificates"),
+  maxConnections: withDefault(Flag.Int("max-connections"), 1024, "Connections that may be open at once"),
   maxCalls: setting("max-calls", "Calls that each connection may have in flight. Default 10,000"),
   maxQueueMillis: setting("max-queue-millis", "Time that a call may wait under overload. Default 500"),
   maxQueueBytes: setting("max-queue-bytes", "Bytes of calls that each connection may have in flight. Default 64 MiB"),
@@ -118,24 +98,20 @@ const options = {
     "failover-millis",
     "Time in which clients go on at another server if this one fails. Default: failoverMillis of a Raft store, or 2,000"
   ),
-  httpPort: Flag.Int("http-port").pipe(
-    Flag.withDescription(
-      `Serves a web page, /healthz, /readyz, /metrics and /traces there, such as ${Monitoring.defaultPort}`
-    ),
-    Flag.optional
+  httpPort: optional(
+    Flag.Int("http-port"),
+    `Serves a web page, /healthz, /readyz, /metrics and /traces there, such as ${Monitoring.defaultPort}`
   ),
-  httpHost: Flag.String("http-host").pipe(
-    Flag.withDescription("Address of the HTTP port. Whoever reaches it gets the responses"),
-    Flag.withDefault("127.0.0.1")
+  httpHost: withDefault(
+    Flag.String("http-host"),
+    "127.0.0.1",
+    "Address of the HTTP port. Whoever reaches it gets the responses"
   ),
   names: Flag.String("http-name").pipe(
     Flag.withDescription("A host name under which browsers reach the web page. IP addresses and localhost always work"),
     Flag.atLeast(0)
   ),
-  traces: Flag.Boolean("traces").pipe(
-    Flag.withDescription("Records a span for each call. This takes up to half of the server's speed"),
-    Flag.withDefault(false)
-  ),
+  traces: toggle("traces", "Records a span for each call. This takes up to half of the server's speed"),
   json
 } satisfies Record<Exclude<keyof StoreServer.OptionsWithCollections, "tls" | "updates">, unknown> &
   Record<string, unknown>

@@ -25,15 +25,13 @@ import {
   credentials,
   fileOf,
   inEnvironment,
-  json,
-  limit,
-  noteLimit,
   onStore,
   ownServer,
   Server,
   showStoreError,
   target
 } from "./common.ts"
+import { json, limit, noteLimit } from "./flags.ts"
 import { printRows } from "./output.ts"
 
 /** On the machine of a server, this may name the store that it serves. */

@@ -10,7 +10,8 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { isName, parseTokenFile } from "../auth/tokenFile.ts"
 import * as Tokens from "../auth/Tokens.ts"
-import { json, NothingThere, refuse, token as givenToken } from "./common.ts"
+import { NothingThere, refuse, token as givenToken } from "./common.ts"
+import { json, optional, toggle } from "./flags.ts"
 import { printRows } from "./output.ts"
 
 const file = Flag.String("file").pipe(
@@ -83,8 +84,8 @@ const revoke = Command.make(
   "revoke",
   {
     name: Argument.String("name").pipe(Argument.withDescription("The user")),
-    id: Flag.String("id").pipe(Flag.withDescription("Only this token, as `weft token list` names it"), Flag.optional),
-    old: Flag.Boolean("old").pipe(Flag.withDescription("All tokens but the newest"), Flag.withDefault(false)),
+    id: optional(Flag.String("id"), "Only this token, as `weft token list` names it"),
+    old: toggle("old", "All tokens but the newest"),
     file
   },
   Effect.fnUntraced(function* ({ file, id, name, old }) {

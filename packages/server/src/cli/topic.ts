@@ -7,6 +7,7 @@ import * as Flag from "effect/cli/Flag"
 import { subscriptionsOf } from "../admin/status.ts"
 import { fromText, name, open, writable } from "./collections.ts"
 import { onStore, showStoreError, target } from "./common.ts"
+import { withDefault } from "./flags.ts"
 import { printLine, printRows } from "./output.ts"
 
 const publish = Command.make(
@@ -26,10 +27,7 @@ const watch = Command.make(
   {
     ...target,
     name,
-    last: Flag.Int("last").pipe(
-      Flag.withDescription("Begins with this many messages that are there already"),
-      Flag.withDefault(0)
-    )
+    last: withDefault(Flag.Int("last"), 0, "Begins with this many messages that are there already")
   },
   Effect.fnUntraced(function* ({ json, last, name, ...options }) {
     const follow = Effect.gen(function* () {

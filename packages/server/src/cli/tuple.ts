@@ -4,11 +4,11 @@ import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
-import * as Flag from "effect/cli/Flag"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { fromText, name, parse, readable, toJson } from "./collections.ts"
 import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
+import { toggle } from "./flags.ts"
 import { printLine } from "./output.ts"
 
 /** Opens a space by its stored Schema, without the predicates of its applications. */
@@ -55,7 +55,7 @@ const take = Command.make(
     ...target,
     name,
     template,
-    wait: Flag.Boolean("wait").pipe(Flag.withDescription("Waits for a tuple"), Flag.withDefault(false))
+    wait: toggle("wait", "Waits for a tuple")
   },
   Effect.fnUntraced(function* ({ json, name, template, wait, ...options }) {
     const takeAndPrint = Effect.gen(function* () {

@@ -12,7 +12,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { dateOf } from "../../admin/columns.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { duration, limit, noteLimit, optional, toggle, withDefault } from "../flags.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 import { removeAll, result, retryAll } from "./finished.ts"
 import { queues, show, watch } from "./inspect.ts"
@@ -40,31 +41,21 @@ const add = Command.make(
       Argument.withDescription("JSON, or a string. Several values are added as jobs together"),
       Argument.atLeast(1)
     ),
-    id: Flag.String("id").pipe(
-      Flag.withDescription(
-        "The name of the job. If one of this name waits, --on-duplicate decides. If one runs, this one runs after it"
-      ),
-      Flag.optional
+    id: optional(
+      Flag.String("id"),
+      "The name of the job. If one of this name waits, --on-duplicate decides. If one runs, this one runs after it"
     ),
-    onDuplicate: Flag.Literals("on-duplicate", JobSchemas.OnDuplicate.literals).pipe(
-      Flag.withDescription("Whether a job that waits keeps its value, gets this one, or also this delay"),
-      Flag.withDefault("keep")
+    onDuplicate: withDefault(
+      Flag.Literals("on-duplicate", JobSchemas.OnDuplicate.literals),
+      "keep",
+      "Whether a job that waits keeps its value, gets this one, or also this delay"
     ),
-    maxAttempts: Flag.Int("max-attempts").pipe(
-      Flag.withDescription("The job is dead after this many failures"),
-      Flag.optional
-    ),
+    maxAttempts: optional(Flag.Int("max-attempts"), "The job is dead after this many failures"),
     keepResult: duration("keep-result", "How long `weft job result` answers after the job has completed"),
-    priority: Flag.Int("priority").pipe(
-      Flag.withDescription("Jobs with a lower number start first"),
-      Flag.withDefault(0)
-    ),
+    priority: withDefault(Flag.Int("priority"), 0, "Jobs with a lower number start first"),
     delay: duration("delay", "Starts the job after this time, such as `5 minutes`"),
     timeout: duration("timeout", "Interrupts its handler after this time, such as `30 seconds`"),
-    group: Flag.String("group").pipe(
-      Flag.withDescription("Runs the job after the others with this key"),
-      Flag.optional
-    ),
+    group: optional(Flag.String("group"), "Runs the job after the others with this key"),
     children: Flag.String("child").pipe(
       Flag.withDescription("Starts the job after this one, given as QUEUE/ID. Repeat it for each child"),
       Flag.atLeast(0)
@@ -102,9 +93,9 @@ const list = Command.make(
   {
     ...target,
     name,
-    state: Flag.Literals("state", states).pipe(
-      Flag.withDescription("Lists the jobs in this state. Without it, shows how many there are in each"),
-      Flag.optional
+    state: optional(
+      Flag.Literals("state", states),
+      "Lists the jobs in this state. Without it, shows how many there are in each"
     ),
     limit
   },
@@ -188,10 +179,7 @@ const limits = Command.make(
     maxActive: limitFlag("max-active", "Most jobs that are active at the same time"),
     rate: limitFlag("rate", "Most jobs that start within the time of --per"),
     per: duration("per", "The period of --rate. Default: 1 second"),
-    reset: Flag.Boolean("reset").pipe(
-      Flag.withDescription("Goes back to the options of the application, for the limits that you don't give"),
-      Flag.withDefault(false)
-    )
+    reset: toggle("reset", "Goes back to the options of the application, for the limits that you don't give")
   },
   ({ maxActive, per, rate, reset, ...options }) =>
     control(options, (queue) =>

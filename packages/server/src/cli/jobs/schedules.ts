@@ -13,7 +13,8 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import { dateOf } from "../../admin/columns.ts"
 import { textOfTimes } from "../../admin/jobs.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { limit, noteLimit, onStore, showStoreError, target } from "../common.ts"
+import { onStore, showStoreError, target } from "../common.ts"
+import { limit, noteLimit, optional, withDefault } from "../flags.ts"
 import { printRows, type Row } from "../output.ts"
 
 const timesOf = (text: string, zone: string) => {
@@ -29,7 +30,7 @@ const timesOf = (text: string, zone: string) => {
 }
 
 const date = (flag: string, description: string) =>
-  Flag.String(flag).pipe(Flag.withDescription(description), Flag.optional, Flag.map(Option.getOrUndefined))
+  Flag.map(optional(Flag.String(flag), description), Option.getOrUndefined)
 
 export const repeat = Command.make(
   "repeat",
@@ -39,12 +40,13 @@ export const repeat = Command.make(
     id: Argument.String("id"),
     times: Argument.String("times").pipe(Argument.withDescription("Such as `0 7 * * *` or `5 minutes`")),
     value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
-    zone: Flag.String("zone").pipe(Flag.withDescription("The time zone of a cron expression"), Flag.withDefault("UTC")),
+    zone: withDefault(Flag.String("zone"), "UTC", "The time zone of a cron expression"),
     start: date("start", "The earliest time, such as 2030-01-31T07:00Z"),
     end: date("end", "The latest time"),
-    overlap: Flag.Literals("overlap", JobSchemas.Overlap.literals).pipe(
-      Flag.withDescription("Whether a time is skipped while the last job is not done"),
-      Flag.withDefault("skip")
+    overlap: withDefault(
+      Flag.Literals("overlap", JobSchemas.Overlap.literals),
+      "skip",
+      "Whether a time is skipped while the last job is not done"
     )
   },
   ({ end, id, name, overlap, start, times, value, zone, ...options }) => {

@@ -1,0 +1,38 @@
+/** The kinds of flags that the commands of `weft` have, and the flags `--json` and `--limit`. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Flag from "effect/cli/Flag"
+
+export const optional = <A>(flag: Flag.Flag<A>, description: string) =>
+  flag.pipe(Flag.withDescription(description), Flag.optional)
+
+export const withDefault = <A>(flag: Flag.Flag<A>, fallback: NoInfer<A>, description: string): Flag.Flag<A> =>
+  flag.pipe(Flag.withDescription(description), Flag.withDefault(fallback))
+
+/** A flag without a value. It is off unless it is given. */
+export const toggle = (name: string, description: string) => withDefault(Flag.Boolean(name), false, description)
+
+export const json = toggle("json", "Prints JSON to stdout, one object per line")
+
+/** A time such as `5 minutes`. */
+export const duration = (name: string, description: string) =>
+  optional(Flag.withSchema(Flag.String(name), Schema.DurationFromString), description)
+
+/** A whole number from 1 on. */
+export const whole = (name: string, description: string, fallback: number, most: number) =>
+  Flag.Int(name).pipe(
+    Flag.withSchema(Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: most }))),
+    Flag.withDescription(description),
+    Flag.withDefault(fallback)
+  )
+
+const defaultLimit = 100
+
+export const limit = withDefault(Flag.Int("limit"), defaultLimit, "Handles at most this many")
+
+/** Tells people who gave no limit that there may be more. */
+export const noteLimit = (limit: number, count: number): Effect.Effect<void> =>
+  limit === defaultLimit && count === limit
+    ? Console.error(`Stopped after ${limit}. If there are more, add --limit.`)
+    : Effect.void
