@@ -158,6 +158,10 @@ export const showStoreError = <A, E, R>(self: Effect.Effect<A, E | StoreError, R
     (error) => Effect.fail(new CliError.UserError({ cause: error, userMessage: escaped(messageOf(error)) }))
   )
 
+/** Ends the `Effect.fnUntraced` of a command that needs its store from beginning to end. */
+export const inStore = <A, E, R>(self: Effect.Effect<A, E | StoreError, R>, options: Target) =>
+  showStoreError(onStore(options, self))
+
 /** What was asked for is not there: a key, an item, a job. The exit code is 2. */
 export class NothingThere extends Schema.TaggedError<NothingThere>()("NothingThere", { message: Schema.String }) {
   override readonly [Runtime.errorExitCode] = 2

@@ -3,6 +3,7 @@ import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Flag from "effect/cli/Flag"
+import { printRows, type Row } from "./output.ts"
 
 export const optional = <A>(flag: Flag.Flag<A>, description: string) =>
   flag.pipe(Flag.withDescription(description), Flag.optional)
@@ -36,3 +37,7 @@ export const noteLimit = (limit: number, count: number): Effect.Effect<void> =>
   limit === defaultLimit && count === limit
     ? Console.error(`Stopped after ${limit}. If there are more, add --limit.`)
     : Effect.void
+
+/** Prints the rows that `--limit` has cut. */
+export const printPage = (isJson: boolean, rows: ReadonlyArray<Row>, limit: number): Effect.Effect<void> =>
+  Effect.andThen(printRows(isJson, rows), noteLimit(limit, rows.length))

@@ -13,8 +13,8 @@ import type { Part } from "@weft/domain/Key"
 import { findEntries } from "../admin/maps.ts"
 import { Entry, rights } from "../auth/Rights.ts"
 import { fromText, name, open, toJson, writable } from "./collections.ts"
-import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
-import { duration, limit, noteLimit, optional, toggle } from "./flags.ts"
+import { inStore, NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
+import { duration, limit, optional, printPage, toggle } from "./flags.ts"
 import { printRows, printValue, type Row, textOf } from "./output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
@@ -22,16 +22,12 @@ const key = Argument.String("key").pipe(Argument.withDescription("A string, or J
 export const get = Command.make(
   "get",
   { ...target, name, key },
-  Effect.fnUntraced(function* ({ json, key, name, ...options }) {
-    const read = Effect.gen(function* () {
-      const map = yield* open(name, "DMap")
-      const value = yield* map.handle.get(yield* fromText("key", map.key, key))
-      return Option.map(value, (value) => map.toJson(value))
-    })
-    const value = yield* onStore(options, read)
+  Effect.fnUntraced(function* ({ json, key, name }) {
+    const map = yield* open(name, "DMap")
+    const value = yield* map.handle.get(yield* fromText("key", map.key, key))
     if (Option.isNone(value)) return yield* new NothingThere({ message: `${name} has no key ${key}.` })
-    yield* printValue(json, value.value)
-  }, showStoreError)
+    yield* printValue(json, map.toJson(value.value))
+  }, inStore)
 ).pipe(Command.withDescription("Prints the value of a key"))
 
 /** The map that the option --create makes: one for strings and JSON, or that of the rights of a server's users. */
@@ -64,33 +60,27 @@ export const set = Command.make(
     ),
     create: toggle("create", "Makes the map if there is none. Its keys are strings, its values JSON")
   },
-  Effect.fnUntraced(function* ({ create, key, name, timeToLive, value, ...options }) {
-    const write = Effect.gen(function* () {
-      const isNew = create && Option.isNone(yield* Catalog.get(name))
-      const map = isNew ? newMap(name) : yield* Effect.flatMap(open(name, "DMap"), writable)
-      const at = yield* fromText("key", map.key, key)
-      const next = yield* fromText("value", map.value, value)
-      const indexes = yield* checkIndexes(map.handle)
-      // Not `set`, because only the map's application knows its default time to live. This keeps the expiry time of the
-      // entry.
-      yield* map.handle.modifyAt(at, () => Option.some(next), { timeToLive: Option.getOrUndefined(timeToLive) })
-      for (const index of indexes) yield* Console.error(`The next process that reads the index ${index} updates it.`)
-    })
-    yield* onStore({ ...options, create }, write)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ create, key, name, timeToLive, value }) {
+    const isNew = create && Option.isNone(yield* Catalog.get(name))
+    const map = isNew ? newMap(name) : yield* Effect.flatMap(open(name, "DMap"), writable)
+    const at = yield* fromText("key", map.key, key)
+    const next = yield* fromText("value", map.value, value)
+    const indexes = yield* checkIndexes(map.handle)
+    // Not `set`, because only the map's application knows its default time to live. This keeps the expiry time of the
+    // entry.
+    yield* map.handle.modifyAt(at, () => Option.some(next), { timeToLive: Option.getOrUndefined(timeToLive) })
+    for (const index of indexes) yield* Console.error(`The next process that reads the index ${index} updates it.`)
+  }, inStore)
 ).pipe(Command.withDescription("Sets the value of a key"))
 
 export const remove = Command.make(
   "delete",
   { ...target, name, keys: key.pipe(Argument.atLeast(1)) },
-  Effect.fnUntraced(function* ({ keys, name, ...options }) {
-    const write = Effect.gen(function* () {
-      const { handle, key } = yield* open(name, "DMap")
-      return yield* handle.removeMany(yield* Effect.forEach(keys, (each) => fromText("key", key, each)))
-    })
-    if ((yield* onStore(options, write)) === 0)
-      return yield* new NothingThere({ message: `${name} had none of these.` })
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ keys, name }) {
+    const { handle, key } = yield* open(name, "DMap")
+    const removed = yield* handle.removeMany(yield* Effect.forEach(keys, (each) => fromText("key", key, each)))
+    if (removed === 0) return yield* new NothingThere({ message: `${name} had none of these.` })
+  }, inStore)
 ).pipe(Command.withDescription("Deletes keys, all in one transaction"))
 
 const keyFlag = (name: string, description: string) =>
@@ -117,41 +107,34 @@ export const range = Command.make(
     limit,
     reverse: toggle("reverse", "Starts at the highest key")
   },
-  Effect.fnUntraced(function* ({ after, from, json, limit, name, prefix, reverse, until, ...options }) {
-    const read = Effect.gen(function* () {
-      const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
-      const [first, last, end] = yield* Effect.forEach([from, after, until], (text) =>
-        Option.isNone(text) ? Effect.undefined : fromText("key", key, text.value)
-      )
-      const beginning = Option.isNone(prefix) ? undefined : yield* prefixOf(key!, prefix.value)
-      const entries = yield* handle.entries({ from: first, after: last, until: end, prefix: beginning, limit, reverse })
-      return entries.map(([at, value]): Row => ({ key: toJson(key, at), value: valueJson(value) }))
-    })
-    const rows = yield* onStore(options, read)
-    yield* printRows(json, rows)
-    yield* noteLimit(limit, rows.length)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ after, from, json, limit, name, prefix, reverse, until }) {
+    const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
+    const [first, last, end] = yield* Effect.forEach([from, after, until], (text) =>
+      Option.isNone(text) ? Effect.undefined : fromText("key", key, text.value)
+    )
+    const beginning = Option.isNone(prefix) ? undefined : yield* prefixOf(key!, prefix.value)
+    const entries = yield* handle.entries({ from: first, after: last, until: end, prefix: beginning, limit, reverse })
+    const rows = entries.map(([at, value]): Row => ({ key: toJson(key, at), value: valueJson(value) }))
+    yield* printPage(json, rows, limit)
+  }, inStore)
 ).pipe(Command.withDescription("Prints entries in the order of their keys"))
 
 export const watch = Command.make(
   "watch",
   { ...target, name },
-  Effect.fnUntraced(function* ({ json, name, ...options }) {
-    const follow = Effect.gen(function* () {
-      const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
-      yield* Stream.runForEach(handle.changes(), (change) => {
-        if (change._tag === "Gap")
-          return Console.error("The store has forgotten some changes. `weft range` shows the present entries.")
-        const { _tag: what, version } = change
-        const at = change.key === undefined ? undefined : toJson(key, change.key)
-        const value = "value" in change ? valueJson(change.value) : undefined
-        return json
-          ? Console.log(JSON.stringify({ change: what, key: at, value, version }))
-          : Console.log([what.toLowerCase().padEnd(8), ...[at, value].map(textOf)].join(" ").trimEnd())
-      })
+  Effect.fnUntraced(function* ({ json, name }) {
+    const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
+    yield* Stream.runForEach(handle.changes(), (change) => {
+      if (change._tag === "Gap")
+        return Console.error("The store has forgotten some changes. `weft range` shows the present entries.")
+      const { _tag: what, version } = change
+      const at = change.key === undefined ? undefined : toJson(key, change.key)
+      const value = "value" in change ? valueJson(change.value) : undefined
+      return json
+        ? Console.log(JSON.stringify({ change: what, key: at, value, version }))
+        : Console.log([what.toLowerCase().padEnd(8), ...[at, value].map(textOf)].join(" ").trimEnd())
     })
-    yield* onStore(options, follow)
-  }, showStoreError)
+  }, inStore)
 ).pipe(Command.withDescription("Prints each change as it happens. Ctrl-C ends it"))
 
 export const indexes = Command.make(
@@ -165,12 +148,10 @@ export const indexes = Command.make(
       Flag.optional
     )
   },
-  Effect.fnUntraced(function* ({ drop, json, name, ...options }) {
+  Effect.fnUntraced(function* ({ drop, json, name }) {
     const id = Option.getOrUndefined(drop)
-    const run = Effect.flatMap(open(name, "DMap"), ({ handle }) =>
-      id === undefined ? DMap.storedIndexes(handle) : DMap.dropUnusedIndexes(handle, { id })
-    )
-    const found = yield* onStore(options, run)
+    const { handle } = yield* open(name, "DMap")
+    const found = yield* id === undefined ? DMap.storedIndexes(handle) : DMap.dropUnusedIndexes(handle, { id })
     if (id !== undefined && found.length === 0)
       return yield* new NothingThere({ message: `${name} has no index ${id}.` })
     const rows = found.map(({ isUnique, state, ...index }): Row => ({
@@ -181,7 +162,7 @@ export const indexes = Command.make(
       state: id === undefined ? state : "dropped"
     }))
     yield* printRows(json, rows)
-  }, showStoreError)
+  }, inStore)
 ).pipe(Command.withDescription("Lists the indexes of a map, or removes one"))
 
 export const find = Command.make(

@@ -5,8 +5,8 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { fromText, name, open, writable } from "./collections.ts"
-import { NothingThere, onStore, showStoreError, target } from "./common.ts"
-import { duration, limit, noteLimit, toggle, withDefault } from "./flags.ts"
+import { inStore, NothingThere, onStore, showStoreError, target } from "./common.ts"
+import { duration, limit, noteLimit, printPage, toggle, withDefault } from "./flags.ts"
 import { printRows, printValue, type Row } from "./output.ts"
 
 const openQueue = (name: string) => open(name, "DQueue", "DPriorityQueue")
@@ -20,14 +20,11 @@ const offer = Command.make(
     priority: withDefault(Flag.Int("priority"), 0, "Only for a priority queue"),
     delay: duration("delay", "Hides the item for this time, such as `5 minutes`")
   },
-  Effect.fnUntraced(function* ({ delay, name, priority, value, ...options }) {
-    const write = Effect.gen(function* () {
-      const { handle, value: schema } = yield* Effect.flatMap(openQueue(name), writable)
-      const item: unknown = yield* fromText("value", schema, value)
-      yield* handle.offer(item, { delay: Option.getOrUndefined(delay), priority })
-    })
-    yield* onStore(options, write)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ delay, name, priority, value }) {
+    const { handle, value: schema } = yield* Effect.flatMap(openQueue(name), writable)
+    const item: unknown = yield* fromText("value", schema, value)
+    yield* handle.offer(item, { delay: Option.getOrUndefined(delay), priority })
+  }, inStore)
 ).pipe(Command.withDescription("Adds an item, even to a queue that is full: only its applications know the capacity"))
 
 const take = Command.make(
@@ -37,16 +34,13 @@ const take = Command.make(
     name,
     wait: toggle("wait", "Waits for an item")
   },
-  Effect.fnUntraced(function* ({ json, name, wait, ...options }) {
-    const takeAndPrint = Effect.gen(function* () {
-      const { handle, toJson } = yield* openQueue(name)
-      const item: Option.Option<unknown> = yield* wait ? Effect.asSome(handle.take) : handle.poll
-      if (Option.isNone(item)) return yield* new NothingThere({ message: `${name} is empty.` })
-      // Before the store closes, which may take long. An interruption would lose the item.
-      yield* printValue(json, toJson(item.value))
-    })
-    yield* onStore(options, takeAndPrint)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, name, wait }) {
+    const { handle, toJson } = yield* openQueue(name)
+    const item: Option.Option<unknown> = yield* wait ? Effect.asSome(handle.take) : handle.poll
+    if (Option.isNone(item)) return yield* new NothingThere({ message: `${name} is empty.` })
+    // Before the store closes, which may take long. An interruption would lose the item.
+    yield* printValue(json, toJson(item.value))
+  }, inStore)
 ).pipe(Command.withDescription("Removes the next item and prints it"))
 
 const list = Command.make(
@@ -57,20 +51,17 @@ const list = Command.make(
     dead: toggle("dead", "Lists dead letters: items that failed too often"),
     limit
   },
-  Effect.fnUntraced(function* ({ dead, json, limit, name, ...options }) {
-    const read = Effect.gen(function* () {
-      const { handle, toJson } = yield* openQueue(name)
-      if (!dead) return (yield* handle.values({ limit })).map((value): Row => ({ value: toJson(value) }))
-      return (yield* handle.deadLetters({ limit })).map(({ deliveries, failure, value }): Row => ({
-        deliveries,
-        failure,
-        value: Option.getOrUndefined(Option.map(value, toJson))
-      }))
-    })
-    const rows = yield* onStore(options, read)
-    yield* printRows(json, rows)
-    yield* noteLimit(limit, rows.length)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ dead, json, limit, name }) {
+    const { handle, toJson } = yield* openQueue(name)
+    const rows = dead
+      ? (yield* handle.deadLetters({ limit })).map(({ deliveries, failure, value }): Row => ({
+          deliveries,
+          failure,
+          value: Option.getOrUndefined(Option.map(value, toJson))
+        }))
+      : (yield* handle.values({ limit })).map((value): Row => ({ value: toJson(value) }))
+    yield* printPage(json, rows, limit)
+  }, inStore)
 ).pipe(Command.withDescription("Prints the items that wait, without taking them"))
 
 const retry = Command.make(

@@ -25,13 +25,14 @@ import {
   credentials,
   fileOf,
   inEnvironment,
+  inStore,
   onStore,
   ownServer,
   Server,
   showStoreError,
   target
 } from "./common.ts"
-import { json, limit, noteLimit } from "./flags.ts"
+import { json, limit, printPage } from "./flags.ts"
 import { printRows } from "./output.ts"
 
 /** On the machine of a server, this may name the store that it serves. */
@@ -127,9 +128,7 @@ export const problems = Command.make(
 export const clients = Command.make(
   "clients",
   { ...target, limit },
-  Effect.fnUntraced(function* ({ json, limit, ...options }) {
-    const found = yield* onStore(options, Processes.clients(administrator, limit))
-    yield* printRows(json, found.clients)
-    yield* noteLimit(limit, found.clients.length)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, limit }) {
+    yield* printPage(json, (yield* Processes.clients(administrator, limit)).clients, limit)
+  }, inStore)
 ).pipe(Command.withDescription("Prints the processes that run jobs, take items or hold locks"))

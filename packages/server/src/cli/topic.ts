@@ -6,20 +6,17 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { subscriptionsOf } from "../admin/status.ts"
 import { fromText, name, open, writable } from "./collections.ts"
-import { onStore, showStoreError, target } from "./common.ts"
+import { inStore, target } from "./common.ts"
 import { withDefault } from "./flags.ts"
 import { printLine, printRows } from "./output.ts"
 
 const publish = Command.make(
   "publish",
   { ...target, name, value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")) },
-  Effect.fnUntraced(function* ({ name, value, ...options }) {
-    const write = Effect.gen(function* () {
-      const { handle, value: schema } = yield* Effect.flatMap(open(name, "DTopic"), writable)
-      yield* handle.publish(yield* fromText("value", schema, value))
-    })
-    yield* onStore(options, write)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ name, value }) {
+    const { handle, value: schema } = yield* Effect.flatMap(open(name, "DTopic"), writable)
+    yield* handle.publish(yield* fromText("value", schema, value))
+  }, inStore)
 ).pipe(Command.withDescription("Publishes a message"))
 
 const watch = Command.make(
@@ -29,22 +26,18 @@ const watch = Command.make(
     name,
     last: withDefault(Flag.Int("last"), 0, "Begins with this many messages that are there already")
   },
-  Effect.fnUntraced(function* ({ json, last, name, ...options }) {
-    const follow = Effect.gen(function* () {
-      const { handle, toJson } = yield* open(name, "DTopic")
-      yield* Stream.runForEach(handle.messages({ from: { last } }), ({ value }) => printLine(json, toJson(value)))
-    })
-    yield* onStore(options, follow)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, last, name }) {
+    const { handle, toJson } = yield* open(name, "DTopic")
+    yield* Stream.runForEach(handle.messages({ from: { last } }), ({ value }) => printLine(json, toJson(value)))
+  }, inStore)
 ).pipe(Command.withDescription("Prints each message as it is published. Ctrl-C ends it"))
 
 const lag = Command.make(
   "lag",
   { ...target, name },
-  Effect.fnUntraced(function* ({ json, name, ...options }) {
-    const read = Effect.flatMap(open(name, "DTopic"), (entry) => subscriptionsOf(entry))
-    yield* printRows(json, yield* onStore(options, read))
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, name }) {
+    yield* printRows(json, yield* subscriptionsOf(yield* open(name, "DTopic")))
+  }, inStore)
 ).pipe(Command.withDescription("Prints how far each subscription is behind"))
 
 export const topic = Command.make("topic").pipe(

@@ -7,7 +7,7 @@ import * as Command from "effect/cli/Command"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { fromText, name, parse, readable, toJson } from "./collections.ts"
-import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
+import { inStore, NothingThere, refuse, target } from "./common.ts"
 import { toggle } from "./flags.ts"
 import { printLine } from "./output.ts"
 
@@ -36,13 +36,10 @@ const jsonTextOf = (field: string): string => (parse(field) === field ? JSON.str
 const out = Command.make(
   "out",
   { ...target, name, fields: fields("The values of the tuple, each as JSON or a string") },
-  Effect.fnUntraced(function* ({ name, fields, ...options }) {
-    const write = Effect.gen(function* () {
-      const { space, tuple } = yield* open(name)
-      yield* space.out(yield* fromText("tuple", tuple, `[${fields.map(jsonTextOf).join()}]`))
-    })
-    yield* onStore(options, write)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ name, fields }) {
+    const { space, tuple } = yield* open(name)
+    yield* space.out(yield* fromText("tuple", tuple, `[${fields.map(jsonTextOf).join()}]`))
+  }, inStore)
 ).pipe(Command.withDescription("Puts a tuple into a space"))
 
 const template = fields("What a tuple must have in each field. _ stands for any value")
@@ -57,30 +54,23 @@ const take = Command.make(
     template,
     wait: toggle("wait", "Waits for a tuple")
   },
-  Effect.fnUntraced(function* ({ json, name, template, wait, ...options }) {
-    const takeAndPrint = Effect.gen(function* () {
-      const { space, tuple } = yield* open(name)
-      const asked = yield* templateOf(template)
-      const found: Option.Option<unknown> = yield* wait ? Effect.asSome(space.take(asked)) : space.takeIfPresent(asked)
-      if (Option.isNone(found)) return yield* new NothingThere({ message: `${name} has no such tuple.` })
-      // Before the store closes, which may take long. An interruption would lose the tuple.
-      yield* printLine(json, toJson(tuple, found.value))
-    })
-    yield* onStore(options, takeAndPrint)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, name, template, wait }) {
+    const { space, tuple } = yield* open(name)
+    const asked = yield* templateOf(template)
+    const found: Option.Option<unknown> = yield* wait ? Effect.asSome(space.take(asked)) : space.takeIfPresent(asked)
+    if (Option.isNone(found)) return yield* new NothingThere({ message: `${name} has no such tuple.` })
+    // Before the store closes, which may take long. An interruption would lose the tuple.
+    yield* printLine(json, toJson(tuple, found.value))
+  }, inStore)
 ).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it"))
 
 const read = Command.make(
   "read",
   { ...target, name, template },
-  Effect.fnUntraced(function* ({ json, name, template, ...options }) {
-    const read = Effect.gen(function* () {
-      const { space, tuple } = yield* open(name)
-      return (yield* space.readAll(yield* templateOf(template))).map((found) => toJson(tuple, found))
-    })
-    const found = yield* onStore(options, read)
-    yield* Effect.forEach(found, (tuple) => printLine(json, tuple), { discard: true })
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, name, template }) {
+    const { space, tuple } = yield* open(name)
+    for (const found of yield* space.readAll(yield* templateOf(template))) yield* printLine(json, toJson(tuple, found))
+  }, inStore)
 ).pipe(Command.withDescription("Prints all tuples that match, oldest first"))
 
 export const tuple = Command.make("tuple").pipe(

@@ -5,19 +5,19 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { JobSchemas } from "@weft/domain/internal/client"
 import { name, open } from "../collections.ts"
-import { NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
 import { printValue } from "../output.ts"
 
 export const result = Command.make(
   "result",
   { ...target, name, id: Argument.String("id") },
-  Effect.fnUntraced(function* ({ id, json, name, ...options }) {
-    const wait = Effect.flatMap(open(name, "DJobs"), ({ handle }) => handle.awaitResult(id))
-    const found = yield* Effect.catchTag(onStore(options, wait), "NoJobResult", ({ message }) =>
+  Effect.fnUntraced(function* ({ id, json, name }) {
+    const { handle } = yield* open(name, "DJobs")
+    const found = yield* Effect.catchTag(handle.awaitResult(id), "NoJobResult", ({ message }) =>
       Effect.fail(new NothingThere({ message }))
     )
     yield* printValue(json, found ?? null)
-  }, showStoreError)
+  }, inStore)
 ).pipe(Command.withDescription("Waits until a job is done, and prints its result"))
 
 const commandForAll = (command: string, method: "retryAll" | "removeAll", description: string) =>

@@ -12,27 +12,23 @@ import { dateOf } from "../../admin/columns.ts"
 import { summaryOf } from "../../admin/jobs.ts"
 import { administrator } from "../../admin/Viewer.ts"
 import { name, open, readable } from "../collections.ts"
-import { NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
 import { printRows, printValue, textOf } from "../output.ts"
 
 export const queues = Command.make(
   "queues",
   target,
-  Effect.fnUntraced(function* ({ json, ...options }) {
-    const read = Effect.flatMap(readable, (entries) =>
-      Effect.forEach(
-        entries.filter((entry) => entry.kind === "DJobs"),
-        (entry) => summaryOf(administrator, entry)
-      )
-    )
-    const rows = (yield* onStore(options, read)).map(({ counts, isPaused, name, oldestAgeMillis }) => ({
+  Effect.fnUntraced(function* ({ json }) {
+    const entries = (yield* readable).filter((entry) => entry.kind === "DJobs")
+    const summaries = yield* Effect.forEach(entries, (entry) => summaryOf(administrator, entry))
+    const rows = summaries.map(({ counts, isPaused, name, oldestAgeMillis }) => ({
       name,
       ...counts,
       oldestAgeMillis,
       paused: isPaused
     }))
     yield* printRows(json, rows)
-  }, showStoreError)
+  }, inStore)
 ).pipe(Command.withDescription("Prints all job queues, with the number of jobs in each state"))
 
 export const show = Command.make(
@@ -87,10 +83,8 @@ const lineOf = (event: DJobs.JobEvent | Changes.Gap): string => {
 export const watch = Command.make(
   "watch",
   { ...target, name },
-  Effect.fnUntraced(function* ({ json, name, ...options }) {
-    const follow = Effect.flatMap(open(name, "DJobs"), ({ handle }) =>
-      Stream.runForEach(handle.events(), (event) => Console.log(json ? JSON.stringify(event) : lineOf(event)))
-    )
-    yield* onStore(options, follow)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, name }) {
+    const { handle } = yield* open(name, "DJobs")
+    yield* Stream.runForEach(handle.events(), (event) => Console.log(json ? JSON.stringify(event) : lineOf(event)))
+  }, inStore)
 ).pipe(Command.withDescription("Prints what happens to jobs, as it happens. Ctrl-C ends it"))

@@ -12,8 +12,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { dateOf } from "../../admin/columns.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { NothingThere, onStore, showStoreError, target } from "../common.ts"
-import { duration, limit, noteLimit, optional, toggle, withDefault } from "../flags.ts"
+import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { duration, limit, optional, printPage, toggle, withDefault } from "../flags.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 import { removeAll, result, retryAll } from "./finished.ts"
 import { queues, show, watch } from "./inspect.ts"
@@ -74,16 +74,13 @@ const add = Command.make(
       group: Option.getOrUndefined(given.group),
       children: children.map((child) => refOf(name, child))
     }
-    const write = Effect.gen(function* () {
-      const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
-      const jobs = yield* Effect.forEach(values, (text) => fromText("value", schema, text))
-      return yield* handle.addMany(jobs.map((value: unknown) => ({ ...options, value })))
-    })
-    for (const { id, outcome } of yield* onStore(given, write)) {
+    const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
+    const jobs = yield* Effect.forEach(values, (text) => fromText("value", schema, text))
+    for (const { id, outcome } of yield* handle.addMany(jobs.map((value: unknown) => ({ ...options, value })))) {
       yield* printValue(json, id)
       if (outcome !== "added") yield* Console.error(`${outcome}: ${outcomes[outcome]}`)
     }
-  }, showStoreError)
+  }, inStore)
 ).pipe(Command.withDescription("Adds jobs and prints their ids"))
 
 const { states } = JobSchemas
@@ -99,26 +96,23 @@ const list = Command.make(
     ),
     limit
   },
-  Effect.fnUntraced(function* ({ json, limit, name, state, ...options }) {
-    const read = Effect.gen(function* () {
-      const { handle, toJson } = yield* open(name, "DJobs")
-      if (Option.isNone(state)) {
-        const counts = yield* handle.counts
-        return states.map((state): Row => ({ state, jobs: counts[state] }))
-      }
-      return (yield* handle.list(state.value, { limit })).map((job): Row => ({
-        id: job.id,
-        group: job.group?.key,
-        attempts: job.attempts,
-        since: dateOf(job.finishedMillis ?? job.startedMillis ?? job.readyMillis),
-        failure: job.failure,
-        value: Option.getOrUndefined(Option.map(job.value, toJson))
-      }))
-    })
-    const rows = yield* onStore(options, read)
-    yield* printRows(json, rows)
-    yield* noteLimit(limit, rows.length)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, limit, name, state }) {
+    const { handle, toJson } = yield* open(name, "DJobs")
+    if (Option.isNone(state)) {
+      const counts = yield* handle.counts
+      const rows = states.map((state): Row => ({ state, jobs: counts[state] }))
+      return yield* printRows(json, rows)
+    }
+    const rows = (yield* handle.list(state.value, { limit })).map((job): Row => ({
+      id: job.id,
+      group: job.group?.key,
+      attempts: job.attempts,
+      since: dateOf(job.finishedMillis ?? job.startedMillis ?? job.readyMillis),
+      failure: job.failure,
+      value: Option.getOrUndefined(Option.map(job.value, toJson))
+    }))
+    yield* printPage(json, rows, limit)
+  }, inStore)
 ).pipe(Command.withDescription("Prints jobs, or how many there are"))
 
 /** A command for jobs with given ids. `missing` says what is wrong with jobs that it can't be used for. */

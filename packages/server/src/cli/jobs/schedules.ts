@@ -13,9 +13,9 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import { dateOf } from "../../admin/columns.ts"
 import { textOfTimes } from "../../admin/jobs.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { onStore, showStoreError, target } from "../common.ts"
-import { limit, noteLimit, optional, withDefault } from "../flags.ts"
-import { printRows, type Row } from "../output.ts"
+import { inStore, target } from "../common.ts"
+import { limit, optional, printPage, withDefault } from "../flags.ts"
+import { type Row } from "../output.ts"
 
 const timesOf = (text: string, zone: string) => {
   const interval = Schema.decodeUnknownOption(Schema.DurationFromString)(text)
@@ -49,34 +49,27 @@ export const repeat = Command.make(
       "Whether a time is skipped while the last job is not done"
     )
   },
-  ({ end, id, name, overlap, start, times, value, zone, ...options }) => {
-    const write = Effect.gen(function* () {
-      const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
-      const job: unknown = yield* fromText("value", schema, value)
-      yield* handle.repeat(id, yield* timesOf(times, zone), job, { start, end, overlap })
-    })
-    return showStoreError(onStore(options, write))
-  }
+  Effect.fnUntraced(function* ({ end, id, name, overlap, start, times, value, zone }) {
+    const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
+    const job: unknown = yield* fromText("value", schema, value)
+    yield* handle.repeat(id, yield* timesOf(times, zone), job, { start, end, overlap })
+  }, inStore)
 ).pipe(Command.withDescription("Sets a schedule, which adds a job at each of its times. `remove` ends it"))
 
 export const schedules = Command.make(
   "schedules",
   { ...target, name, limit },
-  Effect.fnUntraced(function* ({ json, limit, name, ...options }) {
-    const read = Effect.gen(function* () {
-      const { handle, toJson } = yield* open(name, "DJobs")
-      return (yield* handle.schedules({ limit })).map((schedule): Row => ({
-        id: schedule.id,
-        times: textOfTimes(schedule.times),
-        next: dateOf(schedule.nextMillis),
-        end: schedule.endMillis === undefined ? undefined : dateOf(schedule.endMillis),
-        last: schedule.lastJob,
-        skipped: schedule.skipped,
-        value: Option.getOrUndefined(Option.map(schedule.value, toJson))
-      }))
-    })
-    const rows = yield* onStore(options, read)
-    yield* printRows(json, rows)
-    yield* noteLimit(limit, rows.length)
-  }, showStoreError)
+  Effect.fnUntraced(function* ({ json, limit, name }) {
+    const { handle, toJson } = yield* open(name, "DJobs")
+    const rows = (yield* handle.schedules({ limit })).map((schedule): Row => ({
+      id: schedule.id,
+      times: textOfTimes(schedule.times),
+      next: dateOf(schedule.nextMillis),
+      end: schedule.endMillis === undefined ? undefined : dateOf(schedule.endMillis),
+      last: schedule.lastJob,
+      skipped: schedule.skipped,
+      value: Option.getOrUndefined(Option.map(schedule.value, toJson))
+    }))
+    yield* printPage(json, rows, limit)
+  }, inStore)
 ).pipe(Command.withDescription("Prints schedules"))
