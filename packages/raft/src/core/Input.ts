@@ -11,25 +11,6 @@
 import type { Message, Proposal } from "./Message.ts"
 import type { Configuration, Index, NodeId } from "./Entry.ts"
 
-/** Sets the clock without running timers. `now`: monotonic time in ticks, may be a fraction, never decreases. */
-export interface Clock {
-  readonly _tag: "Clock"
-  readonly now: number
-  /** See `ClockPort.suspendedTicks`. */
-  readonly suspended?: number | undefined
-}
-
-/** Sets the clock and runs the timers: elections, heartbeats, quorum check, timeouts. Send one about once per tick. */
-export interface Tick {
-  readonly _tag: "Tick"
-  readonly now: number
-}
-
-export interface Receive {
-  readonly _tag: "Receive"
-  readonly message: Message
-}
-
 /**
  * Appends at the leader; a follower forwards to it. Answered `Committed`, `Superseded`, `Refused` or `Unknown`. With
  * `atAppend`, answered `Appended` as soon as the leader has it in its log.
@@ -77,51 +58,11 @@ export interface ChangeMembership {
   readonly force: boolean
 }
 
-/** Starts a campaign with pre-vote (for operators and tests). With leases, ignored while a leader is heard. */
-export interface Campaign {
-  readonly _tag: "Campaign"
-}
-
-/** The cluster of this node exists already. If the node has no data, it casts no vote until a leader has sent it. */
-export interface Abstain {
-  readonly _tag: "Abstain"
-}
-
-/** Everything up to and including `PersistWork` number `write` is durable. */
-export interface Persisted {
-  readonly _tag: "Persisted"
-  readonly write: number
-}
-
-/** The snapshot requested by `Output.snapshotWanted` is durable. `index`: the last entry that it contains. */
-export interface SnapshotMade {
-  readonly _tag: "SnapshotMade"
-  readonly index: Index
-  readonly bytes: number
-}
-
-/** The requested snapshot could not be made. The core asks again later. */
-export interface SnapshotFailed {
-  readonly _tag: "SnapshotFailed"
-}
-
 /** The storage has taken or refused a chunk of `Output.chunks`, up to byte `end` of its snapshot. */
 export interface ChunkStored {
   readonly _tag: "ChunkStored"
   readonly index: Index
   readonly end: number
-}
-
-/** `Output.install` is complete: the snapshot is durable, and the state machine is restored from it. */
-export interface SnapshotInstalled {
-  readonly _tag: "SnapshotInstalled"
-  readonly index: Index
-}
-
-/** `Output.install` was refused because the bytes are incomplete or corrupted. The transfer starts again. */
-export interface InstallFailed {
-  readonly _tag: "InstallFailed"
-  readonly index: Index
 }
 
 /** Answers `Output.chunkReads`. `data` undefined: the snapshot no longer exists; the newest is sent instead. */
@@ -133,58 +74,47 @@ export interface ChunkRead {
   readonly data: Uint8Array | undefined
 }
 
-/** Makes a snapshot and compacts the log now (an operator's command, or compaction by time in the driver). */
-export interface Compact {
-  readonly _tag: "Compact"
-}
-
-/** A running node found unreadable entries (by scrubbing, or in a failed read). */
-export interface CorruptionFound {
-  readonly _tag: "CorruptionFound"
-  readonly from: Index
-  readonly to: Index
-}
-
-/** A write or sync failed. Final: the node answers no more messages. A second sync would prove nothing (fsyncgate). */
-export interface DiskFailed {
-  readonly _tag: "DiskFailed"
-  readonly reason: string
-}
-
-/** The transport lost its connection to a peer. Messages in flight may be lost. Only a hint. */
-export interface Unreachable {
-  readonly _tag: "Unreachable"
-  readonly peer: NodeId
-}
-
-/**
- * The transport had no capacity for a message and did not send it. The leader sends that peer no more entries until it
- * has heard from it, and a forwarded request is refused at once.
- */
-export interface Dropped {
-  readonly _tag: "Dropped"
-  readonly message: Message
-}
-
 export type Input =
-  | Clock
-  | Tick
-  | Receive
   | Propose
   | Read
   | Transfer
   | ChangeMembership
-  | Campaign
-  | Abstain
-  | Persisted
-  | SnapshotMade
-  | SnapshotFailed
   | ChunkStored
-  | SnapshotInstalled
-  | InstallFailed
   | ChunkRead
-  | Compact
-  | CorruptionFound
-  | DiskFailed
-  | Unreachable
-  | Dropped
+  /** Sets the clock without running timers. `now`: monotonic time in ticks, may be a fraction, never decreases. */
+  | {
+      readonly _tag: "Clock"
+      readonly now: number
+      /** See `ClockPort.suspendedTicks`. */
+      readonly suspended?: number | undefined
+    }
+  /** Sets the clock and runs the timers: elections, heartbeats, quorum check, timeouts. Send one about once per tick. */
+  | { readonly _tag: "Tick"; readonly now: number }
+  | { readonly _tag: "Receive"; readonly message: Message }
+  /** Starts a campaign with pre-vote (for operators and tests). With leases, ignored while a leader is heard. */
+  | { readonly _tag: "Campaign" }
+  /** The cluster of this node exists already. If the node has no data, it casts no vote until a leader has sent it. */
+  | { readonly _tag: "Abstain" }
+  /** Everything up to and including `PersistWork` number `write` is durable. */
+  | { readonly _tag: "Persisted"; readonly write: number }
+  /** The snapshot requested by `Output.snapshotWanted` is durable. `index`: the last entry that it contains. */
+  | { readonly _tag: "SnapshotMade"; readonly index: Index; readonly bytes: number }
+  /** The requested snapshot could not be made. The core asks again later. */
+  | { readonly _tag: "SnapshotFailed" }
+  /** `Output.install` is complete: the snapshot is durable, and the state machine is restored from it. */
+  | { readonly _tag: "SnapshotInstalled"; readonly index: Index }
+  /** `Output.install` was refused because the bytes are incomplete or corrupted. The transfer starts again. */
+  | { readonly _tag: "InstallFailed"; readonly index: Index }
+  /** Makes a snapshot and compacts the log now (an operator's command, or compaction by time in the driver). */
+  | { readonly _tag: "Compact" }
+  /** A running node found unreadable entries (by scrubbing, or in a failed read). */
+  | { readonly _tag: "CorruptionFound"; readonly from: Index; readonly to: Index }
+  /** A write or sync failed. Final: the node answers no more messages. A second sync would prove nothing (fsyncgate). */
+  | { readonly _tag: "DiskFailed"; readonly reason: string }
+  /** The transport lost its connection to a peer. Messages in flight may be lost. Only a hint. */
+  | { readonly _tag: "Unreachable"; readonly peer: NodeId }
+  /**
+   * The transport had no capacity for a message and did not send it. The leader sends that peer no more entries until it
+   * has heard from it, and a forwarded request is refused at once.
+   */
+  | { readonly _tag: "Dropped"; readonly message: Message }
