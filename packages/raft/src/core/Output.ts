@@ -174,8 +174,6 @@ export interface RaftView {
   /** Leader only: one element per peer. */
   readonly peers: ReadonlyArray<PeerView>
   readonly requestsWaiting: number
-  readonly readsWaiting: number
-  readonly transferTo: NodeId | undefined
   readonly logBytes: number
 }
 

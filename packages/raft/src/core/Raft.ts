@@ -25,7 +25,6 @@ import {
   confirmNewReads,
   refuseUnconfirmedReads,
   startRead,
-  waitingReads,
   refuseBatch,
   answerAppliedReads
 } from "./clients/ReadIndex.ts"
@@ -257,8 +256,6 @@ export class Raft {
         active: isActive(s, peer)
       })),
       requestsWaiting: waitingRequests(s),
-      readsWaiting: waitingReads(s),
-      transferTo: s.transfer?.to,
       logBytes: s.log.bytes
     }
   }

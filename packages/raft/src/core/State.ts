@@ -127,8 +127,6 @@ export class State {
   readonly votes = new Map<NodeId, boolean>()
   /** Number of the write that contains this candidate's own vote. The vote counts once it is durable. */
   ownVoteWrite = 0
-  /** The old leader asked for this campaign (leadership transfer). */
-  campaignTransfer = false
 
   // Replication.ts, Membership.ts
   log: Log = new Log(0, 0)

@@ -2,20 +2,34 @@
  * Encodes log entries and descriptions of snapshots to bytes and decodes them again, as a real disk would. Some simulated
  * runs use this. In others, a disk keeps the objects, which is faster. Also decodes corrupted messages.
  */
-import { MalformedBytes } from "../../src/core/encoding/Bytes.ts"
+import { MalformedBytes, Reader, Writer } from "../../src/core/encoding/Bytes.ts"
 import { decodeMessage } from "../../src/core/encoding/Codec.ts"
-import { decodeEntry, decodeSnapshotMeta, encodeEntry, encodeSnapshotMeta } from "../../src/core/encoding/EntryCodec.ts"
+import { readEntry, readMeta, writeEntry, writeMeta } from "../../src/core/encoding/EntryCodec.ts"
 import type { PersistWork, Restored, SnapshotMeta } from "../../src/core/Types.ts"
 import type { SeededRandom } from "./Random.ts"
+
+export const bytesOf = <A>(value: A, write: (writer: Writer, value: A) => void): Uint8Array => {
+  const writer = new Writer(256)
+  write(writer, value)
+  return writer.done()
+}
+
+/** Returns a value as read back from its bytes. Throws `MalformedBytes` if some are left over. */
+export const roundTrip = <A>(value: A, write: (writer: Writer, value: A) => void, read: (reader: Reader) => A): A => {
+  const reader = new Reader(bytesOf(value, write))
+  const result = read(reader)
+  reader.end()
+  return result
+}
 
 /** Returns a write as read back from bytes. */
 export const roundTripWork = (work: PersistWork): PersistWork => ({
   ...work,
-  entries: work.entries.map((entry) => decodeEntry(encodeEntry(entry)))
+  entries: work.entries.map((entry) => roundTrip(entry, writeEntry, readEntry))
 })
 
 /** Returns a snapshot description as read back from bytes. */
-export const roundTripMeta = (meta: SnapshotMeta): SnapshotMeta => decodeSnapshotMeta(encodeSnapshotMeta(meta))
+export const roundTripMeta = (meta: SnapshotMeta): SnapshotMeta => roundTrip(meta, writeMeta, readMeta)
 
 /** Reports the same corruption in more ranges, because a storage may report each block separately. */
 export const splitCorruption = (restored: Restored, random: SeededRandom): Restored => ({

@@ -13,7 +13,7 @@ import type { LeaderRead, ReadRound, State } from "../State.ts"
 import type { Index, Read, ReadIndex, ReadIndexReply } from "../Types.ts"
 
 /** Number of reads that have no response yet. */
-export const waitingReads = (s: State): number => {
+const waitingReads = (s: State): number => {
   let count = s.newReads.length + s.confirmedReads.length + s.readsToForward.length
   for (const round of s.rounds) count += round.reads.length
   for (const batch of s.batches.values()) count += batch.reads.length

@@ -49,7 +49,7 @@ export const campaign = (s: State): void => {
  * log are durable. Otherwise the node could vote twice after a crash.
  */
 export const requestVotes = (s: State, transfer: boolean): void => {
-  becomeCandidate(s, transfer)
+  becomeCandidate(s)
   for (const to of otherVoters(s)) {
     sendOnceLogDurable(s, {
       _tag: "Vote",

@@ -103,12 +103,11 @@ export const becomePreCandidate = (s: State): void => {
   resetElectionTimer(s)
 }
 
-export const becomeCandidate = (s: State, transfer: boolean): void => {
+export const becomeCandidate = (s: State): void => {
   raiseTerm(s, s.term + 1)
   s.vote = s.id
   s.votes.clear()
   s.ownVoteWrite = s.lastWrite + 1
-  s.campaignTransfer = transfer
   changeRole(s, "candidate")
   resetElectionTimer(s)
 }

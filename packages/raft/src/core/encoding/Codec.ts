@@ -8,8 +8,6 @@ import { PartsWriter, Reader, Writer } from "./Bytes.ts"
 import { itemAt, readEntries, readMeta, readProposal, writeEntries, writeMeta, writeProposal } from "./EntryCodec.ts"
 import type { Message, RefusedReason } from "../Types.ts"
 
-export { decodeEntry, decodeSnapshotMeta, encodeEntry, encodeSnapshotMeta } from "./EntryCodec.ts"
-
 /** The position in this list is the number in the bytes. */
 export const messageTags: ReadonlyArray<Message["_tag"]> = [
   "PreVote",

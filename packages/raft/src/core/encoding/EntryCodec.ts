@@ -2,7 +2,7 @@
  * Encodes log entries, snapshot descriptions and proposals as bytes, and decodes them. `Codec.ts` does the same for
  * messages.
  */
-import { MalformedBytes, Reader, Writer } from "./Bytes.ts"
+import { MalformedBytes, type Reader, type Writer } from "./Bytes.ts"
 import { decodeConfiguration, decodeNumber, encodeConfiguration } from "../membership/Configurations.ts"
 import type { Configuration, Entry, EntryKind, Proposal, SnapshotMeta } from "../Types.ts"
 
@@ -45,20 +45,6 @@ export const readEntry = (reader: Reader): Entry => {
   return { index, term, kind, session, sequence, resolved, data: reader.blob() }
 }
 
-export const encodeEntry = (entry: Entry): Uint8Array => {
-  const writer = new Writer(entry.data.length + 48)
-  writeEntry(writer, entry)
-  return writer.done()
-}
-
-/** The returned entry shares the memory of `bytes`. Throws `MalformedBytes`. */
-export const decodeEntry = (bytes: Uint8Array): Entry => {
-  const reader = new Reader(bytes)
-  const entry = readEntry(reader)
-  reader.end()
-  return entry
-}
-
 export const writeEntries = (writer: Writer, entries: ReadonlyArray<Entry>): void => {
   // A leader sends the same entries to all followers.
   writer.repeatable(entries, () => {
@@ -95,19 +81,6 @@ export const readMeta = (reader: Reader): SnapshotMeta => {
   const configuration = readConfiguration(reader.blob())
   const configurationIndex = reader.uint()
   return { index, term, configuration, configurationIndex, bytes: reader.uint() }
-}
-
-export const encodeSnapshotMeta = (meta: SnapshotMeta): Uint8Array => {
-  const writer = new Writer(256)
-  writeMeta(writer, meta)
-  return writer.done()
-}
-
-export const decodeSnapshotMeta = (bytes: Uint8Array): SnapshotMeta => {
-  const reader = new Reader(bytes)
-  const meta = readMeta(reader)
-  reader.end()
-  return meta
 }
 
 const isUint = (value: number): boolean => Number.isSafeInteger(value) && value >= 0

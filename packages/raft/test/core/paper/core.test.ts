@@ -4,15 +4,9 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { MalformedBytes, Reader, Writer } from "../../../src/core/encoding/Bytes.ts"
-import {
-  decodeEntry,
-  decodeMessage,
-  decodeSnapshotMeta,
-  encodeEntry,
-  encodeMessage,
-  encodeMessageParts,
-  encodeSnapshotMeta
-} from "../../../src/core/encoding/Codec.ts"
+import { decodeMessage, encodeMessage, encodeMessageParts } from "../../../src/core/encoding/Codec.ts"
+import { readEntry, writeEntry } from "../../../src/core/encoding/EntryCodec.ts"
+import { bytesOf, roundTrip, roundTripMeta } from "../../../testing/sim/roundTrip.ts"
 import {
   Configurations,
   decodeConfiguration,
@@ -322,12 +316,11 @@ describe(`codec (seed ${seed})`, () => {
     const roll = dice(5)
     for (let run = 0; run < 200; run++) {
       const entry = randomEntry(roll, 1 + roll(1e9))
-      assert.deepStrictEqual(decodeEntry(encodeEntry(entry)), entry)
+      assert.deepStrictEqual(roundTrip(entry, writeEntry, readEntry), entry)
     }
     const chunk = messages(roll).find((message) => message._tag === "SnapshotChunk")
     assert.isTrue(chunk?._tag === "SnapshotChunk")
-    if (chunk?._tag === "SnapshotChunk")
-      assert.deepStrictEqual(decodeSnapshotMeta(encodeSnapshotMeta(chunk.meta)), chunk.meta)
+    if (chunk?._tag === "SnapshotChunk") assert.deepStrictEqual(roundTripMeta(chunk.meta), chunk.meta)
   })
 
   it("bytes truncated at any position are refused, never read as something else", () => {
@@ -368,7 +361,7 @@ describe(`codec (seed ${seed})`, () => {
       resolved: 1,
       data: new Uint8Array([1, 2])
     }
-    assert.strictEqual(hex(encodeEntry(entry)), "00ac0207050201020102")
+    assert.strictEqual(hex(bytesOf(entry, writeEntry)), "00ac0207050201020102")
     const vote: Message = { _tag: "Vote", from: "a", to: "b", term: 2, lastIndex: 3, lastTerm: 1, transfer: true }
     assert.strictEqual(hex(encodeMessage(vote)), "020161016202030101")
   })
