@@ -251,17 +251,21 @@ export type Message =
  * - `Failed`: this node's disk has failed. The node takes no further part.
  * - `Malformed`: a session number is not a safe integer, or the data does not fit the kind. Do not retry.
  */
-export type RefusedReason =
-  | "NotLeader"
-  | "Busy"
-  | "TooLarge"
-  | "Transferring"
-  | "NotReady"
-  | "ChangeInProgress"
-  | "BadConfiguration"
-  | "NotCaughtUp"
-  | "NoQuorum"
-  | "BadTarget"
-  | "VersionUnsupported"
-  | "Failed"
-  | "Malformed"
+export type RefusedReason = (typeof refusedReasons)[number]
+
+/** The position in this list is the number in the bytes of a message. Add new reasons only at the end. */
+export const refusedReasons = [
+  "NotLeader",
+  "Busy",
+  "TooLarge",
+  "Transferring",
+  "NotReady",
+  "ChangeInProgress",
+  "BadConfiguration",
+  "NotCaughtUp",
+  "NoQuorum",
+  "BadTarget",
+  "VersionUnsupported",
+  "Failed",
+  "Malformed"
+] as const

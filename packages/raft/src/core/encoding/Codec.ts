@@ -6,7 +6,7 @@
  */
 import { PartsWriter, Reader, Writer } from "./Bytes.ts"
 import { itemAt, readEntries, readMeta, readProposal, writeEntries, writeMeta, writeProposal } from "./EntryCodec.ts"
-import type { Message, RefusedReason } from "../Types.ts"
+import { type Message, refusedReasons } from "../Types.ts"
 
 /** The position in this list is the number in the bytes. */
 export const messageTags: ReadonlyArray<Message["_tag"]> = [
@@ -28,22 +28,6 @@ export const messageTags: ReadonlyArray<Message["_tag"]> = [
   "EntriesWanted",
   "EntriesFound",
   "Commit"
-]
-
-const REASONS: ReadonlyArray<RefusedReason> = [
-  "NotLeader",
-  "Busy",
-  "TooLarge",
-  "Transferring",
-  "NotReady",
-  "ChangeInProgress",
-  "BadConfiguration",
-  "NotCaughtUp",
-  "NoQuorum",
-  "BadTarget",
-  "VersionUnsupported",
-  "Failed",
-  "Malformed"
 ]
 
 /** The fixed fields of a message usually fit in this many bytes. `Append` adds its entries. */
@@ -149,7 +133,7 @@ const writeBody = (writer: Writer, message: Message): void => {
       return writeProposal(writer, message.proposal)
     case "ForwardReply":
       for (const value of [message.requestId, message.runId, message.index, message.entryTerm]) writer.uint(value)
-      return writer.uint(message.refused === undefined ? 0 : REASONS.indexOf(message.refused) + 1)
+      return writer.uint(message.refused === undefined ? 0 : refusedReasons.indexOf(message.refused) + 1)
     case "ReadIndex":
       writer.uint(message.batch)
       return writer.uint(message.runId)
@@ -211,7 +195,7 @@ const readBody = (reader: Reader, _tag: Message["_tag"], head: Head): Message =>
       const index = reader.uint()
       const entryTerm = reader.uint()
       const reason = reader.uint()
-      const refused = reason === 0 ? undefined : itemAt(REASONS, reason - 1, "a reason")
+      const refused = reason === 0 ? undefined : itemAt(refusedReasons, reason - 1, "a reason")
       return { _tag, ...head, requestId, runId, index, entryTerm, refused }
     }
     case "ReadIndex":
