@@ -25,6 +25,7 @@ import * as ChangeReader from "./internal/postgres/ChangeReader.ts"
 import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
 import { install } from "./internal/postgres/install.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
+import { isMissing } from "./internal/postgres/postgresError.ts"
 import { PostgresStore } from "./internal/postgres/PostgresStore.ts"
 import { installSql } from "./internal/postgres/schemaSql.ts"
 import * as Server from "./internal/postgres/Server.ts"
@@ -174,7 +175,9 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const read = yield* ReadBatcher.make({ cache, send: store.read, ...readCalls })
   const changes = yield* ChangeReader.make(store, notifier)
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
-  yield* read({ keys: [], ranges: [] })
+  const open = read({ keys: [], ranges: [] })
+  // The schema may have been dropped since another store of this process has installed it.
+  yield* Effect.catchIf(open, isMissing, () => Effect.andThen(install(server, schema, options.migrate, place), open))
   return Backend.of({
     capabilities: {
       name: "postgres",

@@ -41,11 +41,17 @@ export const transientMillis = ({ kind }: CallFailed, isOpening: boolean): numbe
   return kind === "incomplete" ? incompleteMillis : 0
 }
 
+const missingStates = /^(3F000|42883|42P01|42704)/
+
+/** Whether a call has failed because the schema, or a part of it, is gone. */
+export const isMissing = ({ reason }: StoreError): boolean =>
+  reason._tag === "Unavailable" && missingStates.test(Object(reason.cause).code)
+
 const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
   [/^(28|42501)/, "denied"],
   [/^3D000/, "noDatabase"],
   [/^25006/, "standby"],
-  [/^(3F000|42883|42P01|42704)/, "missing"],
+  [missingStates, "missing"],
   [/^54000/, "tooLarge"],
   [new RegExp(`^${sqlStates.epochsUsedUp}`), "epochsUsedUp"],
   [new RegExp(`^${sqlStates.subscriber}`), "subscriber"],

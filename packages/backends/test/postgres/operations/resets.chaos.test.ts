@@ -114,6 +114,17 @@ const emptied = (): void => {
     })
   )
 
+  it.live("a process that opens a further store creates a dropped schema again", () =>
+    Effect.gen(function* () {
+      const { url } = yield* serverOf()
+      const options = apart(url)
+      const client = yield* open(url, options)
+      const lost = yield* commitToLose(client)
+      yield* run(url, "drop schema weft cascade")
+      yield* distrustsLost(client, yield* open(url, options), "lost", lost)
+    })
+  )
+
   it.live("a process that has used up the epochs is told to open the store anew, which begins at epoch 0", () =>
     Effect.gen(function* () {
       const { url } = yield* serverOf()
