@@ -274,6 +274,12 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
     const cells = this.#cells
     const found: Array<{ readonly key: Key; readonly cell: Cell | undefined; readonly job: StoredJob }> = []
+    // A small job came with its entry. The large ones are read together.
+    const unread = entries.filter((entry) => !("cell" in entry && isCopy(entry.cell.value)))
+    tx.prefetch(
+      unread.flatMap(({ key }) => cells.keysOfActive(key, undefined)),
+      []
+    )
     for (const entry of entries) {
       const cell = "cell" in entry ? entry.cell : undefined
       const job =

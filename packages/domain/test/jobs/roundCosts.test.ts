@@ -12,7 +12,7 @@ import { JobCells } from "../../src/jobs/stored/JobCells.ts"
 import { DJobs, Store, Tx } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
-const jobs = DJobs.make("jobs", { value: Schema.Int })
+const jobs = DJobs.make("jobs", { value: Schema.Union([Schema.Int, Schema.String]) })
 const { active } = new JobCells(jobs.name).lists
 const concurrency = 16
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
@@ -55,6 +55,11 @@ const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>) => {
 it("a round of plain jobs reads nothing, and writes two cells for each", async () => {
   const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value }))))
   expect(rounds[2]).toEqual({ completed: 16, reads: 0, cells: 2 * 16, ranges: 0 })
+})
+
+it("jobs that are too large for their entries are read together", async () => {
+  const rounds = await roundsOf(jobs.addMany(upTo(96).map(() => ({ value: "x".repeat(3_000) }))))
+  expect(rounds[2]).toMatchObject({ completed: 16, reads: 2 })
 })
 
 it("a job of a group hands its slot on with three more cells, and one read for the round", async () => {

@@ -266,6 +266,14 @@ export class JobCells {
     return state === "active" ? this.#asActive(key, job) : job
   }
 
+  /**
+   * Returns the keys that `activeJob` reads for an active entry: the entry itself, and the job's own cell unless the entry
+   * is known to hold a copy. A worker fetches these keys for all jobs of a round together.
+   */
+  keysOfActive(key: Key, entry: Value | undefined): ReadonlyArray<Key> {
+    return entry !== undefined && isCopy(entry) ? [key] : [key, this.jobs + encodePart(this.idAt("active", key))]
+  }
+
   /** Returns a job as active, with the session and the start time that the key of its active entry has. */
   #asActive(key: Key, { id, record, value }: StoredJob): StoredJob {
     const sessionAt = this.lists.active.length + 2 * numberLength + encodePart(id).length

@@ -215,10 +215,8 @@ export class Dispatcher<A, B> {
     if (isKnown && count > 0) tx.assume(session.existsKey, this.#known!.exists)
     if (count > 0 && this.#controls !== "limited") tx.assume(limits.controls, this.#controls)
     for (const { job } of succeeded) if (job.entry !== undefined) tx.assume(job.key, job.entry)
-    tx.prefetch(
-      [session.existsKey, limits.controls, ...succeeded.map(({ job }) => job.key)].slice(count > 0 ? 0 : 2),
-      []
-    )
+    const ofJobs = succeeded.flatMap(({ job }) => cells.keysOfActive(job.key, job.entry?.value))
+    tx.prefetch(count > 0 ? [session.existsKey, limits.controls, ...ofJobs] : ofJobs, [])
     cells.prefetchEnds(
       tx,
       succeeded.map(({ job }) => job.record)
