@@ -135,7 +135,7 @@ const file: Plugin<typeof FileSettings.Type> = {
   summary: "one SQLite file; durable, for many processes on one machine",
   settings: FileSettings,
   fromText: fileFromText,
-  open: async (settings) => (await import("./FileBackend.ts")).layer(settings)
+  open: async (settings) => (await import("./internal/file/layer.ts")).layer(settings)
 }
 
 /** Reads `postgres://user:password@host:5432/database?namespace=desk`. */
@@ -173,7 +173,7 @@ const raft: Plugin<typeof RaftSettings.Type> = {
   summary: "a Raft cluster of your own processes; each has all data in memory",
   settings: RaftSettings,
   fromText: raftFromText,
-  open: async (settings) => (await import("./RaftBackend.ts")).layer(raftOptions(settings))
+  open: async (settings) => (await import("./internal/raft/layer.ts")).layer(raftOptions(settings))
 }
 
 /** The part of `@weft/server/RemoteStore` that opens a store. */

@@ -18,7 +18,6 @@ export {
 export { storeIn } from "./transaction/engine/StoreKey.ts"
 export { IsYielding } from "./transaction/engine/Policy.ts"
 export { inBackground } from "./transaction/engine/timers.ts"
-export { CurrentSqlTransaction } from "./transaction/external/CurrentSqlTransaction.ts"
 export type { ExternalCommit } from "./transaction/external/ExternalCommit.ts"
 export { beginSavepoint, endSavepoint, transactExternally } from "./transaction/external/transactExternally.ts"
 export type { Attempt } from "./transaction/run/Attempt.ts"

@@ -10,8 +10,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { cellPath } from "../../core/values/Shape.ts"
-import { codecOf } from "../base/Collection.ts"
-import type { Codec } from "../../schema/Codec.ts"
+import { Codec } from "../../schema/Codec.ts"
 
 const Empty = Schema.Struct({})
 
@@ -37,13 +36,13 @@ export class DocNode {
     const ast = SchemaAST.isOptional(given) ? unwrapOptional(given) : given
     this.schema = Schema.make<Schema.Top>(ast)
     if (!isBranch(ast)) {
-      this.codec = codecOf(this.schema)
+      this.codec = new Codec(this.schema)
       this.cell = { schema: this.schema, codec: this.codec }
       const mayLack = !this.isOptional && SchemaAST.isOptional(SchemaAST.toEncoded(given))
       this.#inStruct = mayLack ? Schema.Struct({ field: Schema.make<Schema.Codec<unknown>>(given) }) : undefined
       return
     }
-    this.cell = { schema: Empty, codec: codecOf(Empty) }
+    this.cell = { schema: Empty, codec: new Codec(Empty) }
     for (const { name, type } of ast.propertySignatures) this.fields.set(name as string, new DocNode(type))
     const [signature] = ast.indexSignatures
     this.entry = signature === undefined ? undefined : new DocNode(signature.type, true)

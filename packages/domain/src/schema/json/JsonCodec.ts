@@ -303,7 +303,7 @@ const marked = (ast: AST, name: string): AST => {
 }
 
 const withExactZone = <A extends AST>(ast: A): A =>
-  idOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson } }) : ast
+  idOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } }) : ast
 
 const SpecialNumber = Schema.Literals(["NaN", "Infinity", "-Infinity", "-0"])
 const NumberJson = Schema.Union([Schema.Finite, SpecialNumber])

@@ -4,8 +4,9 @@
  */
 import * as DateTime from "effect/DateTime"
 import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
 import * as SchemaGetter from "effect/SchemaGetter"
-import * as SchemaTransformation from "effect/SchemaTransformation"
+import type * as SchemaTransformation from "effect/SchemaTransformation"
 
 const minuteMillis = 60_000
 
@@ -14,9 +15,17 @@ const format = (time: DateTime.Zoned): string =>
     ? DateTime.formatIsoZoned(time)
     : `${DateTime.formatIso(time)}[${DateTime.zoneToString(time.zone)}]`
 
-/** The annotation `toCodecJson` for `Schema.DateTimeZoned`. */
-export const zonedJson = () =>
-  Schema.link<DateTime.Zoned>()(Schema.String, {
-    decode: SchemaTransformation.dateTimeZonedFromString.decode,
-    encode: SchemaGetter.transform(format)
-  })
+/**
+ * Returns the annotation `toCodecJson` for a `Schema.DateTimeZoned`. The parser comes from that Schema. An import would
+ * add the parser to the bundle of every page, also of those without zoned times.
+ */
+export const zonedJson =
+  ({ annotations }: SchemaAST.AST) =>
+  () => {
+    // Effect's own annotation, which converts from strings.
+    const linkOf = annotations!["toCodecJson"] as () => {
+      transformation: SchemaTransformation.Transformation<DateTime.Zoned, string>
+    }
+    const { decode } = linkOf().transformation
+    return Schema.link<DateTime.Zoned>()(Schema.String, { decode, encode: SchemaGetter.transform(format) })
+  }

@@ -1,7 +1,7 @@
 /** What a PostgreSQL store offers to the user's own transactions: it commits with them, or refuses to write inside. */
 import type { Backend, ExternalTransactions } from "@weft/domain/Backend"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
-import { CurrentSqlTransaction } from "@weft/domain/internal"
+import { CurrentSqlTransaction } from "@weft/domain/internal/CurrentSqlTransaction"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Context from "effect/Context"
