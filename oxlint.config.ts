@@ -170,6 +170,7 @@ export default defineConfig({
     eqeqeq: "error",
     "no-var": "error",
     "prefer-const": "error",
+    "arrow-body-style": "error",
     "no-throw-literal": "error",
     "import/no-default-export": "error",
     "import/no-cycle": ["error", { ignoreTypes: false }],

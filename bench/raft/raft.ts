@@ -140,8 +140,8 @@ const pySyncObj = async (load: Load): Promise<Loaded> => {
 }
 
 /** Three nodes of etcd with their files on the disk. */
-const onEtcd = async <A>(use: (client: Etcd3) => Promise<A>): Promise<A> => {
-  return inDirectory(async (directory) => {
+const onEtcd = async <A>(use: (client: Etcd3) => Promise<A>): Promise<A> =>
+  inDirectory(async (directory) => {
     const ports = await Promise.all(ids.map(async () => ({ client: await freePort(), peer: await freePort() })))
     const url = (port: number) => `http://127.0.0.1:${port}`
     const cluster = ids.map((id, i) => `${id}=${url(ports[i]!.peer)}`).join(",")
@@ -179,7 +179,6 @@ const onEtcd = async <A>(use: (client: Etcd3) => Promise<A>): Promise<A> => {
       await Promise.all(nodes.map((node) => node.end("SIGKILL")))
     }
   })
-}
 
 const toMeasure = ({ failed, p50Micros, perSecond }: Loaded): Measure => ({
   value: perSecond,

@@ -24,8 +24,8 @@ const connect = (port: number): Promise<Client> =>
   })
 
 /** Gives `clients` sessions, which use the servers in turn. */
-export const onZooKeeper = <A>(clients: number, use: (clients: ReadonlyArray<Client>) => Promise<A>): Promise<A> => {
-  return inDirectory(async (directory) => {
+export const onZooKeeper = <A>(clients: number, use: (clients: ReadonlyArray<Client>) => Promise<A>): Promise<A> =>
+  inDirectory(async (directory) => {
     const ports = await Promise.all(
       servers.map(async () => ({ client: await freePort(), peer: await freePort(), election: await freePort() }))
     )
@@ -57,7 +57,6 @@ export const onZooKeeper = <A>(clients: number, use: (clients: ReadonlyArray<Cli
       await Promise.all(running.map((server) => server.end("SIGKILL")))
     }
   })
-}
 
 /** Calls a function of the client that takes a callback. */
 const call = <A>(start: (done: (error: unknown, answer: A) => void) => void): Promise<A> =>

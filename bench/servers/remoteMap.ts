@@ -49,12 +49,11 @@ const besideBare = (call: "get" | "set", fibers: number): Workload => ({
 
 const batches: Subject = {
   name: `setMany of ${KEYS} entries, 4 fibers`,
-  run: (seconds) => {
-    return onServer((cpu) => {
+  run: (seconds) =>
+    onServer((cpu) => {
       const rate = rateOfBoth(() => () => remote.users.setMany(entries), 4, seconds, cpu)
       return Effect.map(rate, (calls) => ({ value: calls * KEYS }))
     })
-  }
 }
 
 const redis: Subject = {

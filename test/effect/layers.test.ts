@@ -157,9 +157,11 @@ describe("RateLimiter", () => {
             if (kind === 2) {
               const fallbackWindow = Duration.seconds(20)
               const request = { key, tokens: tokens + 1, fallbackLimit: 5, fallbackWindow }
-              return Effect.map(store.adaptiveConsume(request), ({ delay, epoch, phase }) => {
-                return [Math.round(Duration.toMillis(delay)), epoch, phase]
-              })
+              return Effect.map(store.adaptiveConsume(request), ({ delay, epoch, phase }) => [
+                Math.round(Duration.toMillis(delay)),
+                epoch,
+                phase
+              ])
             }
             const retryAfter = Duration.seconds(seconds)
             return store.adaptiveFeedback({ key, tokens: 1, epoch, status: 429, retryAfter })

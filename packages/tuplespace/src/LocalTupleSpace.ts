@@ -74,8 +74,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     this.takeDeadLetters = Effect.sync(() => this.deadLetters.splice(0))
   }
 
-  readonly out = (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError> => {
-    return Effect.suspend(() => {
+  readonly out = (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError> =>
+    Effect.suspend(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
       if (options?.timeToLive === undefined) {
         if (this.hasRoom(1)) return this.put(tuple, Infinity)
@@ -89,46 +89,36 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         })
       )
     })
-  }
 
-  readonly take = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError> => {
-    return this.match(template, true, tupleOf<T, P>)
-  }
+  readonly take = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError> =>
+    this.match(template, true, tupleOf<T, P>)
 
-  readonly read = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError> => {
-    return this.match(template, false, tupleOf<T, P>)
-  }
+  readonly read = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError> =>
+    this.match(template, false, tupleOf<T, P>)
 
-  readonly takeIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError> => {
-    return this.matchAll(template, true, 1, firstTuple<T, P>)
-  }
+  readonly takeIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError> =>
+    this.matchAll(template, true, 1, firstTuple<T, P>)
 
-  readonly readIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError> => {
-    return this.matchAll(template, false, 1, firstTuple<T, P>)
-  }
+  readonly readIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError> =>
+    this.matchAll(template, false, 1, firstTuple<T, P>)
 
-  readonly takeAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError> => {
-    return this.matchAll(template, true, undefined, (found) => found.map(tupleOf<T, P>))
-  }
+  readonly takeAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError> =>
+    this.matchAll(template, true, undefined, (found) => found.map(tupleOf<T, P>))
 
-  readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError> => {
-    return this.matchAll(template, false, undefined, (found) => found.map(tupleOf<T, P>))
-  }
+  readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError> =>
+    this.matchAll(template, false, undefined, (found) => found.map(tupleOf<T, P>))
 
-  readonly count = <const P>(template: P): Effect.Effect<number, StoreError> => {
-    return this.matchAll(template, false, undefined, (found) => found.length)
-  }
+  readonly count = <const P>(template: P): Effect.Effect<number, StoreError> =>
+    this.matchAll(template, false, undefined, (found) => found.length)
 
-  readonly collect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> => {
-    return this.move(template, into, true)
-  }
+  readonly collect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> =>
+    this.move(template, into, true)
 
-  readonly copyCollect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> => {
-    return this.move(template, into, false)
-  }
+  readonly copyCollect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> =>
+    this.move(template, into, false)
 
-  readonly takeLeased = <const P>(template: P) => {
-    return Effect.map(
+  readonly takeLeased = <const P>(template: P) =>
+    Effect.map(
       Effect.acquireRelease(
         this.match(template, true, (entry) => {
           this.leased++
@@ -146,10 +136,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         })
       })
     )
-  }
 
-  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError> => {
-    return Stream.unwrap(
+  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError> =>
+    Stream.unwrap(
       Effect.gen({ self: this }, function* () {
         const compiled = this.compileOrError(template)
         if (StoreError.is(compiled)) return yield* Effect.fail(compiled)
@@ -162,7 +151,6 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         return noticesOf(listener) as Stream.Stream<Notice<Match<T, P>>>
       })
     )
-  }
 
   /** Takes for a caller in another process, who may requeue the tuples. See `ShareableSpace`. */
   readonly takeFor = <A>(

@@ -17,9 +17,13 @@ const numbers = new Codec(Schema.Number)
 
 /** Encodes a batch as one row. */
 const rowOf = (writer: LogWriter, { commits, outcomes }: Batch): string => {
-  const taken = commits.map(({ id, resolvedBelow, version }) => {
-    return { id, resolvedBelow, committed: true, tookNumber: true, version }
-  })
+  const taken = commits.map(({ id, resolvedBelow, version }) => ({
+    id,
+    resolvedBelow,
+    committed: true,
+    tookNumber: true,
+    version
+  }))
   return hexOf(writer.encode([{ commits, outcomes: [...taken, ...outcomes] }]))
 }
 

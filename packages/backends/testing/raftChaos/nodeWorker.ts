@@ -93,12 +93,10 @@ const main = Effect.gen(function* () {
   )
   const { node } = Context.get(backend, RaftBackend.Replica)
   const store = yield* Layer.build(Store.layer(Layer.succeedContext(backend)))
-  const status = Effect.map(node.status, ({ corrupted, recoverTo, role, term }): Answer => {
-    return {
-      _tag: "Status",
-      status: { isLeader: role === "leader", term, isWhole: corrupted.length + recoverTo === 0 }
-    }
-  })
+  const status = Effect.map(node.status, ({ corrupted, recoverTo, role, term }): Answer => ({
+    _tag: "Status",
+    status: { isLeader: role === "leader", term, isWhole: corrupted.length + recoverTo === 0 }
+  }))
   const answer = (body: Request["body"]): Effect.Effect<Answer, never, Store> =>
     body === "status"
       ? status

@@ -113,8 +113,8 @@ class Impl implements DBytes<any> {
     return this.#base.operation("size", (tx) => tx.counter(this.#base.sizeKey))
   }
 
-  readonly read = ({ from = 0, until }: Part = {}) => {
-    return this.#base.operation("read", (tx) => {
+  readonly read = ({ from = 0, until }: Part = {}) =>
+    this.#base.operation("read", (tx) => {
       const start = wholeNumber("An offset", from)
       const end = Math.min(
         tx.counter(this.#base.sizeKey),
@@ -132,7 +132,6 @@ class Impl implements DBytes<any> {
       }
       return bytes
     })
-  }
 
   #offsetOf(key: Key): number {
     return (decodePart(key, this.#base.items.length).part as number) * blockBytes
@@ -221,12 +220,11 @@ class Impl implements DBytes<any> {
     if (next !== undefined) tx.set(key, next)
   }
 
-  readonly changes = (options?: Changes.Options) => {
-    return Changes.items<number, Uint8Array>(
+  readonly changes = (options?: Changes.Options) =>
+    Changes.items<number, Uint8Array>(
       this.#base,
       (key) => this.#offsetOf(key),
       (tx, value, key) => this.#base.values.decode(tx, value, key),
       options
     )
-  }
 }

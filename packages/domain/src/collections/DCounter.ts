@@ -184,12 +184,11 @@ class Impl implements DCounter<any> {
     return this.#base.operation("get", (tx) => tx.counter(this.#base.items))
   }
 
-  readonly add = (delta: number) => {
-    return this.#base.operation("add", (tx) => {
+  readonly add = (delta: number) =>
+    this.#base.operation("add", (tx) => {
       this.#base.values.registerSchema(tx)
       tx.add(this.#base.items, this.#checkInteger(delta))
     })
-  }
 
   get increment() {
     return this.add(1)
@@ -199,27 +198,23 @@ class Impl implements DCounter<any> {
     return this.add(-1)
   }
 
-  readonly addAndGet = (delta: number) => {
-    return this.#base.operation("addAndGet", (tx) => {
+  readonly addAndGet = (delta: number) =>
+    this.#base.operation("addAndGet", (tx) => {
       this.#base.values.registerSchema(tx)
       const sum = this.#checkInteger(tx.counter(this.#base.items) + this.#checkInteger(delta))
       tx.set(this.#base.items, fromCounter(sum))
       return sum
     })
-  }
 
-  readonly set = (value: number) => {
-    return this.#base.operation("set", (tx) => {
+  readonly set = (value: number) =>
+    this.#base.operation("set", (tx) => {
       this.#base.values.registerSchema(tx)
       tx.set(this.#base.items, fromCounter(this.#checkInteger(value)))
     })
-  }
 
   get reset() {
     return this.#base.operation("reset", (tx) => tx.delete(this.#base.items))
   }
 
-  readonly changes = (options?: Changes.Options) => {
-    return Changes.counter(this.#base, options)
-  }
+  readonly changes = (options?: Changes.Options) => Changes.counter(this.#base, options)
 }

@@ -269,12 +269,10 @@ class Impl<A> implements DList<A, any> {
     return item === undefined ? Option.none() : Option.some(this.#base.values.decode(tx, item.value, item.key))
   }
 
-  readonly get = (index: number) => {
-    return this.#base.operation("get", (tx) => this.#decode(tx, this.#itemAt(tx, index)))
-  }
+  readonly get = (index: number) => this.#base.operation("get", (tx) => this.#decode(tx, this.#itemAt(tx, index)))
 
-  readonly set = (index: number, value: A) => {
-    return this.#base.operation("set", (tx) => {
+  readonly set = (index: number, value: A) =>
+    this.#base.operation("set", (tx) => {
       const item = this.#itemAt(tx, index)
       if (item === undefined) return Option.none<A>()
       const next = this.#base.values.encode(tx, value, item.key)
@@ -283,7 +281,6 @@ class Impl<A> implements DList<A, any> {
       tx.set(item.key, next)
       return before
     })
-  }
 
   /** Writes new items from a position on. */
   #write(tx: TxView, values: ReadonlyArray<A>, from: number): void {
@@ -328,8 +325,8 @@ class Impl<A> implements DList<A, any> {
     for (let i = 0; i < items.length; i++) tx.set(this.#itemKey(from + i + by), items[i]!.value)
   }
 
-  readonly insert = (index: number, value: A) => {
-    return this.#base.operation("insert", (tx) => {
+  readonly insert = (index: number, value: A) =>
+    this.#base.operation("insert", (tx) => {
       const [start, end] = this.#bounds(tx)
       const position = this.#positionOf(tx, index)
       if (position < start || position > end) return false
@@ -341,7 +338,6 @@ class Impl<A> implements DList<A, any> {
       tx.add(isNearStart ? this.#startKey : this.#endKey, isNearStart ? -1 : 1)
       return true
     })
-  }
 
   readonly remove = (index: number) => this.#base.operation("remove", (tx) => this.#remove(tx, index))
 
@@ -390,18 +386,16 @@ class Impl<A> implements DList<A, any> {
     return position === undefined ? undefined : position - tx.counter(this.#startKey)
   }
 
-  readonly indexOf = (value: A) => {
-    return this.#base.operation("indexOf", (tx) => Option.fromUndefinedOr(this.#indexOf(tx, value)))
-  }
+  readonly indexOf = (value: A) =>
+    this.#base.operation("indexOf", (tx) => Option.fromUndefinedOr(this.#indexOf(tx, value)))
 
   readonly count = (value: A) => this.#base.operation("count", (tx) => Array.from(this.#positionsOf(tx, value)).length)
 
-  readonly removeValue = (value: A) => {
-    return this.#base.operation("removeValue", (tx) => {
+  readonly removeValue = (value: A) =>
+    this.#base.operation("removeValue", (tx) => {
       const index = this.#indexOf(tx, value)
       return index !== undefined && Option.isSome(this.#remove(tx, index))
     })
-  }
 
   #removeAt(label: string, index: 0 | -1) {
     return this.#base.operation(label, (tx) => {
@@ -423,8 +417,8 @@ class Impl<A> implements DList<A, any> {
     return this.#removeAt("removeLast", -1)
   }
 
-  readonly values = ({ from = 0, until }: Slice = {}) => {
-    return this.#base.operation("values", (tx) => {
+  readonly values = ({ from = 0, until }: Slice = {}) =>
+    this.#base.operation("values", (tx) => {
       const { items } = this.#base
       const start = this.#positionOf(tx, from)
       const end = until === undefined ? undefined : this.#positionOf(tx, until)
@@ -435,7 +429,6 @@ class Impl<A> implements DList<A, any> {
       })
       return this.#base.values.convertAll(found, (item) => this.#base.values.decode(tx, item.value, item.key))
     })
-  }
 
   #size(tx: TxView): number {
     const [start, end] = this.#bounds(tx)
@@ -472,12 +465,11 @@ class Impl<A> implements DList<A, any> {
     )
   }
 
-  readonly changes = (options?: Changes.Options) => {
-    return Changes.items<number, A>(
+  readonly changes = (options?: Changes.Options) =>
+    Changes.items<number, A>(
       this.#base,
       (key) => this.#positionOfKey(key),
       (tx, value, key) => this.#base.values.decode(tx, value, key),
       options
     )
-  }
 }

@@ -224,9 +224,8 @@ class Impl<A> implements DRef<A, any> {
     })
   }
 
-  readonly set = (value: A, options?: SetOptions) => {
-    return this.#base.operation("set", (tx) => this.#write(tx, value, options))
-  }
+  readonly set = (value: A, options?: SetOptions) =>
+    this.#base.operation("set", (tx) => this.#write(tx, value, options))
 
   #update<B>(label: string, f: (value: A) => readonly [B, A]): Effect.Effect<B, StoreError, any> {
     return this.#base.operation(label, (tx) => {
@@ -238,36 +237,28 @@ class Impl<A> implements DRef<A, any> {
     })
   }
 
-  readonly getAndSet = (value: A, options?: SetOptions) => {
-    return this.#base.operation("getAndSet", (tx) => {
+  readonly getAndSet = (value: A, options?: SetOptions) =>
+    this.#base.operation("getAndSet", (tx) => {
       const live = this.#liveValue(tx)
       const before = live === undefined ? this.#read(tx) : this.#base.values.decodeUntracked(tx, live, this.#base.items)
       this.#write(tx, value, options)
       return before
     })
-  }
 
-  readonly update = (f: (value: A) => A) => {
-    return this.#update<void>("update", (before) => [undefined, f(before)])
-  }
+  readonly update = (f: (value: A) => A) => this.#update<void>("update", (before) => [undefined, f(before)])
 
-  readonly updateAndGet = (f: (value: A) => A) => {
-    return this.#update("updateAndGet", (before) => {
+  readonly updateAndGet = (f: (value: A) => A) =>
+    this.#update("updateAndGet", (before) => {
       const next = f(before)
       return [next, next]
     })
-  }
 
-  readonly getAndUpdate = (f: (value: A) => A) => {
-    return this.#update("getAndUpdate", (before) => [before, f(before)])
-  }
+  readonly getAndUpdate = (f: (value: A) => A) => this.#update("getAndUpdate", (before) => [before, f(before)])
 
-  readonly modify = <B>(f: (value: A) => readonly [B, A]) => {
-    return this.#update("modify", f)
-  }
+  readonly modify = <B>(f: (value: A) => readonly [B, A]) => this.#update("modify", f)
 
-  readonly compareAndSet = (expected: Version | "empty", value: A, options?: SetOptions) => {
-    return this.#base.operation("compareAndSet", (tx) => {
+  readonly compareAndSet = (expected: Version | "empty", value: A, options?: SetOptions) =>
+    this.#base.operation("compareAndSet", (tx) => {
       if (expected !== "empty") wholeNumber("The expected version", expected)
       const { items } = this.#base
       const current = this.#liveValue(tx)
@@ -278,13 +269,10 @@ class Impl<A> implements DRef<A, any> {
       this.#write(tx, value, options)
       return true
     })
-  }
 
   get reset() {
     return this.#base.operation("reset", (tx) => tx.delete(this.#base.items))
   }
 
-  readonly changes = (options?: Changes.Options) => {
-    return Changes.cell(this.#base, options)
-  }
+  readonly changes = (options?: Changes.Options) => Changes.cell(this.#base, options)
 }

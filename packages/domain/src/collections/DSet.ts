@@ -196,9 +196,8 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     return isNew
   }
 
-  readonly add = (value: A, options?: SetOptions) => {
-    return this.base.operation("add", (tx) => this.#add(tx, this.cellKey(value), options?.timeToLive))
-  }
+  readonly add = (value: A, options?: SetOptions) =>
+    this.base.operation("add", (tx) => this.#add(tx, this.cellKey(value), options?.timeToLive))
 
   readonly addMany = (values: Iterable<A>, options?: SetOptions) => {
     const given = Array.from(values)
@@ -211,13 +210,11 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     })
   }
 
-  readonly remove = (value: A) => {
-    return this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.cellKey(value)))
-  }
+  readonly remove = (value: A) =>
+    this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.cellKey(value)))
 
-  readonly values = (range?: Range<A>) => {
-    return this.base.operation("values", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
-  }
+  readonly values = (range?: Range<A>) =>
+    this.base.operation("values", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
 
   #first(tx: TxView, range: Range<A> | undefined, take: boolean): Option.Option<A> {
     const item = this.range(tx, { ...range, limit: 1 })[0]
@@ -226,13 +223,9 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     return Option.some(this.keyOf(item))
   }
 
-  readonly first = (range?: Range<A>) => {
-    return this.base.operation("first", (tx) => this.#first(tx, range, false))
-  }
+  readonly first = (range?: Range<A>) => this.base.operation("first", (tx) => this.#first(tx, range, false))
 
-  readonly takeFirst = (range?: Range<A>) => {
-    return this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
-  }
+  readonly takeFirst = (range?: Range<A>) => this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
 
   get clear() {
     return Items.clear(this.base)

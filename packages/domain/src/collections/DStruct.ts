@@ -295,26 +295,23 @@ class Impl<A extends object> implements DStruct<A, any> {
     })
   }
 
-  readonly getField = <F extends keyof A & string>(field: F) => {
-    return this.#base.operation("getField", (tx): A[F] => this.#read(tx, [this.#cell(field)])[0])
-  }
+  readonly getField = <F extends keyof A & string>(field: F) =>
+    this.#base.operation("getField", (tx): A[F] => this.#read(tx, [this.#cell(field)])[0])
 
-  readonly setField = <F extends keyof A & string>(field: F, value: A[F]) => {
-    return this.#base.operation("setField", (tx) => this.#write(tx, [[field, value]]))
-  }
+  readonly setField = <F extends keyof A & string>(field: F, value: A[F]) =>
+    this.#base.operation("setField", (tx) => this.#write(tx, [[field, value]]))
 
   readonly patch = (fields: Partial<A>) => {
     const given = Object.entries(fields)
     return this.#base.operation("patch", (tx) => this.#write(tx, given))
   }
 
-  readonly modifyField = <F extends keyof A & string>(field: F, f: (value: A[F]) => A[F]) => {
-    return this.#base.operation("modifyField", (tx): A[F] => {
+  readonly modifyField = <F extends keyof A & string>(field: F, f: (value: A[F]) => A[F]) =>
+    this.#base.operation("modifyField", (tx): A[F] => {
       const [before] = this.#read(tx, [this.#cell(field)])
       this.#write(tx, [[field, this.#base.values.callOnce(f, before)]])
       return before
     })
-  }
 
   get reset() {
     return this.#base.operation("reset", (tx) => {

@@ -215,8 +215,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
 
   readonly ref = (id: string): JobRef => ({ queue: this.name, id })
 
-  readonly childrenOf = (parent: JobRef) => {
-    return this.#base.operation("childrenOf", (tx): ReadonlyArray<Child<B>> => {
+  readonly childrenOf = (parent: JobRef) =>
+    this.#base.operation("childrenOf", (tx): ReadonlyArray<Child<B>> => {
       checkRef(this.#queue, parent)
       return Flows.list(tx, parent)
         .filter(({ queue }) => queue === this.name)
@@ -229,7 +229,6 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
           failure: child.failure
         }))
     })
-  }
 
   #decode(tx: TxView, { id, value }: StoredJob): Result.Result<A, StoreError> {
     return this.#base.values.decodeOrError(tx, value!, this.#cells.jobs + encodePart(id))
@@ -428,8 +427,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   readonly worker = <E, R2>(
     handler: (value: A, run: Run<B, any>) => Effect.Effect<B, E, R2>,
     options?: SharingOptions
-  ) => {
-    return runWorker({
+  ) =>
+    runWorker({
       label: this.#label,
       isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
       options,
@@ -457,7 +456,6 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
         return { loops: [next], stop }
       }
     })
-  }
 
   /**
    * Ends a run as its handler's exit says. Returns `false` if the job was lost, and the handler had not completed it
@@ -543,14 +541,13 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     }
   }
 
-  readonly get = (id: string) => {
-    return this.#base.operation("get", (tx): Option.Option<Job<A, B>> => {
+  readonly get = (id: string) =>
+    this.#base.operation("get", (tx): Option.Option<Job<A, B>> => {
       const stored = findJob(this.#queue, tx, id)
       return stored === undefined || stored.record.state === "used"
         ? Option.none()
         : Option.some(this.#toJob(tx, stored))
     })
-  }
 
   readonly list = (
     state: State,
@@ -558,8 +555,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       after,
       limit = defaultPageJobs
     }: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined } = {}
-  ) => {
-    return this.#base.operation("list", (tx): ReadonlyArray<Job<A, B>> => {
+  ) =>
+    this.#base.operation("list", (tx): ReadonlyArray<Job<A, B>> => {
       const cells = this.#cells
       wholeNumber("The limit", limit, 1, maxPageJobs)
       if (!states.includes(state)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(state)}`)
@@ -568,18 +565,16 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       const jobs = cells.listJobs(tx, state, { start, limit })
       return this.#base.values.convertAll(jobs, (job) => this.#toJob(tx, job))
     })
-  }
 
   get counts() {
     return this.#base.operation("counts", (tx) => countsOf(tx, this.#cells))
   }
 
-  readonly failures = (id: string) => {
-    return this.#base.operation("failures", (tx) => {
+  readonly failures = (id: string) =>
+    this.#base.operation("failures", (tx) => {
       this.#queue.ids.encode(this.#cells.jobs, id)
       return this.#cells.failures.list(tx, id).map((stored) => failureOf(id, stored, this.#settings.error))
     })
-  }
 
   readonly events = (options?: Changes.Options) => events(this.#base, this.#cells, options)
 
@@ -605,8 +600,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
 
   readonly setLimits: QueueControls<any>["setLimits"] = (limits) => this.#controls.setLimits(limits)
 
-  readonly cancel = (id: string) => {
-    return this.#base.operation("cancel", (tx) => {
+  readonly cancel = (id: string) =>
+    this.#base.operation("cancel", (tx) => {
       const job = findJob(this.#queue, tx, id)
       if (job === undefined || isDone(job.record)) return false
       if (job.record.schedule !== undefined)
@@ -614,25 +609,22 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       this.#cells.cancel(tx, job)
       return true
     })
-  }
 
-  readonly remove = (id: string) => {
-    return this.#base.operation("remove", (tx) => {
+  readonly remove = (id: string) =>
+    this.#base.operation("remove", (tx) => {
       const job = findJob(this.#queue, tx, id)
       if (job === undefined) return false
       this.#cells.remove(tx, job)
       return job.record.state !== "used"
     })
-  }
 
-  readonly retry = (id: string) => {
-    return this.#base.operation("retry", (tx) => {
+  readonly retry = (id: string) =>
+    this.#base.operation("retry", (tx) => {
       const job = findJob(this.#queue, tx, id)
       if (job === undefined || !["delayed", "completed", "dead", "cancelled"].includes(job.record.state)) return false
       this.#cells.restart(tx, job)
       return true
     })
-  }
 
   readonly retryAll = (state: FinishedState) => retryAll(this.#queue, state)
 

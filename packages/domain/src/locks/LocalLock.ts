@@ -60,17 +60,12 @@ class LocalTree<P> implements Lock.Tree<P> {
     this.status = Effect.sync(() => this.list())
   }
 
-  readonly read = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P> => {
-    return this.request({ read: paths })
-  }
+  readonly read = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P> => this.request({ read: paths })
 
-  readonly write = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P> => {
-    return this.request({ write: paths })
-  }
+  readonly write = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P> => this.request({ write: paths })
 
-  readonly request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P> => {
-    return new LocalLock(this, claims, options)
-  }
+  readonly request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P> =>
+    new LocalLock(this, claims, options)
 
   get wakeUps(): number {
     return this.table.wakeUps
@@ -278,16 +273,15 @@ class LocalLock<P> implements Lock.Lock<P> {
 
   readonly withLock = <A, E, R2>(
     self: Effect.Effect<A, E, R2>
-  ): Effect.Effect<A, E | Lock.LockError | StoreError, R2> => {
-    return Effect.uninterruptibleMask((restore) =>
+  ): Effect.Effect<A, E | Lock.LockError | StoreError, R2> =>
+    Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(this.take(restore), (request) => this.runThenRelease(request, restore(self)))
     )
-  }
 
   readonly withLockIfFree = <A, E, R2>(
     self: Effect.Effect<A, E, R2>
-  ): Effect.Effect<Option.Option<A>, E | Lock.LockError | StoreError, R2> => {
-    return Effect.uninterruptibleMask((restore) =>
+  ): Effect.Effect<Option.Option<A>, E | Lock.LockError | StoreError, R2> =>
+    Effect.uninterruptibleMask((restore) =>
       Effect.withFiber((fiber): Effect.Effect<Option.Option<A>, E | StoreError, R2> => {
         const nodes = this.nodesToLock()
         if (StoreError.is(nodes)) return Effect.fail(nodes)
@@ -295,7 +289,6 @@ class LocalLock<P> implements Lock.Lock<P> {
         return request === undefined ? Effect.succeedNone : Effect.asSome(this.runThenRelease(request, restore(self)))
       })
     )
-  }
 
   private nodesToLock(): ReadonlyArray<NodeMode> | StoreError {
     if (this.nodes !== undefined) return this.nodes

@@ -128,13 +128,9 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     )
   }
 
-  readonly read = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P, Id> => {
-    return this.request({ read: paths })
-  }
+  readonly read = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P, Id> => this.request({ read: paths })
 
-  readonly write = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P, Id> => {
-    return this.request({ write: paths })
-  }
+  readonly write = (...paths: readonly [P, ...Array<P>]): Lock.Lock<P, Id> => this.request({ write: paths })
 
   readonly request = (claims: Lock.Claims<P>, options: Lock.RequestOptions = {}): Lock.Lock<P, Id> => {
     // Computed once, since a lock may be used many times.

@@ -168,9 +168,11 @@ export class SqliteEngine {
   #persist(works: ReadonlyArray<EncodedWork>): undefined {
     if (works.length === 0) return
     const before = this.#head.hardState
-    const affected = works.map(({ batches, compactTo, truncateFrom }): AffectedIndexes => {
-      return { truncateFrom, compactTo, runs: batches.map(({ first, last }) => ({ from: first, to: last })) }
-    })
+    const affected = works.map(({ batches, compactTo, truncateFrom }): AffectedIndexes => ({
+      truncateFrom,
+      compactTo,
+      runs: batches.map(({ first, last }) => ({ from: first, to: last }))
+    }))
     refuseIf(this.#extent.refusalOfAll(affected))
     this.#database.exec("BEGIN IMMEDIATE")
     for (const [at, work] of works.entries()) this.#applyWork(work, affected[at]!)

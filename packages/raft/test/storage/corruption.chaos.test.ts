@@ -40,9 +40,13 @@ const persist = (fields: Partial<PersistWork>): Step => ({ op: "persist", works:
 /** Creates a log with small and large batches, a truncation, a snapshot and a dropped prefix. */
 const history = (): ReadonlyArray<Step> => {
   const own = snapshot(12, 1, 700)
-  const chunk = (offset: number): Step => {
-    return { op: "chunk", stage: "made", meta: own.meta, offset, data: own.data.subarray(offset, offset + 350) }
-  }
+  const chunk = (offset: number): Step => ({
+    op: "chunk",
+    stage: "made",
+    meta: own.meta,
+    offset,
+    data: own.data.subarray(offset, offset + 350)
+  })
   return [
     persist({ hardState: hardState(1, "a"), entries: entries(1, 20) }),
     ...Array.from({ length: 12 }, (_, at) => persist({ entries: entries(21 + at, 21 + at) })),

@@ -78,9 +78,12 @@ export class HistoryRecorder<I, O> {
 
   /** Returns all operations so far in call order. Open ones count as unknown. Cost: O(n log n). */
   history(): History<I, O> {
-    const open = Array.from(this.#open, ([id, call]): Operation<I, O> => {
-      return { id, ...call, returned: undefined, output: unknown }
-    })
+    const open = Array.from(this.#open, ([id, call]): Operation<I, O> => ({
+      id,
+      ...call,
+      returned: undefined,
+      output: unknown
+    }))
     return [...this.#done, ...open].sort((a, b) => a.call - b.call)
   }
 

@@ -155,9 +155,10 @@ export const render = <S, I, O>(model: Model<S, I, O>, example: Counterexample<I
   const shown = operations.slice(0, 20)
   const width = Math.max(...shown.map(({ client }) => client.length))
   const spans = Math.max(...shown.map((operation) => formatSpan(operation).length))
-  const lines = shown.map((operation) => {
-    return `  ${operation.client.padEnd(width)} ${formatSpan(operation).padEnd(spans)} ${model.show(operation.input, operation.output)}`
-  })
+  const lines = shown.map(
+    (operation) =>
+      `  ${operation.client.padEnd(width)} ${formatSpan(operation).padEnd(spans)} ${model.show(operation.input, operation.output)}`
+  )
   if (operations.length > shown.length) lines.push(`  and ${operations.length - shown.length} more`)
   const order = deepest.map(({ input, output }) => model.show(input, output)).slice(-12)
   return [

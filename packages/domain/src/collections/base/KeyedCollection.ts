@@ -32,9 +32,7 @@ export class KeyedCollection<K, V> {
     return Items.liveItems(this.base, tx, rangeOf(this.base.items, this.key, range))
   }
 
-  readonly has = (key: K) => {
-    return this.base.operation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
-  }
+  readonly has = (key: K) => this.base.operation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
 
   readonly removeMany = (keys: Iterable<K>) => {
     const given = Array.from(keys)
@@ -55,15 +53,10 @@ export class KeyedCollection<K, V> {
     return this.base.operation("isEmpty", (tx) => this.range(tx, { limit: 1 }).length === 0)
   }
 
-  readonly evictExpired = (limit?: number) => {
-    return this.base.operation("evictExpired", (tx) => Items.evictExpired(this.base, tx, limit))
-  }
+  readonly evictExpired = (limit?: number) =>
+    this.base.operation("evictExpired", (tx) => Items.evictExpired(this.base, tx, limit))
 
-  readonly changes = (options?: Changes.Options) => {
-    return Changes.entries(this.base, this.key, options)
-  }
+  readonly changes = (options?: Changes.Options) => Changes.entries(this.base, this.key, options)
 
-  readonly follow = (range?: Bounds<K>) => {
-    return Changes.follow(this.base, this.key, range)
-  }
+  readonly follow = (range?: Bounds<K>) => Changes.follow(this.base, this.key, range)
 }

@@ -349,8 +349,8 @@ class Impl<A> implements DDoc<A, any> {
     }
   }
 
-  readonly set = (value: A) => {
-    return this.#base.operation("set", (tx) => {
+  readonly set = (value: A) =>
+    this.#base.operation("set", (tx) => {
       const { prefix, node } = this.#location
       if (this.#isReadInPart(tx)) return this.#update(tx, value)
       const next = this.#encode(tx, value)
@@ -362,11 +362,9 @@ class Impl<A> implements DDoc<A, any> {
       else if (next.length === 0) tx.delete(prefix)
       for (const [key, leaf] of next) tx.set(key, leaf)
     })
-  }
 
-  readonly update = (f: (value: A) => A) => {
-    return this.#base.operation("update", (tx) => this.#update(tx, this.#base.values.callOnce(f, this.#read(tx))))
-  }
+  readonly update = (f: (value: A) => A) =>
+    this.#base.operation("update", (tx) => this.#update(tx, this.#base.values.callOnce(f, this.#read(tx))))
 
   /**
    * Whether this transaction has read this part, or a part around it, and has skipped leaves of a newer release there.

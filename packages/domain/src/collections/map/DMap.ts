@@ -92,9 +92,8 @@ export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Con
 export const make = <KS extends Schema.Constraint, VS extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<KS, VS, Id>
-): DMap<KS["Type"], VS["Type"], Id | VS["DecodingServices"] | VS["EncodingServices"]> => {
-  return build<KS["Type"], VS["Type"]>(name, options, undefined).map
-}
+): DMap<KS["Type"], VS["Type"], Id | VS["DecodingServices"] | VS["EncodingServices"]> =>
+  build<KS["Type"], VS["Type"]>(name, options, undefined).map
 
 type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["EncodingServices"]] extends [never]
   ? unknown
@@ -253,9 +252,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return value === undefined ? Option.none() : Option.some(this.base.values.decode(tx, value, cellKey))
   }
 
-  readonly get = (key: K) => {
-    return this.base.operation("get", (tx) => this.base.read(tx, this.cellKey(key)))
-  }
+  readonly get = (key: K) => this.base.operation("get", (tx) => this.base.read(tx, this.cellKey(key)))
 
   readonly getMany = (keys: Iterable<K>) => {
     const given = Array.from(keys)
@@ -266,20 +263,18 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
   }
 
-  readonly getVersioned = (key: K) => {
-    return this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
+  readonly getVersioned = (key: K) =>
+    this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
       const cellKey = this.cellKey(key)
       const version = tx.versionOf(cellKey)
       return Option.map(this.base.read(tx, cellKey), (value) => ({ value, version }))
     })
-  }
 
-  readonly set = (key: K, value: V, options?: SetOptions) => {
-    return this.base.operation("set", (tx) => {
+  readonly set = (key: K, value: V, options?: SetOptions) =>
+    this.base.operation("set", (tx) => {
       const cellKey = this.cellKey(key)
       this.#setAll(tx, [[cellKey, this.base.values.encode(tx, value, cellKey)]], options)
     })
-  }
 
   readonly setMany = (entries: Iterable<readonly [K, V]>, options?: SetOptions) => {
     const given = Array.from(entries)
@@ -307,8 +302,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     for (const [cellKey, value] of writes) base.write(tx, cellKey, tx.get(cellKey), value, expiry)
   }
 
-  readonly getAndSet = (key: K, value: V, options?: SetOptions) => {
-    return this.base.operation("getAndSet", (tx) => {
+  readonly getAndSet = (key: K, value: V, options?: SetOptions) =>
+    this.base.operation("getAndSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const next = this.base.values.encode(tx, value, cellKey)
@@ -316,10 +311,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return before
     })
-  }
 
-  readonly getOrSet = (key: K, value: () => V, options?: SetOptions) => {
-    return this.base.operation("getOrSet", (tx) => {
+  readonly getOrSet = (key: K, value: () => V, options?: SetOptions) =>
+    this.base.operation("getOrSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
@@ -329,10 +323,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return given
     })
-  }
 
-  readonly compareAndSet = (key: K, expected: Version | "empty", value: V, options?: SetOptions) => {
-    return this.base.operation("compareAndSet", (tx) => {
+  readonly compareAndSet = (key: K, expected: Version | "empty", value: V, options?: SetOptions) =>
+    this.base.operation("compareAndSet", (tx) => {
       if (expected !== "empty") wholeNumber("The expected version", expected)
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
@@ -345,20 +338,18 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return true
     })
-  }
 
-  readonly remove = (key: K) => {
-    return this.base.operation("remove", (tx) => {
+  readonly remove = (key: K) =>
+    this.base.operation("remove", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const before = this.base.readable(tx, stored, cellKey)
       if (stored !== undefined) this.base.remove(tx, cellKey, stored)
       return before
     })
-  }
 
-  readonly modify = (key: K, f: (value: V) => V, options?: SetOptions) => {
-    return this.base.operation("modify", (tx): Option.Option<V> => {
+  readonly modify = (key: K, f: (value: V) => V, options?: SetOptions) =>
+    this.base.operation("modify", (tx): Option.Option<V> => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
@@ -369,10 +360,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       this.base.write(tx, cellKey, stored, next, expiry)
       return Option.some(before)
     })
-  }
 
-  readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) => {
-    return this.base.operation("modifyAt", (tx) => {
+  readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) =>
+    this.base.operation("modifyAt", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
@@ -386,7 +376,6 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       const expiry = this.base.expiryAfterUpdate(tx, current, options?.timeToLive)
       this.base.write(tx, cellKey, stored, next, expiry)
     })
-  }
 
   #valuesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<V> {
     return this.base.values.convertAll(items, (item) => this.base.values.decode(tx, item.value, item.key))
@@ -397,9 +386,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return items.map((item, i) => [this.keyOf(item), values[i]!] as const)
   }
 
-  readonly entries = (range?: Range<K>) => {
-    return this.base.operation("entries", (tx) => this.#entriesOf(tx, this.range(tx, range)))
-  }
+  readonly entries = (range?: Range<K>) =>
+    this.base.operation("entries", (tx) => this.#entriesOf(tx, this.range(tx, range)))
 
   readonly page = (options: PageOptions<K>) => {
     const { base } = this
@@ -411,23 +399,20 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
   }
 
-  readonly results = (range?: Range<K>) => {
-    return this.base.operation("results", (tx) => {
+  readonly results = (range?: Range<K>) =>
+    this.base.operation("results", (tx) => {
       const items = this.range(tx, range)
       const read = this.base.values.convertAll(items, ({ key, value }) =>
         tryRead(() => this.base.values.decode(tx, value, key))
       )
       return items.map((item, i) => [this.keyOf(item), read[i]!] as const)
     })
-  }
 
-  readonly keys = (range?: Range<K>) => {
-    return this.base.operation("keys", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
-  }
+  readonly keys = (range?: Range<K>) =>
+    this.base.operation("keys", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
 
-  readonly values = (range?: Range<K>) => {
-    return this.base.operation("values", (tx) => this.#valuesOf(tx, this.range(tx, range)))
-  }
+  readonly values = (range?: Range<K>) =>
+    this.base.operation("values", (tx) => this.#valuesOf(tx, this.range(tx, range)))
 
   #first(tx: TxView, range: Range<K> | undefined, take: boolean): Option.Option<readonly [K, V]> {
     const item = this.range(tx, { ...range, limit: 1 })[0]
@@ -437,24 +422,19 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return Option.some([this.keyOf(item), value] as const)
   }
 
-  readonly first = (range?: Range<K>) => {
-    return this.base.operation("first", (tx) => this.#first(tx, range, false))
-  }
+  readonly first = (range?: Range<K>) => this.base.operation("first", (tx) => this.#first(tx, range, false))
 
-  readonly takeFirst = (range?: Range<K>) => {
-    return this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
-  }
+  readonly takeFirst = (range?: Range<K>) => this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
 
   get clear() {
     return Items.clear(this.base, (tx) => this.#indexes.clear(tx))
   }
 
-  readonly stream = (range?: Bounds<K>) => {
-    return Changes.pages(this.base, this.key, range).pipe(
+  readonly stream = (range?: Bounds<K>) =>
+    Changes.pages(this.base, this.key, range).pipe(
       Stream.mapEffect(({ entries, unreadable: [first] }) =>
         first === undefined ? Effect.succeed(entries) : Effect.fail(first.error)
       ),
       Stream.flattenIterable
     )
-  }
 }

@@ -127,13 +127,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     )
   }
 
-  readonly offer = (value: A, options?: PriorityOptions) => {
-    return this.base.operation("offer", (tx) => this.#offer(tx, [value], options, this.#strategy) === 1)
-  }
+  readonly offer = (value: A, options?: PriorityOptions) =>
+    this.base.operation("offer", (tx) => this.#offer(tx, [value], options, this.#strategy) === 1)
 
-  readonly offerIfRoom = (value: A, options?: PriorityOptions) => {
-    return this.base.operation("offerIfRoom", (tx) => this.#offer(tx, [value], options, "dropping") === 1)
-  }
+  readonly offerIfRoom = (value: A, options?: PriorityOptions) =>
+    this.base.operation("offerIfRoom", (tx) => this.#offer(tx, [value], options, "dropping") === 1)
 
   readonly offerAll = (values: Iterable<A>, options?: PriorityOptions) => {
     const given = Array.from(values)
@@ -229,12 +227,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     throw limitExceeded(message, { limit: "requestBytes", max, actual: bytes })
   }
 
-  readonly takeN = (count: number) => {
-    return this.base.operation("takeN", (tx) => {
+  readonly takeN = (count: number) =>
+    this.base.operation("takeN", (tx) => {
       checkCount("The number to take", count, 0)
       return this.#takeValues(tx, count, count)
     })
-  }
 
   readonly takeBetween = (min: number, max: number) => {
     if ((min === 0 || min === 1) && isBulkCount(max))
@@ -278,11 +275,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return this.base.operation("peek", (tx) => Arr.head(this.#peekValues(tx, 1)))
   }
 
-  readonly values = ({ limit }: { readonly limit?: number | undefined } = {}) => {
-    return this.base.operation("values", (tx) =>
+  readonly values = ({ limit }: { readonly limit?: number | undefined } = {}) =>
+    this.base.operation("values", (tx) =>
       this.#peekValues(tx, limit === undefined ? Number.POSITIVE_INFINITY : wholeNumber("The limit", limit))
     )
-  }
 
   // Size and content --------------------------------------------------------------------------------------------------
 
@@ -321,14 +317,13 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return Stream.fromEffectRepeat(this.take)
   }
 
-  readonly changes = (options?: Changes.Options) => {
-    return Changes.items<Stamp, A>(
+  readonly changes = (options?: Changes.Options) =>
+    Changes.items<Stamp, A>(
       this.base,
       (key: Key) => this.cells.stampOf(key),
       (tx, value, key) => this.base.values.decode(tx, value, key),
       options
     )
-  }
 
   // Acknowledged takes -----------------------------------------------------------------------------------------------
 
@@ -382,25 +377,23 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     })
   }
 
-  readonly delayed = ({ limit = defaultPageItems }: { readonly limit?: number | undefined } = {}) => {
-    return this.base.operation("delayed", (tx) => {
+  readonly delayed = ({ limit = defaultPageItems }: { readonly limit?: number | undefined } = {}) =>
+    this.base.operation("delayed", (tx) => {
       const { delayed } = this.cells
       const range = { start: this.cells.dueEnd(tx), end: prefixEnd(delayed), limit: checkLimit(limit) }
       if (tx.mayWait) this.cells.wakeWhenDue(tx)
       return this.#toUndelivered(tx, tx.range(range))
     })
-  }
 
   readonly deadLetters = ({
     after,
     limit = defaultPageItems
-  }: { readonly after?: Stamp | undefined; readonly limit?: number | undefined } = {}) => {
-    return this.base.operation("deadLetters", (tx) => {
+  }: { readonly after?: Stamp | undefined; readonly limit?: number | undefined } = {}) =>
+    this.base.operation("deadLetters", (tx) => {
       const { dead } = this.cells
       const start = after === undefined ? dead : prefixEnd(this.#deadKey(after))
       return this.#toUndelivered(tx, tx.range({ start, end: prefixEnd(dead), limit: checkLimit(limit) }))
     })
-  }
 
   #deadKey(stamp: Stamp): Key {
     return this.cells.dead + encodeStamp(stamp, `queue ${JSON.stringify(this.name)}`)
@@ -418,8 +411,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return [...new Map(found.map((item) => [item.key, item])).values()]
   }
 
-  readonly retryDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) => {
-    return this.base.operation("retryDeadLetters", (tx) => {
+  readonly retryDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
+    this.base.operation("retryDeadLetters", (tx) => {
       const items = this.#selectDeadLetters(tx, which)
       for (const { key, value } of items) {
         tx.delete(key)
@@ -428,13 +421,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       if (items.length > 0) tx.add(this.cells.taken, -items.length)
       return items.length
     })
-  }
 
-  readonly removeDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) => {
-    return this.base.operation("removeDeadLetters", (tx) => {
+  readonly removeDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
+    this.base.operation("removeDeadLetters", (tx) => {
       const items = this.#selectDeadLetters(tx, which)
       for (const { key } of items) this.cells.removeTaken(tx, key)
       return items.length
     })
-  }
 }

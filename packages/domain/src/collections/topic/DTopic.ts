@@ -571,8 +571,8 @@ class Impl<A> implements DTopic<A, any> {
     )
   }
 
-  readonly values = (page?: { readonly limit: number }) => {
-    return this.#base.operation("values", (tx) => {
+  readonly values = (page?: { readonly limit: number }) =>
+    this.#base.operation("values", (tx) => {
       // A caller without types may leave out the limit, or pass the topic to `Store.snapshot`.
       if (page === undefined)
         throw invalidInput(`A topic can't be read as a whole. Use values({ limit }) of ${JSON.stringify(this.name)}`)
@@ -581,7 +581,6 @@ class Impl<A> implements DTopic<A, any> {
       const live = liveItems(this.#base, tx, range)
       return this.#base.values.convertAll(live, ({ key, value }) => this.#base.values.decode(tx, value, key))
     })
-  }
 
   readonly trim = (to: Exclude<From, "start">) => {
     const { expiring, items } = this.#base

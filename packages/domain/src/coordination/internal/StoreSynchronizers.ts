@@ -192,8 +192,8 @@ export class StoreElection<Id> implements Election<Id> {
   readonly lead = <A, E, R>(
     self: (term: Term) => Effect.Effect<A, E, R>,
     options: Lock.RequestOptions = {}
-  ): Effect.Effect<A, E | Failure, R | Id> => {
-    return Effect.withFiber((fiber) => {
+  ): Effect.Effect<A, E | Failure, R | Id> =>
+    Effect.withFiber((fiber) => {
       const elected = Effect.withFiber((inside): Effect.Effect<A, E | Failure, R | Id> => {
         // The lock of the election is the innermost lock of this caller.
         const held = Context.get(inside.context, Lock.Holding).at(-1) as HeldRecord<Id>
@@ -215,7 +215,6 @@ export class StoreElection<Id> implements Election<Id> {
       })
       return this.tree.request({ write: [[this.name]] }, options).withLock(elected)
     })
-  }
 
   /** Returns the term if its leader still holds the lock. */
   private currentTerm(tx: TxView): Term | undefined {

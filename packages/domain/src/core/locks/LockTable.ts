@@ -103,9 +103,10 @@ export class LockTable {
    * request and asks for `nodes` would wait for itself.
    */
   ownConflict(holding: ReadonlyArray<Request>, nodes: ReadonlyArray<NodeMode>): Request | undefined {
-    return holding.find(({ first, nodes: held, state }) => {
-      return state !== "ended" && first?.entry.map === this.nodes && Rules.conflict(held, nodes)
-    })
+    return holding.find(
+      ({ first, nodes: held, state }) =>
+        state !== "ended" && first?.entry.map === this.nodes && Rules.conflict(held, nodes)
+    )
   }
 
   /** Releases a request, or cancels one that waits. Idempotent. */

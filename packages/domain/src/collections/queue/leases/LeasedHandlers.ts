@@ -123,9 +123,9 @@ const sourceOf = <H extends LeasedItem>({
           })
           return guard(takeItems)
         }
-        const collect = (tx: TxView, claimed: ReadonlyArray<Item>) => {
-          return underSession(tx, () => claiming.collect(tx, claimed, session))
-        }
+        const collect = (tx: TxView, claimed: ReadonlyArray<Item>) =>
+          underSession(tx, () => claiming.collect(tx, claimed, session))
+
         return guard(claiming.claims.take({ label, wanted, found: reportCount, byRead, collect, guard, requeue }))
       }),
     requeue
