@@ -17,6 +17,7 @@ import {
   symbolPrefix,
   widthPrefix
 } from "../core/values/Shape.ts"
+import { revivers } from "./revivers.ts"
 
 export interface RestoredSchema {
   readonly schema: Schema.Codec<unknown, unknown>
@@ -47,10 +48,6 @@ export const restoreSchema = (shape: Shape, checks: Checks = "all"): RestoredSch
 type Representation = SchemaRepresentation.Representation
 type Keyword = Exclude<Representation, SchemaRepresentation.Reference | SchemaRepresentation.Suspend>
 
-/** Effect's functions that rebuild its own types and checks from their ids. */
-const revivers = Object.values<unknown>(SchemaRepresentation).filter(
-  (each): each is SchemaRepresentation.AnyReviver => typeof each === "object" && each !== null && "revive" in each
-)
 const knownIds = new Set(revivers.map(({ id }) => id))
 
 /**
