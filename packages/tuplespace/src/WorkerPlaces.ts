@@ -13,8 +13,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import { type Ending, type Job } from "./workers/workerJobs.ts"
-import type { ToWorker } from "./workers/workerMessages.ts"
-import { ToSupervisor } from "./workers/workerMessages.ts"
+import { ToSupervisor, type ToWorker } from "./workers/workerMessages.ts"
 import type { WorkerRuntime } from "./Workers.ts"
 
 export interface Options {

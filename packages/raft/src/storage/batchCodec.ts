@@ -12,22 +12,13 @@
  * index, so a record at the wrong position counts as corrupted.
  */
 import { crc32 } from "node:zlib"
+import { storedKinds } from "../core/encoding/EntryCodec.ts"
 import type { Entry, EntryKind, Index } from "../core/Types.ts"
 
 export const batchFormat = 1
 
 /** Kinds by their number on the disk. Only append, never renumber. Number 0 is never written. */
-const kinds: ReadonlyArray<EntryKind> = [
-  "corrupted",
-  "command",
-  "part",
-  "noop",
-  "configuration",
-  "version",
-  "openSession",
-  "closeSession",
-  "expireSessions"
-]
+const kinds: ReadonlyArray<EntryKind> = ["corrupted", ...storedKinds]
 const kindNumbers = new Map(kinds.map((kind, number) => [kind, number]))
 
 const fixedHeaderBytes = 16

@@ -20,8 +20,7 @@ import * as Catalog from "@weft/domain/internal/Catalog"
 import { StoreError } from "@weft/domain/StoreError"
 import { onStore, refuse, target } from "./common.ts"
 import { toggle } from "./flags.ts"
-import { printRows } from "./output.ts"
-import { escaped } from "./output.ts"
+import { escaped, printRows } from "./output.ts"
 import { progress } from "./progress.ts"
 
 const names = Argument.String("name").pipe(

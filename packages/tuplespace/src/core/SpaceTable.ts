@@ -10,8 +10,7 @@
  * a match doesn't check tuples with other values. Removed tuples are marked and dropped many at a time, because V8's
  * Map becomes very slow if a hot key is deleted and set again.
  */
-import type { Compiled } from "./Template.ts"
-import { isIndexableAt, literalsOf, PredicateFailed } from "./Template.ts"
+import { type Compiled, isIndexableAt, literalsOf, PredicateFailed } from "./Template.ts"
 
 /** A tuple in the space. */
 export interface Entry<T> {

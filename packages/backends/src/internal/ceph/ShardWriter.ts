@@ -4,12 +4,11 @@
  * Each write checks a mark that the previous write has set. So if two processes flush to the same shard, one of them
  * stops, and a write that was delayed does nothing.
  */
-import type { Cluster } from "./Cluster.ts"
+import { type Cluster, locking } from "./Cluster.ts"
 import { cellName, markName } from "./omapKeys.ts"
 import { outcomeOf } from "./radosError.ts"
 import { decodeMark, encodeCell, encodeMark, type Mark } from "./shardCodec.ts"
 import type { CellChange } from "./Unflushed.ts"
-import { locking } from "./Cluster.ts"
 
 /** Cells and bytes in one write. An osd does nothing else for the object meanwhile. */
 const cellsPerWrite = 1000

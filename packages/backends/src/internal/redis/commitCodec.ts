@@ -23,6 +23,7 @@ import { duplicateAppend } from "@weft/domain/core/commits/Plan"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as Writes from "@weft/domain/core/commits/Writes"
+import { sharedLength } from "../shared/bytes.ts"
 import { existsAfter } from "../shared/existsAfter.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 import {
@@ -45,13 +46,6 @@ const end = "\xff".repeat(endBytes)
 
 /** Returns the end of a range, limited so that the range never contains the end marker. */
 export const capEnd = (key: Key): Key => (key > end ? end : key)
-
-const commonPrefixLength = (a: Key, b: Key): number => {
-  const most = Math.min(a.length, b.length)
-  let n = 0
-  while (n < most && a.charCodeAt(n) === b.charCodeAt(n)) n++
-  return n
-}
 
 /**
  * Encodes `batch` as the last elements of a list, which the script reads faster than nested ones. `refused[i]` is the
@@ -111,7 +105,7 @@ const writeRead = (to: Writer, batch: ReadonlyArray<CommitRequest>, { after, key
 const writeRange = (to: Writer, batch: ReadonlyArray<CommitRequest>, range: RangeCheck): void => {
   const { after, entries, start, version } = range
   const rangeEnd = capEnd(range.end)
-  to.array(7).text(start).text(rangeEnd).number(commonPrefixLength(start, rangeEnd))
+  to.array(7).text(start).text(rangeEnd).number(sharedLength(start, rangeEnd))
   to.number(version).number(after ?? noRequest)
   if (entries === undefined) to.boolean(false)
   else {
@@ -136,10 +130,7 @@ const writeWrite = (to: Writer, write: Write): void => {
       break
     case "DeleteRange": {
       const rangeEnd = capEnd(write.end)
-      to.number(writeKinds.DeleteRange)
-        .text(write.start)
-        .text(rangeEnd)
-        .number(commonPrefixLength(write.start, rangeEnd))
+      to.number(writeKinds.DeleteRange).text(write.start).text(rangeEnd).number(sharedLength(write.start, rangeEnd))
       break
     }
     case "Add":
@@ -153,7 +144,7 @@ const writeWrite = (to: Writer, write: Write): void => {
       break
     case "Take": {
       const rangeEnd = prefixEnd(write.from)
-      to.number(writeKinds.Take).text(write.from).text(rangeEnd).number(commonPrefixLength(write.from, rangeEnd))
+      to.number(writeKinds.Take).text(write.from).text(rangeEnd).number(sharedLength(write.from, rangeEnd))
       to.number(write.limit).text(write.suffix)
       if (write.to === undefined) to.boolean(false)
       else to.text(write.to)

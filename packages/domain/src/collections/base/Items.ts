@@ -3,8 +3,7 @@
  * cells.
  */
 import * as Effect from "effect/Effect"
-import type { Collection } from "./Collection.ts"
-import { isExpiredNow } from "./Collection.ts"
+import { type Collection, isExpiredNow } from "./Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"

@@ -11,9 +11,8 @@
  * In a priority queue, the key of an available item has the priority before the stamp, so that these items sort by
  * priority. The keys in all sections also end with the priority, so an item keeps it when it moves between sections.
  */
-import type { Collection } from "../base/Collection.ts"
+import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import { isExpiredNow } from "../base/Collection.ts"
 import {
   expiryOf,
   deliveredBytes,

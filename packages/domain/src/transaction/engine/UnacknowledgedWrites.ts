@@ -4,8 +4,7 @@
  * `computeValue`.
  */
 import type { Cell, Write } from "../../core/commits/Commit.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import { OrderedKeys } from "../../core/keys/OrderedKeys.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"

@@ -6,8 +6,8 @@ import { MalformedBytes, type Reader, type Writer } from "./Bytes.ts"
 import { decodeConfiguration, decodeNumber, encodeConfiguration } from "../membership/Configurations.ts"
 import type { Configuration, Entry, EntryKind, Proposal, SnapshotMeta } from "../Types.ts"
 
-/** The position in this list is the number in the stored bytes. */
-const KINDS: ReadonlyArray<EntryKind> = [
+/** The position in this list is the number in the stored bytes, here and in `batchCodec.ts`. Only append. */
+export const storedKinds: ReadonlyArray<EntryKind> = [
   "command",
   "part",
   "noop",
@@ -26,7 +26,7 @@ export const itemAt = <T>(list: ReadonlyArray<T>, number: number, what: string):
 }
 
 export const writeEntry = (writer: Writer, entry: Entry): void => {
-  writer.byte(KINDS.indexOf(entry.kind))
+  writer.byte(storedKinds.indexOf(entry.kind))
   writer.uint(entry.index)
   writer.uint(entry.term)
   writer.uint(entry.session)
@@ -36,7 +36,7 @@ export const writeEntry = (writer: Writer, entry: Entry): void => {
 }
 
 export const readEntry = (reader: Reader): Entry => {
-  const kind = itemAt(KINDS, reader.byte(), "an entry kind")
+  const kind = itemAt(storedKinds, reader.byte(), "an entry kind")
   const index = reader.uint()
   const term = reader.uint()
   const session = reader.uint()
@@ -106,7 +106,7 @@ export const isWellFormed = ({ data, kind, resolved, sequence, session }: Propos
 }
 
 export const writeProposal = (writer: Writer, proposal: Proposal): void => {
-  writer.byte(KINDS.indexOf(proposal.kind))
+  writer.byte(storedKinds.indexOf(proposal.kind))
   writer.uint(proposal.session)
   writer.uint(proposal.sequence)
   writer.uint(proposal.resolved)
@@ -114,7 +114,7 @@ export const writeProposal = (writer: Writer, proposal: Proposal): void => {
 }
 
 export const readProposal = (reader: Reader): Proposal => {
-  const kind = itemAt(KINDS, reader.byte(), "a proposal kind")
+  const kind = itemAt(storedKinds, reader.byte(), "a proposal kind")
   if (kind === "part" || kind === "noop" || kind === "configuration" || kind === "corrupted") {
     throw new MalformedBytes(`a proposal of kind ${kind}`, 0)
   }
