@@ -16,21 +16,7 @@ import { Outbox } from "./core/Fifo.ts"
 import { Raft } from "./core/Raft.ts"
 import { Replica } from "./core/clients/Replica.ts"
 import type { StateMachine } from "./core/clients/StateMachine.ts"
-import {
-  type Configuration,
-  defaultLimits,
-  type Entry,
-  type Index,
-  type Input,
-  type Install,
-  type Message,
-  type NodeId,
-  type Output,
-  type Proposal,
-  type RaftOptions,
-  type Reply,
-  type SnapshotMeta
-} from "./core/Types.ts"
+import * as Types from "./core/Types.ts"
 import { Disk, restoreSnapshot } from "./driver/Disk.ts"
 import { checkCluster, checkOptions } from "./driver/checkOptions.ts"
 import { type OpenRequest, OpenRequests } from "./driver/OpenRequests.ts"
@@ -42,7 +28,7 @@ export { BadOptions } from "./driver/checkOptions.ts"
 export type * from "./driver/Ports.ts"
 
 export interface DriverOptions {
-  readonly raft: RaftOptions
+  readonly raft: Types.RaftOptions
   readonly machine: StateMachine
   readonly net: NetPort
   /** Used by this driver only. The caller closes it. */
@@ -69,7 +55,7 @@ const outcomeUnknown = { _tag: "Unknown" } as const
 const maxTurnTicks = 0.1
 
 const makeReplica = ({ machine, raft }: DriverOptions): Replica =>
-  new Replica(machine, { supports: raft.supports ?? 0, limits: { ...defaultLimits, ...raft.limits } })
+  new Replica(machine, { supports: raft.supports ?? 0, limits: { ...Types.defaultLimits, ...raft.limits } })
 
 /**
  * Starts a node: restores its snapshot from the storage, then creates the driver. An unreadable snapshot counts as
@@ -101,7 +87,7 @@ export class Driver {
   private readonly requests: OpenRequests
   private readonly maxRounds: number
   private readonly chunkBytes: number
-  private readonly inbox = new Outbox<Input>()
+  private readonly inbox = new Outbox<Types.Input>()
   /** A turn, as a function for `defer`. */
   private readonly turn = (): void => this.runTurn()
   private isTickDue = false
@@ -116,8 +102,8 @@ export class Driver {
     checkOptions(raft, storage.limits)
     this.options = options
     this.maxRounds = options.maxRounds ?? 8
-    this.chunkBytes = raft.limits?.snapshotChunkBytes ?? defaultLimits.snapshotChunkBytes
-    this.requests = new OpenRequests(raft.limits?.requestTicks ?? defaultLimits.requestTicks)
+    this.chunkBytes = raft.limits?.snapshotChunkBytes ?? Types.defaultLimits.snapshotChunkBytes
+    this.requests = new OpenRequests(raft.limits?.requestTicks ?? Types.defaultLimits.requestTicks)
     this.results = new Results(options.maxResults ?? 4096, options.maxResultBytes ?? 16 * 1024 * 1024)
     const snapshotCorrupted = restored.snapshot !== undefined && replica === undefined
     // The node takes messages from now on. Reading its disk may have taken long, and must not count as waiting for them.
@@ -154,7 +140,7 @@ export class Driver {
   }
 
   /** Accepts a message, and keeps it until the next turn. The caller limits how many it reads from its sockets. */
-  receive(message: Message): void {
+  receive(message: Types.Message): void {
     this.enqueue({ _tag: "Receive", message }, this.options.soon)
   }
 
@@ -163,7 +149,7 @@ export class Driver {
    * keeps `proposal.data` itself, so never change these bytes afterwards. With `atAppend`, the outcome is `Appended` as
    * soon as the leader has the command in its log.
    */
-  propose(proposal: Proposal, done: (outcome: ProposeOutcome) => void, atAppend = false): Cancel {
+  propose(proposal: Types.Proposal, done: (outcome: ProposeOutcome) => void, atAppend = false): Cancel {
     return this.submit({ _tag: "Propose", done }, (requestId) => ({ _tag: "Propose", requestId, proposal, atAppend }))
   }
 
@@ -171,21 +157,21 @@ export class Driver {
    * Waits until this node's state is recent enough for a linearizable read, then calls `done`. Read the state machine
    * inside `done`. `undefined`: refused; retry.
    */
-  read(mode: "readIndex" | "lease", done: (index: Index | undefined) => void): Cancel {
+  read(mode: "readIndex" | "lease", done: (index: Types.Index | undefined) => void): Cancel {
     return this.submit({ _tag: "Read", done }, (requestId) => ({ _tag: "Read", requestId, mode }))
   }
 
   /** Transfers leadership to `to`, or to the most up-to-date voter. */
-  transfer(to: NodeId | undefined, done: (outcome: AdminOutcome) => void): Cancel {
+  transfer(to: Types.NodeId | undefined, done: (outcome: AdminOutcome) => void): Cancel {
     return this.submit({ _tag: "Admin", done }, (requestId) => ({ _tag: "Transfer", requestId, to }))
   }
 
   /** Changes the members to exactly these sets. Leader only. */
   changeMembership(
     change: {
-      readonly voters: ReadonlyArray<NodeId>
-      readonly learners: ReadonlyArray<NodeId>
-      readonly addresses: Configuration["addresses"]
+      readonly voters: ReadonlyArray<Types.NodeId>
+      readonly learners: ReadonlyArray<Types.NodeId>
+      readonly addresses: Types.Configuration["addresses"]
       readonly force: boolean
     },
     done: (outcome: AdminOutcome) => void
@@ -195,7 +181,10 @@ export class Driver {
 
   /** Passes an input that needs no response. */
   hint(
-    input: Extract<Input, { readonly _tag: "Abstain" | "Campaign" | "Compact" | "CorruptionFound" | "Unreachable" }>
+    input: Extract<
+      Types.Input,
+      { readonly _tag: "Abstain" | "Campaign" | "Compact" | "CorruptionFound" | "Unreachable" }
+    >
   ): void {
     this.enqueue(input)
   }
@@ -233,7 +222,7 @@ export class Driver {
   }
 
   /** Passes a request to the core in the next turn. If the node has stopped, answers it at once. */
-  private submit(request: OpenRequest, input: (requestId: number) => Input): Cancel {
+  private submit(request: OpenRequest, input: (requestId: number) => Types.Input): Cancel {
     if (this.hasEnded) {
       this.endWithoutAnswer(request)
       return () => {}
@@ -243,14 +232,14 @@ export class Driver {
     return this.requests.canceller(requestId)
   }
 
-  private enqueue(input: Input, defer?: DeferPort): void {
+  private enqueue(input: Types.Input, defer?: DeferPort): void {
     if (this.hasEnded) return
     this.inbox.push(input)
     this.schedule(defer)
   }
 
   /** Reports a finished disk operation to the core: at once in the turn that requested it, otherwise in the next one. */
-  private reportToCore(input: Input): void {
+  private reportToCore(input: Types.Input): void {
     if (this.isWorking) this.raft.step(input)
     else this.enqueue(input, this.options.soon)
   }
@@ -295,7 +284,7 @@ export class Driver {
     return now
   }
 
-  private performWork(output: Output): void {
+  private performWork(output: Types.Output): void {
     const { net, probe } = this.options
     if (probe?.ready !== undefined) this.guard(() => probe.ready?.(output))
     for (const message of output.messages) {
@@ -326,7 +315,7 @@ export class Driver {
     for (const event of output.events) if (event._tag === "DiskFailed") this.fail(event)
   }
 
-  private apply(entry: Entry): void {
+  private apply(entry: Types.Entry): void {
     const applied = this.replica.apply(entry)
     if (this.requests.size > 0) this.results.add(entry.index, entry.term, applied)
     const { probe } = this.options
@@ -346,7 +335,7 @@ export class Driver {
   }
 
   /** Passes on the chunks of a snapshot, and shows each to the probe. */
-  private *observeChunks(meta: SnapshotMeta, chunks: Iterable<Uint8Array>): Generator<Uint8Array> {
+  private *observeChunks(meta: Types.SnapshotMeta, chunks: Iterable<Uint8Array>): Generator<Uint8Array> {
     const { probe } = this.options
     for (const chunk of chunks) {
       if (probe?.saving !== undefined) this.guard(() => probe.saving?.(meta, chunk))
@@ -355,7 +344,7 @@ export class Driver {
     if (probe?.saving !== undefined) this.guard(() => probe.saving?.(meta, undefined))
   }
 
-  private finishInstall({ meta }: Install, stored: boolean): void {
+  private finishInstall({ meta }: Types.Install, stored: boolean): void {
     const { index } = meta
     if (!stored) return this.reportToCore({ _tag: "InstallFailed", index })
     this.disk.restore(meta, this.replica, (error) => {
@@ -366,18 +355,18 @@ export class Driver {
     })
   }
 
-  private announceRestored(index: Index): void {
+  private announceRestored(index: Types.Index): void {
     this.results.clear(index + 1)
     this.guard(() => this.options.probe?.restored?.(index))
   }
 
-  private reply(reply: Reply): void {
+  private reply(reply: Types.Reply): void {
     const request = this.requests.take(reply.requestId)
     if (request?._tag === "Propose") this.guard(() => request.done(this.outcome(reply)))
     else if (request?._tag === "Admin") this.guard(() => request.done(adminOutcome(reply)))
   }
 
-  private outcome(reply: Reply): ProposeOutcome {
+  private outcome(reply: Types.Reply): ProposeOutcome {
     switch (reply._tag) {
       case "Committed": {
         const { index, term } = reply
@@ -403,7 +392,7 @@ export class Driver {
 }
 
 /** Turns the core's reply to a change of members or a transfer of leadership into the result for its caller. */
-const adminOutcome = (reply: Reply): AdminOutcome => {
+const adminOutcome = (reply: Types.Reply): AdminOutcome => {
   switch (reply._tag) {
     case "Committed":
       return { _tag: "Done", leader: undefined }
@@ -422,7 +411,7 @@ const adminOutcome = (reply: Reply): AdminOutcome => {
  * Describes the snapshot that the node is about to make. Its length is not known yet. Returns `undefined` if a newer
  * snapshot has replaced that part of the log.
  */
-const describeSnapshot = (raft: Raft, index: Index): SnapshotMeta | undefined => {
+const describeSnapshot = (raft: Raft, index: Types.Index): Types.SnapshotMeta | undefined => {
   const term = raft.termOf(index)
   const at = raft.snapshot().configurations.findLast((known) => known.index <= index)
   if (term === undefined || at === undefined || index <= raft.snapshotIndex) return undefined

@@ -10,48 +10,16 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
 import type { ArrivedChunk, IndexRange, Index, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
-import {
-  AlreadyOpen,
-  Closed,
-  defaultStorageLimits,
-  type Done,
-  Ended,
-  type EntriesRead,
-  HardStateCorrupted,
-  IoFailed,
-  type LogStorage,
-  LogStorageError,
-  LogStorageFactory,
-  type LogStorageReason,
-  type Operation,
-  type ChunkRequest,
-  ChunksMismatch,
-  reasonOf,
-  type Stage,
-  type StorageLimits,
-  succeeded
-} from "./LogStorage.ts"
+import * as LogStorage from "./LogStorage.ts"
 import { LogExtent, chunkRefusal, chunkTooLarge, affectedIndexes, addRange, workRefusal } from "./storage/logExtent.ts"
 import type { FailureReason } from "./storage/FailureReason.ts"
-import {
-  installStaged,
-  dropPrefix,
-  emptyImage,
-  type Image,
-  stagedSnapshot,
-  readableEntries,
-  restoredFrom,
-  storedBytes,
-  type StoredSnapshot,
-  applyWork,
-  appendWork
-} from "./storage/memoryImage.ts"
+import * as Images from "./storage/memoryImage.ts"
 
 /** A call that waits for the disk. `access` reads or changes the stored data (the image), then `answer` runs. */
 interface Job {
-  readonly operation: Operation
+  readonly operation: LogStorage.Operation
   readonly bytes: number
-  readonly access: (image: Image) => FailureReason | undefined
+  readonly access: (image: Images.Image) => FailureReason | undefined
   readonly answer: (failure: FailureReason | undefined) => void
 }
 
@@ -62,34 +30,35 @@ export interface MemoryDiskOptions {
    * Capacity in bytes of entries and chunks. Beyond it, writes fail with `IoFailed`, kind `full`. Default: unlimited.
    */
   readonly maxBytes?: number
-  readonly limits?: Partial<StorageLimits>
+  readonly limits?: Partial<LogStorage.StorageLimits>
 }
 
 /** A simulated disk. Its contents survive `crash`, and it can simulate faults. */
 export class MemoryDisk {
   readonly name: string
-  readonly limits: StorageLimits
-  #image: Image = emptyImage()
+  readonly limits: LogStorage.StorageLimits
+  #image: Images.Image = Images.emptyImage()
   #jobs: Array<Job> = []
   #manual: boolean
   #maxBytes: number
   #bytesUsed = 0
-  #failNext: IoFailed | undefined
+  #failNext: LogStorage.IoFailed | undefined
   #handle: Handle | undefined
 
   constructor(name = "memory", options: MemoryDiskOptions = {}) {
     this.name = name
-    this.limits = { ...defaultStorageLimits, ...options.limits }
+    this.limits = { ...LogStorage.defaultStorageLimits, ...options.limits }
     this.#manual = options.sync === "manual"
     this.#maxBytes = options.maxBytes ?? Infinity
   }
 
   /** Opens the disk. Only one handle may be open at a time. Throws `LogStorageError`. Cost: O(entries). */
-  open(): LogStorage {
-    const fail = (reason: LogStorageReason) => new LogStorageError({ storage: this.name, operation: "open", reason })
-    if (this.#handle !== undefined) throw fail(new AlreadyOpen({}))
-    if (this.#image.hardStateCorrupted) throw fail(new HardStateCorrupted({ detail: "marked as corrupted" }))
-    this.#handle = new Handle(this, restoredFrom(this.#image))
+  open(): LogStorage.LogStorage {
+    const fail = (reason: LogStorage.LogStorageReason) =>
+      new LogStorage.LogStorageError({ storage: this.name, operation: "open", reason })
+    if (this.#handle !== undefined) throw fail(new LogStorage.AlreadyOpen({}))
+    if (this.#image.hardStateCorrupted) throw fail(new LogStorage.HardStateCorrupted({ detail: "marked as corrupted" }))
+    this.#handle = new Handle(this, Images.restoredFrom(this.#image))
     return this.#handle
   }
 
@@ -109,8 +78,8 @@ export class MemoryDisk {
   }
 
   /** Makes the next call that reaches the disk fail, which also ends the handle. */
-  failNext(kind: IoFailed["kind"], detail = "injected"): void {
-    this.#failNext = new IoFailed({ kind, detail })
+  failNext(kind: LogStorage.IoFailed["kind"], detail = "injected"): void {
+    this.#failNext = new LogStorage.IoFailed({ kind, detail })
   }
 
   setMaxBytes(maxBytes: number): void {
@@ -159,7 +128,7 @@ export class MemoryDisk {
   }
 
   restoreImage(image: ReturnType<MemoryDisk["image"]>): void {
-    const copy = image as Image
+    const copy = image as Images.Image
     this.crash()
     this.#image = { ...copy, entries: copy.entries.slice() }
   }
@@ -167,7 +136,7 @@ export class MemoryDisk {
   /** Replaces the disk by an empty one. */
   wipe(): void {
     this.crash()
-    this.#image = emptyImage()
+    this.#image = Images.emptyImage()
     this.#bytesUsed = 0
   }
 
@@ -178,17 +147,17 @@ export class MemoryDisk {
   }
 
   /** @internal */
-  peek(): Image {
+  peek(): Images.Image {
     return this.#image
   }
 
   /** @internal */
-  release(handle: LogStorage): void {
+  release(handle: LogStorage.LogStorage): void {
     if (this.#handle === handle) this.#handle = undefined
   }
 
   /** @internal */
-  owns(handle: LogStorage): boolean {
+  owns(handle: LogStorage.LogStorage): boolean {
     return this.#handle === handle
   }
 
@@ -197,9 +166,9 @@ export class MemoryDisk {
     this.#failNext = undefined
     const isFull = (): boolean => this.#bytesUsed + job.bytes > this.#maxBytes
     // What was truncated or compacted is only subtracted when the disk seems to be full.
-    if (job.bytes > 0 && isFull()) this.#bytesUsed = storedBytes(this.#image)
+    if (job.bytes > 0 && isFull()) this.#bytesUsed = Images.storedBytes(this.#image)
     if (failure === undefined && job.bytes > 0 && isFull()) {
-      failure = new IoFailed({ kind: "full", detail: `${this.#maxBytes} bytes are used up` })
+      failure = new LogStorage.IoFailed({ kind: "full", detail: `${this.#maxBytes} bytes are used up` })
     }
     if (failure === undefined) {
       failure = job.access(this.#image)
@@ -209,15 +178,15 @@ export class MemoryDisk {
   }
 }
 
-type ImageAccess = (image: Image) => FailureReason | undefined | void
+type ImageAccess = (image: Images.Image) => FailureReason | undefined | void
 
-class Handle implements LogStorage {
+class Handle implements LogStorage.LogStorage {
   readonly name: string
   readonly durable = false
   readonly restored: Restored
-  readonly limits: StorageLimits
+  readonly limits: LogStorage.StorageLimits
   readonly #disk: MemoryDisk
-  #ended: Ended | Closed | undefined
+  #ended: LogStorage.Ended | LogStorage.Closed | undefined
 
   constructor(disk: MemoryDisk, restored: Restored) {
     this.#disk = disk
@@ -226,7 +195,7 @@ class Handle implements LogStorage {
     this.restored = restored
   }
 
-  persist(works: ReadonlyArray<PersistWork>, done: Done<void>): void {
+  persist(works: ReadonlyArray<PersistWork>, done: LogStorage.Done<void>): void {
     const refusal = workRefusal(works, this.limits)
     // A crash may happen between two works of a call, so each waits separately. The first one checks them all.
     let refused = refusal
@@ -234,19 +203,20 @@ class Handle implements LogStorage {
     for (const [position, work] of works.entries()) {
       const bytes = work.entries.reduce((sum, { data }) => sum + data.length, 0)
       const access: ImageAccess = (image) => {
-        if (works.length === 1 && appendWork(image, work)) return undefined
+        if (works.length === 1 && Images.appendWork(image, work)) return undefined
         if (position === 0) refused = new LogExtent(image.extent).refusalOfAll(works.map(affectedIndexes))
-        if (refused === undefined) applyWork(image, work)
+        if (refused === undefined) Images.applyWork(image, work)
         return refused
       }
       this.#submit("persist", bytes, access, position === works.length - 1 ? done : () => {})
     }
   }
 
-  storeChunk(stage: Stage, { data, meta, offset }: ArrivedChunk, done: Done<void>): void {
+  storeChunk(stage: LogStorage.Stage, { data, meta, offset }: ArrivedChunk, done: LogStorage.Done<void>): void {
     const access: ImageAccess = (image) => {
       const stored = image.staged[stage]
-      const refusal = chunkTooLarge(data, this.limits) ?? chunkRefusal(stagedSnapshot(stored), { data, meta, offset })
+      const refusal =
+        chunkTooLarge(data, this.limits) ?? chunkRefusal(Images.stagedSnapshot(stored), { data, meta, offset })
       if (refusal !== undefined) return refusal
       const chunks = offset === 0 ? [data] : [...(stored?.chunks ?? []), data]
       image.staged = { ...image.staged, [stage]: { meta, chunks } }
@@ -254,7 +224,7 @@ class Handle implements LogStorage {
     this.#submit("storeChunk", data.length, access, done)
   }
 
-  install(install: Install, done: Done<void>): void {
+  install(install: Install, done: LogStorage.Done<void>): void {
     const access: ImageAccess = (image) => {
       const extent = new LogExtent(image.extent)
       const refusal =
@@ -266,24 +236,24 @@ class Handle implements LogStorage {
         image.offset = extent.first
       }
       image.extent = { first: extent.first, last: extent.last, snapshot: extent.snapshot, corrupted: extent.corrupted }
-      installStaged(image, "arrived", install.meta)
-      dropPrefix(image)
+      Images.installStaged(image, "arrived", install.meta)
+      Images.dropPrefix(image)
     }
     this.#submit("install", 0, access, done)
   }
 
-  adopt(meta: SnapshotMeta, done: Done<void>): void {
+  adopt(meta: SnapshotMeta, done: LogStorage.Done<void>): void {
     const access: ImageAccess = (image) => {
       const refusal =
         new LogExtent(image.extent).snapshotRefusal(meta, "made") ?? chunksMismatch(image.staged.made, meta)
       if (refusal !== undefined) return refusal
       image.extent = { ...image.extent, snapshot: meta.index }
-      installStaged(image, "made", meta)
+      Images.installStaged(image, "made", meta)
     }
     this.#submit("adopt", 0, access, done)
   }
 
-  readChunk({ index, length, offset }: ChunkRequest, done: Done<Uint8Array | undefined>): void {
+  readChunk({ index, length, offset }: LogStorage.ChunkRequest, done: LogStorage.Done<Uint8Array | undefined>): void {
     let data: Uint8Array | undefined
     const access: ImageAccess = ({ snapshot, snapshotCorrupted }) => {
       if (snapshot === undefined || snapshot.meta.index !== index || snapshotCorrupted) return
@@ -292,8 +262,8 @@ class Handle implements LogStorage {
     this.#submit("readChunk", 0, access, (result) => done(Result.map(result, () => data)))
   }
 
-  readEntries({ from, to }: IndexRange, done: Done<EntriesRead>): void {
-    let read: EntriesRead = { entries: [], corrupted: [] }
+  readEntries({ from, to }: IndexRange, done: LogStorage.Done<LogStorage.EntriesRead>): void {
+    let read: LogStorage.EntriesRead = { entries: [], corrupted: [] }
     const access: ImageAccess = (image) => {
       const low = Math.max(from, image.extent.first)
       const high = Math.min(to, image.extent.last)
@@ -301,26 +271,31 @@ class Handle implements LogStorage {
         const cut = { from: Math.max(range.from, low), to: Math.min(range.to, high) }
         return cut.from <= cut.to ? [cut] : []
       })
-      read = { entries: low <= high ? readableEntries(image, low, high) : [], corrupted }
+      read = { entries: low <= high ? Images.readableEntries(image, low, high) : [], corrupted }
     }
     this.#submit("readEntries", 0, access, (result) => done(Result.map(result, () => read)))
   }
 
-  close(done: Done<void>): void {
+  close(done: LogStorage.Done<void>): void {
     this.#submit("close", 0, () => this.#disk.release(this), done)
-    this.#ended ??= new Closed({})
+    this.#ended ??= new LogStorage.Closed({})
   }
 
-  #submit(operation: Operation, bytes: number, access: ImageAccess, done: Done<void>): void {
+  #submit(operation: LogStorage.Operation, bytes: number, access: ImageAccess, done: LogStorage.Done<void>): void {
     const endedBefore = this.#ended
     const job: Job = {
       operation,
       bytes: endedBefore === undefined ? bytes : 0,
-      access: (image) => endedBefore ?? (this.#ended instanceof Ended ? this.#ended : (access(image) ?? undefined)),
+      access: (image) =>
+        endedBefore ?? (this.#ended instanceof LogStorage.Ended ? this.#ended : (access(image) ?? undefined)),
       answer: (reason) => {
-        if (reason === undefined) return done(succeeded)
-        const error = new LogStorageError({ storage: this.name, operation, reason: reasonOf(reason) })
-        if (reason._tag === "IoFailed") this.#ended = new Ended({ because: error.message })
+        if (reason === undefined) return done(LogStorage.succeeded)
+        const error = new LogStorage.LogStorageError({
+          storage: this.name,
+          operation,
+          reason: LogStorage.reasonOf(reason)
+        })
+        if (reason._tag === "IoFailed") this.#ended = new LogStorage.Ended({ because: error.message })
         done(Result.fail(error))
       }
     }
@@ -341,21 +316,24 @@ const sliceChunks = (chunks: ReadonlyArray<Uint8Array>, from: number, to: number
 }
 
 /** Returns why the stored chunks are not the whole snapshot `meta`, or `undefined`. */
-const chunksMismatch = (stored: StoredSnapshot | undefined, meta: SnapshotMeta): ChunksMismatch | undefined => {
-  const staged = stagedSnapshot(stored)
+const chunksMismatch = (
+  stored: Images.StoredSnapshot | undefined,
+  meta: SnapshotMeta
+): LogStorage.ChunksMismatch | undefined => {
+  const staged = Images.stagedSnapshot(stored)
   if (staged === undefined || staged.meta.index !== meta.index || staged.meta.term !== meta.term) {
-    return new ChunksMismatch({ index: meta.index, detail: "no chunk of it is stored" })
+    return new LogStorage.ChunksMismatch({ index: meta.index, detail: "no chunk of it is stored" })
   }
   return staged.length === meta.bytes
     ? undefined
-    : new ChunksMismatch({ index: meta.index, detail: `${staged.length} of ${meta.bytes} bytes are stored` })
+    : new LogStorage.ChunksMismatch({ index: meta.index, detail: `${staged.length} of ${meta.bytes} bytes are stored` })
 }
 
 /** Provides the log storage of one node, for `RaftNode.make`. The data is on the given disk. */
-export const layer = (disk: MemoryDisk): Layer.Layer<LogStorageFactory> =>
-  Layer.succeed(LogStorageFactory, {
+export const layer = (disk: MemoryDisk): Layer.Layer<LogStorage.LogStorageFactory> =>
+  Layer.succeed(LogStorage.LogStorageFactory, {
     open: Effect.acquireRelease(
-      Effect.try({ try: () => disk.open(), catch: (error) => error as LogStorageError }),
+      Effect.try({ try: () => disk.open(), catch: (error) => error as LogStorage.LogStorageError }),
       (storage) => Effect.callback<void>((resume) => storage.close(() => resume(Effect.void)))
     )
   })

@@ -20,38 +20,26 @@ import { failureOf } from "./storage/sqliteFile.ts"
 import { openOnThisThread, type LogThread, openInWorker } from "./storage/sqliteThreads.ts"
 import { type FilePorts, nodePorts } from "./storage/sqlitePorts.ts"
 import { inRealTime } from "./node/NodeRequests.ts"
-import {
-  Closed,
-  defaultStorageLimits,
-  type Done,
-  Ended,
-  type EntriesRead,
-  isFinal,
-  type LogStorage,
-  LogStorageError,
-  LogStorageFactory,
-  type Operation,
-  type ChunkRequest,
-  reasonOf,
-  type Stage,
-  type StorageLimits
-} from "./LogStorage.ts"
+import * as LogStorage from "./LogStorage.ts"
 
 export interface SqliteLogOptions {
   /** Path of the file. Its directory must exist. `<path>-wal` and `<path>-mark` are created next to it. */
   readonly path: string
-  readonly limits?: Partial<StorageLimits>
+  readonly limits?: Partial<LogStorage.StorageLimits>
   /** How long `layer` waits for the last writes at the end of its scope, in milliseconds. Default 10,000. */
   readonly maxCloseMillis?: number
 }
 
-const errorOf = (storage: string, operation: Operation, reason: FailureReason): LogStorageError =>
-  new LogStorageError({ storage, operation, reason: reasonOf(reason) })
+const errorOf = (storage: string, operation: LogStorage.Operation, reason: FailureReason): LogStorage.LogStorageError =>
+  new LogStorage.LogStorageError({ storage, operation, reason: LogStorage.reasonOf(reason) })
 
-const limitsOf = (options: SqliteLogOptions): StorageLimits => ({ ...defaultStorageLimits, ...options.limits })
+const limitsOf = (options: SqliteLogOptions): LogStorage.StorageLimits => ({
+  ...LogStorage.defaultStorageLimits,
+  ...options.limits
+})
 
 /** Opens or creates a log on this thread. Throws `LogStorageError`. Cost: reads and verifies the whole log. */
-export const openInline = (options: SqliteLogOptions, ports: FilePorts = nodePorts): LogStorage => {
+export const openInline = (options: SqliteLogOptions, ports: FilePorts = nodePorts): LogStorage.LogStorage => {
   try {
     return new Handle(options.path, limitsOf(options), openOnThisThread(ports, options.path))
   } catch (error) {
@@ -60,7 +48,7 @@ export const openInline = (options: SqliteLogOptions, ports: FilePorts = nodePor
 }
 
 /** Opens or creates a log in its own thread. Rejects with `LogStorageError`. */
-export const openWorker = async (options: SqliteLogOptions): Promise<LogStorage> => {
+export const openWorker = async (options: SqliteLogOptions): Promise<LogStorage.LogStorage> => {
   try {
     return new Handle(options.path, limitsOf(options), await openInWorker(options.path))
   } catch (error) {
@@ -72,7 +60,10 @@ export const openWorker = async (options: SqliteLogOptions): Promise<LogStorage>
  * Closes a log, but does not wait longer than `maxCloseMillis` for a disk that hangs. Its thread goes on, and the file
  * stays locked until then, so no other process can use it too early.
  */
-const closeInTime = (storage: LogStorage, { maxCloseMillis = 10_000 }: SqliteLogOptions): Effect.Effect<void> =>
+const closeInTime = (
+  storage: LogStorage.LogStorage,
+  { maxCloseMillis = 10_000 }: SqliteLogOptions
+): Effect.Effect<void> =>
   Effect.callback<void>((resume) => storage.close(() => resume(Effect.void))).pipe(
     Effect.timeoutOrElse({
       duration: maxCloseMillis,
@@ -85,79 +76,80 @@ const closeInTime = (storage: LogStorage, { maxCloseMillis = 10_000 }: SqliteLog
   )
 
 /** Provides a node's log, in its own thread, and closes it with the scope. */
-export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorageFactory> =>
-  Layer.succeed(LogStorageFactory, {
+export const layer = (options: SqliteLogOptions): Layer.Layer<LogStorage.LogStorageFactory> =>
+  Layer.succeed(LogStorage.LogStorageFactory, {
     open: Effect.acquireRelease(
-      Effect.tryPromise({ try: () => openWorker(options), catch: (error) => error as LogStorageError }),
+      Effect.tryPromise({ try: () => openWorker(options), catch: (error) => error as LogStorage.LogStorageError }),
       (storage) => closeInTime(storage, options)
     )
   })
 
-class Handle implements LogStorage {
+class Handle implements LogStorage.LogStorage {
   readonly name: string
   readonly durable = true
   restored: Restored
-  readonly limits: StorageLimits
+  readonly limits: LogStorage.StorageLimits
   readonly #send: LogThread["submit"]
-  #ended: Ended | Closed | undefined
+  #ended: LogStorage.Ended | LogStorage.Closed | undefined
 
-  constructor(name: string, limits: StorageLimits, thread: LogThread) {
+  constructor(name: string, limits: LogStorage.StorageLimits, thread: LogThread) {
     this.name = name
     this.limits = limits
     this.restored = thread.restored
     this.#send = thread.submit
   }
 
-  persist(works: ReadonlyArray<PersistWork>, done: Done<void>): void {
+  persist(works: ReadonlyArray<PersistWork>, done: LogStorage.Done<void>): void {
     if (this.restored.entries.length > 0) this.restored = { ...this.restored, entries: [] }
     const refusal = workRefusal(works, this.limits)
     this.#submit<void>("persist", refusal, () => ({ op: "persist", works: works.map(encodeWork) }), done)
   }
 
-  storeChunk(stage: Stage, chunk: ArrivedChunk, done: Done<void>): void {
+  storeChunk(stage: LogStorage.Stage, chunk: ArrivedChunk, done: LogStorage.Done<void>): void {
     const refusal = chunkTooLarge(chunk.data, this.limits)
     this.#submit<void>("storeChunk", refusal, () => encodeChunk(stage, chunk), done)
   }
 
-  install(install: Install, done: Done<void>): void {
+  install(install: Install, done: LogStorage.Done<void>): void {
     this.#submit<void>("install", undefined, () => ({ op: "install", install }), done)
   }
 
-  adopt(meta: SnapshotMeta, done: Done<void>): void {
+  adopt(meta: SnapshotMeta, done: LogStorage.Done<void>): void {
     this.#submit<void>("adopt", undefined, () => ({ op: "adopt", meta }), done)
   }
 
-  readChunk(request: ChunkRequest, done: Done<Uint8Array | undefined>): void {
+  readChunk(request: LogStorage.ChunkRequest, done: LogStorage.Done<Uint8Array | undefined>): void {
     this.#submit("readChunk", undefined, () => ({ op: "readChunk", request }), done)
   }
 
-  readEntries(range: IndexRange, done: Done<EntriesRead>): void {
+  readEntries(range: IndexRange, done: LogStorage.Done<LogStorage.EntriesRead>): void {
     this.#submit("readEntries", undefined, () => ({ op: "readEntries", range }), done)
   }
 
-  close(done: Done<void>): void {
+  close(done: LogStorage.Done<void>): void {
     this.#submit<void>("close", undefined, () => ({ op: "close" }), done)
-    this.#ended ??= new Closed({})
+    this.#ended ??= new LogStorage.Closed({})
   }
 
   /**
    * Sends every call to the thread of the log, even one that is already refused, so that callbacks keep their order.
    */
   #submit<A extends CommandResult | void>(
-    operation: Operation,
+    operation: LogStorage.Operation,
     refusal: FailureReason | undefined,
     command: () => Command,
-    done: Done<A>
+    done: LogStorage.Done<A>
   ): void {
     const knownFailure = this.#ended ?? refusal
     const submitted: Command = knownFailure === undefined ? command() : { op: "persist", works: [] }
     if (this.#ended !== undefined) return done(Result.fail(errorOf(this.name, operation, this.#ended)))
     this.#send(submitted, (failure, value) => {
-      const reason = knownFailure ?? (this.#ended instanceof Ended ? this.#ended : failure)
+      const reason = knownFailure ?? (this.#ended instanceof LogStorage.Ended ? this.#ended : failure)
       // The engine returns a fixed type of value for each operation.
       if (reason === undefined) return done(Result.succeed(value as A))
       const error = errorOf(this.name, operation, reason)
-      if (isFinal(error) && reason._tag !== "Ended") this.#ended = new Ended({ because: error.message })
+      if (LogStorage.isFinal(error) && reason._tag !== "Ended")
+        this.#ended = new LogStorage.Ended({ because: error.message })
       done(Result.fail(error))
     })
   }

@@ -38,16 +38,7 @@ import * as Flows from "./stored/flows.ts"
 import { states } from "./types/JobSchemas.ts"
 import type { Completion, JobStates } from "./stored/JobStates.ts"
 import type { JobLimits } from "./stored/JobLimits.ts"
-import {
-  type Child,
-  type DJobs,
-  type FinishedState,
-  type Job,
-  JobLost,
-  type JobRef,
-  type Run,
-  type State
-} from "./types/JobTypes.ts"
+import * as JobTypes from "./types/JobTypes.ts"
 import type { JobRecord } from "./stored/JobValue.ts"
 import { decodeProgress, encodeProgress, type ResultCodec } from "./stored/reportCodec.ts"
 import { finiteMillis, invalidJobInput, startMillis } from "./stored/newJob.ts"
@@ -107,7 +98,7 @@ export interface JobsForClients<A, B> {
   /** Calls a method of `Run` for a client's handler. Returns `false` if the job no longer belongs to that run. */
   readonly use: (
     id: RequestId,
-    step: (run: Run<B, any>) => Effect.Effect<void, JobLost | StoreError, any>
+    step: (run: JobTypes.Run<B, any>) => Effect.Effect<void, JobTypes.JobLost | StoreError, any>
   ) => Effect.Effect<boolean, StoreError, any>
   /**
    * Waits until the signal for cancels of the client's session has another version than `seen`. Returns the session's
@@ -118,7 +109,7 @@ export interface JobsForClients<A, B> {
   readonly schedule: Effect.Effect<never, StoreError, any>
 }
 
-export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
+export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
   readonly name: string
   readonly #base: Collection<A>
   readonly #queue: JobQueue<A>
@@ -205,18 +196,18 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
 
   readonly awaitResult = (id: string) => awaitResult(this.#queue, this.#settings.result, id)
 
-  readonly repeat: DJobs<A, B, any>["repeat"] = (id, times, value, options) =>
+  readonly repeat: JobTypes.DJobs<A, B, any>["repeat"] = (id, times, value, options) =>
     this.#base.operation("repeat", (tx) => setSchedule(this.#queue, tx, id, times, value, options))
 
-  readonly schedules: DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>
+  readonly schedules: JobTypes.DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>
     this.#base.operation("schedules", (tx) =>
       listSchedules(this.#queue, tx, after, wholeNumber("The limit", limit, 1, maxPageJobs))
     )
 
-  readonly ref = (id: string): JobRef => ({ queue: this.name, id })
+  readonly ref = (id: string): JobTypes.JobRef => ({ queue: this.name, id })
 
-  readonly childrenOf = (parent: JobRef) =>
-    this.#base.operation("childrenOf", (tx): ReadonlyArray<Child<B>> => {
+  readonly childrenOf = (parent: JobTypes.JobRef) =>
+    this.#base.operation("childrenOf", (tx): ReadonlyArray<JobTypes.Child<B>> => {
       checkRef(this.#queue, parent)
       return Flows.list(tx, parent)
         .filter(({ queue }) => queue === this.name)
@@ -408,7 +399,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     })
   }
 
-  readonly process = <C extends B, E, R2>(handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) => {
+  readonly process = <C extends B, E, R2>(
+    handler: (value: A, run: JobTypes.Run<B, any>) => Effect.Effect<C, E, R2>
+  ) => {
     const run = this.#handlers.handle(
       (job) => this.#cancels.runOrFail(job, () => this.#handle(job, handler)),
       this.#endRun
@@ -416,7 +409,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     return Effect.andThen(this.#maintenance.runAtTimes, run)
   }
 
-  #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) {
+  #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any>) => Effect.Effect<C, E, R2>) {
     return this.#observer.observe(
       observedOf(job),
       () => withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis),
@@ -425,7 +418,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   }
 
   readonly worker = <E, R2>(
-    handler: (value: A, run: Run<B, any>) => Effect.Effect<B, E, R2>,
+    handler: (value: A, run: JobTypes.Run<B, any>) => Effect.Effect<B, E, R2>,
     options?: SharingOptions
   ) =>
     runWorker({
@@ -466,7 +459,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     return Effect.map(ended, (isOurs) => isOurs || job.isCompleted)
   }
 
-  #runOf(job: ActiveJob<A>): Run<B, any> {
+  #runOf(job: ActiveJob<A>): JobTypes.Run<B, any> {
     const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
       Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(this.#jobLost(job))))
     const change = (label: string, fields: (tx: TxView) => Partial<JobRecord>) =>
@@ -494,9 +487,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     }
   }
 
-  #jobLost({ id, label }: ActiveJob<A>): JobLost {
+  #jobLost({ id, label }: ActiveJob<A>): JobTypes.JobLost {
     const message = `${this.#label}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`
-    return new JobLost({ id, message })
+    return new JobTypes.JobLost({ id, message })
   }
 
   /**
@@ -513,13 +506,13 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
 
   // Reading ----------------------------------------------------------------------------------------------------------
 
-  #toJob(tx: TxView, stored: StoredJob): Job<A, B> {
+  #toJob(tx: TxView, stored: StoredJob): JobTypes.Job<A, B> {
     const { id, record } = stored
     const { added, failure, finished, priority, progress, ready, session, started } = record
     return {
       id,
       // The cast is right, because callers never pass a `used` record.
-      state: record.state as State,
+      state: record.state as JobTypes.State,
       value: Result.getSuccess(this.#decode(tx, stored)),
       result: this.#settings.result?.decode(id, record) ?? Option.none(),
       priority,
@@ -542,7 +535,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   }
 
   readonly get = (id: string) =>
-    this.#base.operation("get", (tx): Option.Option<Job<A, B>> => {
+    this.#base.operation("get", (tx): Option.Option<JobTypes.Job<A, B>> => {
       const stored = findJob(this.#queue, tx, id)
       return stored === undefined || stored.record.state === "used"
         ? Option.none()
@@ -550,13 +543,13 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     })
 
   readonly list = (
-    state: State,
+    state: JobTypes.State,
     {
       after,
       limit = defaultPageJobs
-    }: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined } = {}
+    }: { readonly after?: JobTypes.Job<A, B> | undefined; readonly limit?: number | undefined } = {}
   ) =>
-    this.#base.operation("list", (tx): ReadonlyArray<Job<A, B>> => {
+    this.#base.operation("list", (tx): ReadonlyArray<JobTypes.Job<A, B>> => {
       const cells = this.#cells
       wholeNumber("The limit", limit, 1, maxPageJobs)
       if (!states.includes(state)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(state)}`)
@@ -626,7 +619,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       return true
     })
 
-  readonly retryAll = (state: FinishedState) => retryAll(this.#queue, state)
+  readonly retryAll = (state: JobTypes.FinishedState) => retryAll(this.#queue, state)
 
-  readonly removeAll = (state: FinishedState) => removeAll(this.#queue, state)
+  readonly removeAll = (state: JobTypes.FinishedState) => removeAll(this.#queue, state)
 }

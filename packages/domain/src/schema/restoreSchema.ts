@@ -7,16 +7,7 @@
  */
 import type * as Schema from "effect/Schema"
 import * as SchemaRepresentation from "effect/SchemaRepresentation"
-import {
-  cellPath,
-  type Field,
-  fieldIdKey,
-  fixedWidthKey,
-  type Shape,
-  type ShapeOf,
-  symbolPrefix,
-  widthPrefix
-} from "../core/values/Shape.ts"
+import * as Shape from "../core/values/Shape.ts"
 import { revivers } from "./revivers.ts"
 
 export interface RestoredSchema {
@@ -36,7 +27,7 @@ export interface RestoredSchema {
 export type Checks = "all" | "bounded"
 
 /** Throws `TypeError` if the Schema has a type of the user's own (`Schema.declare`) without an encoded form. */
-export const restoreSchema = (shape: Shape, checks: Checks = "all"): RestoredSchema => {
+export const restoreSchema = (shape: Shape.Shape, checks: Checks = "all"): RestoredSchema => {
   const builder = new Builder(checks)
   const built = builder.build(shape, [])
   const { references } = builder
@@ -72,7 +63,7 @@ class Builder {
     this.#runs = runs
   }
 
-  build(shape: Shape, path: ReadonlyArray<Ancestor>): Representation {
+  build(shape: Shape.Shape, path: ReadonlyArray<Ancestor>): Representation {
     if (shape.t === "ref") {
       const target = path[shape.depth]
       if (target === undefined) throw new TypeError("a recursive Schema refers to a part that is not stored")
@@ -86,7 +77,7 @@ class Builder {
     return { _tag: "Reference", $ref: self.name }
   }
 
-  #node(shape: Exclude<Shape, { t: "ref" }>, path: ReadonlyArray<Ancestor>): Representation {
+  #node(shape: Exclude<Shape.Shape, { t: "ref" }>, path: ReadonlyArray<Ancestor>): Representation {
     switch (shape.t) {
       case "coded": {
         if (isTime(shape)) return this.build({ ...shape.encoded, checks: [...shape.encoded.checks!, timeRange] }, path)
@@ -97,8 +88,8 @@ class Builder {
         return this.build(shape.encoded, path)
       }
       case "literal":
-        if (shape.value.startsWith(symbolPrefix)) {
-          return { _tag: "UniqueSymbol", symbol: Symbol.for(shape.value.slice(symbolPrefix.length)), checks: [] }
+        if (shape.value.startsWith(Shape.symbolPrefix)) {
+          return { _tag: "UniqueSymbol", symbol: Symbol.for(shape.value.slice(Shape.symbolPrefix.length)), checks: [] }
         }
         return { _tag: "Literal", literal: literalOf(shape.value), checks: [] }
       case "leaf":
@@ -143,7 +134,7 @@ class Builder {
     }
   }
 
-  #elements({ elements, isUniform, rest }: ShapeOf<"array">, path: ReadonlyArray<Ancestor>) {
+  #elements({ elements, isUniform, rest }: Shape.ShapeOf<"array">, path: ReadonlyArray<Ancestor>) {
     const built = rest.map((element) => this.build(element, path))
     if (isUniform !== true) return { elements: elements.map((element) => this.#field(element, path)), rest: built }
     // `SchemaBinary` uses another layout if all elements are the same Schema object. So all elements refer to one
@@ -162,22 +153,23 @@ class Builder {
     return { _tag: "String", checks }
   }
 
-  #field({ id, optional, shape }: Field, path: ReadonlyArray<Ancestor>) {
+  #field({ id, optional, shape }: Shape.Field, path: ReadonlyArray<Ancestor>) {
     return {
       isOptional: optional,
       type: this.build(shape, path),
-      ...(id === undefined ? {} : { annotations: { [fieldIdKey]: id } })
+      ...(id === undefined ? {} : { annotations: { [Shape.fieldIdKey]: id } })
     }
   }
 
   #checks(texts: ReadonlyArray<string> = []): ReadonlyArray<SchemaRepresentation.Check> {
-    const width = texts.find((text) => text.startsWith(widthPrefix))
+    const width = texts.find((text) => text.startsWith(Shape.widthPrefix))
     const checks = texts.filter((text) => text !== width).map(representationOf)
     const known = checks.filter(({ id }) => knownIds.has(id) && (this.#runs === "all" || !unboundedIds.has(id)))
     if (known.length < checks.length) this.isExact = false
     // The fixed width of a number is stored among its checks. It decides the number's bytes, so it is restored as an
     // annotation.
-    const annotations = width === undefined ? undefined : { [fixedWidthKey]: width.slice(widthPrefix.length) }
+    const annotations =
+      width === undefined ? undefined : { [Shape.fixedWidthKey]: width.slice(Shape.widthPrefix.length) }
     return known.map((representation) => ({ _tag: "Filter", representation, annotations, aborted: false }))
   }
 }
@@ -186,7 +178,7 @@ class Builder {
  * Removes repeated members from a union. `SchemaBinary` accepts a member twice only if both are the same Schema object,
  * and rebuilt members never are.
  */
-const withoutRepeats = (members: ReadonlyArray<Shape>, seen: Set<string>): ReadonlyArray<Shape> =>
+const withoutRepeats = (members: ReadonlyArray<Shape.Shape>, seen: Set<string>): ReadonlyArray<Shape.Shape> =>
   members.flatMap((member) => {
     const text = JSON.stringify(member)
     if (seen.has(text)) return []
@@ -214,18 +206,21 @@ const withCells = (
       ...part,
       propertySignatures: part.propertySignatures.map((field) => ({
         ...field,
-        type: visit(field.type, cellPath(path, String(field.name)))
+        type: visit(field.type, Shape.cellPath(path, String(field.name)))
       })),
-      indexSignatures: part.indexSignatures.map((entry) => ({ ...entry, type: visit(entry.type, cellPath(path)) }))
+      indexSignatures: part.indexSignatures.map((entry) => ({
+        ...entry,
+        type: visit(entry.type, Shape.cellPath(path))
+      }))
     }
   }
   return visit(root, "/")
 }
 
-type Leaf = Extract<Shape, { t: "leaf" }>
+type Leaf = Extract<Shape.Shape, { t: "leaf" }>
 
 /** Whether the Schema gives a time for whole milliseconds, as `Schema.DateTimeUtcFromMillis` does. */
-const isTime = (shape: Extract<Shape, { t: "coded" }>): shape is typeof shape & { readonly encoded: Leaf } => {
+const isTime = (shape: Extract<Shape.Shape, { t: "coded" }>): shape is typeof shape & { readonly encoded: Leaf } => {
   const { encoded, type } = shape
   return (
     type.t === "declared" &&

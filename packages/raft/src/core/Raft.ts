@@ -7,13 +7,7 @@
  */
 import { compactLog, isSnapshotDue, snapshotFailed, snapshotMade, requestSnapshot } from "./snapshots/Compaction.ts"
 import { countOwnLog } from "./replication/Commit.ts"
-import {
-  sendOrHoldMessages,
-  dropHeldMessages,
-  hasPersistWork,
-  handlePersisted,
-  takePersistWork
-} from "./replication/Persistence.ts"
+import * as Persistence from "./replication/Persistence.ts"
 import { campaign, hasRecentLeader, countOwnVote } from "./election/Election.ts"
 import { sendAcknowledgement } from "./replication/Follower.ts"
 import { invariant } from "./invariant.ts"
@@ -21,13 +15,7 @@ import { hasLease } from "./clients/Lease.ts"
 import { entryBytes, TERM_UNKNOWN } from "./replication/Log.ts"
 import { abstain, recordPresence, settledLineage, stampMessages } from "./membership/Identity.ts"
 import { changeMembership, continueMembershipChange } from "./membership/Membership.ts"
-import {
-  confirmNewReads,
-  refuseUnconfirmedReads,
-  startRead,
-  refuseBatch,
-  answerAppliedReads
-} from "./clients/ReadIndex.ts"
+import * as ReadIndex from "./clients/ReadIndex.ts"
 import { receive } from "./Receive.ts"
 import { rewriteCorrupted } from "./replication/Repair.ts"
 import { replicateAll } from "./replication/Replication.ts"
@@ -80,7 +68,7 @@ export class Raft {
       case "Propose":
         return propose(s, input)
       case "Persisted":
-        handlePersisted(s, input.write)
+        Persistence.handlePersisted(s, input.write)
         countOwnVote(s)
         return countOwnLog(s)
       case "Clock":
@@ -90,7 +78,7 @@ export class Raft {
         setClock(s, input.now)
         return s.failed ? undefined : tick(s)
       case "Read":
-        return startRead(s, input)
+        return ReadIndex.startRead(s, input)
       default:
         return handleRare(s, input)
     }
@@ -103,7 +91,7 @@ export class Raft {
       !s.messages.isEmpty ||
       s.ack !== undefined ||
       (s.isReplicationDue && s.role === "leader") ||
-      (hasPersistWork(s) && !s.failed) ||
+      (Persistence.hasPersistWork(s) && !s.failed) ||
       hasCommitted(s) ||
       !s.newForHardState.isEmpty ||
       !s.newForLog.isEmpty ||
@@ -124,14 +112,14 @@ export class Raft {
   ready(): Output {
     const s = this.state
     if (s.role === "leader") {
-      confirmNewReads(s)
+      ReadIndex.confirmNewReads(s)
       if (s.isReplicationDue) replicateAll(s)
-    } else confirmNewReads(s)
-    const persist = s.failed ? undefined : takePersistWork(s)
-    sendOrHoldMessages(s)
+    } else ReadIndex.confirmNewReads(s)
+    const persist = s.failed ? undefined : Persistence.takePersistWork(s)
+    Persistence.sendOrHoldMessages(s)
     sendAcknowledgement(s)
     const committed = takeCommittedEntries(s)
-    answerAppliedReads(s)
+    ReadIndex.answerAppliedReads(s)
     const snapshotWanted = requestSnapshot(s)
     const { install } = s
     s.install = undefined
@@ -318,10 +306,10 @@ const prolongPromise = (s: State, suspended: number): void => {
 /** After a failed write or sync the disk cannot be trusted. The node transfers leadership and falls silent. */
 const diskFailed = (s: State, reason: string): void => {
   if (s.role === "leader") transferAndStepDown(s)
-  refuseUnconfirmedReads(s)
+  ReadIndex.refuseUnconfirmedReads(s)
   endAllRequests(s)
   s.failed = true
-  dropHeldMessages(s)
+  Persistence.dropHeldMessages(s)
   s.events.push({ _tag: "DiskFailed", reason })
 }
 
@@ -337,7 +325,7 @@ const unreachable = (s: State, id: NodeId): void => {
 const dropped = (s: State, message: Message): void => {
   if (message._tag === "Append") unreachable(s, message.to)
   else if (message._tag === "Forward") forwardDropped(s, message)
-  else if (message._tag === "ReadIndex") refuseBatch(s, message.batch)
+  else if (message._tag === "ReadIndex") ReadIndex.refuseBatch(s, message.batch)
   else if (message._tag === "SnapshotChunk") resendDropped(s, message)
 }
 

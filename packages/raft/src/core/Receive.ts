@@ -6,14 +6,7 @@
  * in any term, and the node that sends them must not disturb a leader.
  */
 import { sendOnceVoteDurable } from "./replication/Persistence.ts"
-import {
-  hasRecentLeader,
-  receivePreVote,
-  receivePreVoteReply,
-  receiveTimeoutNow,
-  receiveVote,
-  receiveVoteReply
-} from "./election/Election.ts"
+import * as Election from "./election/Election.ts"
 import { noteLeaderContact, receiveAppend, receiveCommit, receiveHeartbeat } from "./replication/Follower.ts"
 import { receiveReadIndex, receiveReadIndexReply } from "./clients/ReadIndex.ts"
 import { receiveEntriesFound, receiveEntriesWanted } from "./replication/Repair.ts"
@@ -68,7 +61,7 @@ const handleOther = (s: State, message: Exclude<Message, Append | AppendReply>):
     case "SnapshotReply":
       return handleFromFollower(s, message)
     case "PreVote":
-      return receivePreVote(s, message)
+      return Election.receivePreVote(s, message)
     case "Forward":
       return receiveForward(s, message)
     case "ForwardReply":
@@ -99,13 +92,13 @@ const handleFromFollower = (s: State, message: HeartbeatReply | SnapshotReply): 
 }
 
 const handleElection = (s: State, message: PreVoteReply | Vote | VoteReply | TimeoutNow): void => {
-  if (message._tag === "PreVoteReply" && message.granted) return receivePreVoteReply(s, message)
+  if (message._tag === "PreVoteReply" && message.granted) return Election.receivePreVoteReply(s, message)
   if (message._tag === "Vote") {
     // While it hears from a leader, a node ignores vote requests and does not even adopt their term (thesis 4.2.3). The
     // same holds if it already has that term from a response to its own messages. With a hung disk it could not store a
     // vote.
     const isOpen = message.term > s.term || (message.term === s.term && s.vote === undefined)
-    if (isOpen && ((hasRecentLeader(s) && !message.transfer) || s.diskHung)) return
+    if (isOpen && ((Election.hasRecentLeader(s) && !message.transfer) || s.diskHung)) return
     if (message.term < s.term) {
       return sendOnceVoteDurable(s, { _tag: "VoteReply", from: s.id, to: message.from, term: s.term, granted: false })
     }
@@ -113,13 +106,13 @@ const handleElection = (s: State, message: PreVoteReply | Vote | VoteReply | Tim
   if (!adoptTerm(s, message.term) && message._tag !== "PreVoteReply") return
   switch (message._tag) {
     case "PreVoteReply":
-      return receivePreVoteReply(s, message)
+      return Election.receivePreVoteReply(s, message)
     case "Vote":
-      return receiveVote(s, message)
+      return Election.receiveVote(s, message)
     case "VoteReply":
-      return receiveVoteReply(s, message)
+      return Election.receiveVoteReply(s, message)
     case "TimeoutNow":
-      return receiveTimeoutNow(s, message)
+      return Election.receiveTimeoutNow(s, message)
   }
 }
 

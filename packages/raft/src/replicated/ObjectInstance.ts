@@ -9,18 +9,7 @@
  */
 import { errorText } from "../core/clients/Replica.ts"
 import type { ChunkRestore } from "../core/Types.ts"
-import {
-  commandCodecs,
-  type Commands,
-  type CommandContext,
-  type Draft,
-  encodeOutcome,
-  type Instance,
-  type Options,
-  Outcome,
-  type SnapshotCodec,
-  encodeThrown
-} from "./Definition.ts"
+import * as Definition from "./Definition.ts"
 import { freeze, freezeDecoded } from "./freeze.ts"
 import { asOneChunk } from "./snapshots.ts"
 
@@ -36,20 +25,20 @@ const fail = (error: unknown): never => {
   throw new CommandError(error)
 }
 
-type Apply<State> = (draft: Draft<State, unknown>, payload: unknown) => unknown
+type Apply<State> = (draft: Definition.Draft<State, unknown>, payload: unknown) => unknown
 
-export class ObjectInstance<State, C extends Commands> implements Instance<State> {
+export class ObjectInstance<State, C extends Definition.Commands> implements Definition.Instance<State> {
   private current: State
   /** The state as a snapshot, while a part of it can't be frozen. */
   private saved: ReadonlyArray<Uint8Array> | undefined = undefined
   private readonly isTrusted: boolean
   /** What a snapshot is added to. */
   private readonly empty: State
-  private readonly codec: SnapshotCodec<State>
-  private readonly commands: ReadonlyMap<string, ReturnType<typeof commandCodecs>>
+  private readonly codec: Definition.SnapshotCodec<State>
+  private readonly commands: ReadonlyMap<string, ReturnType<typeof Definition.commandCodecs>>
   private readonly functions: Readonly<Record<string, Apply<State>>>
 
-  constructor({ apply, commands, initial, state, trusted = false }: Options<State, C>) {
+  constructor({ apply, commands, initial, state, trusted = false }: Definition.Options<State, C>) {
     this.current = initial
     this.isTrusted = trusted
     this.codec = "encode" in state ? state : asOneChunk(state)
@@ -60,7 +49,9 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
         "the initial state of an object with `inChunks` is not empty, and a snapshot is restored by adding to it. " +
           "Pass an empty state as the third argument of `inChunks`"
       )
-    this.commands = new Map(Object.entries(commands).map(([name, command]) => [name, commandCodecs(command)]))
+    this.commands = new Map(
+      Object.entries(commands).map(([name, command]) => [name, Definition.commandCodecs(command)])
+    )
     // The type of the options says that each function fits the Schemas of its command.
     this.functions = apply as unknown as Readonly<Record<string, Apply<State>>>
     this.accept(initial)
@@ -86,19 +77,19 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
       : freezeDecoded(this.saved.reduce((state, chunk) => this.codec.decode(state, chunk), this.empty))
   }
 
-  apply(command: string, bytes: Uint8Array, decided: CommandContext): Uint8Array {
+  apply(command: string, bytes: Uint8Array, decided: Definition.CommandContext): Uint8Array {
     const { error, payload, success } = this.commands.get(command)!
     try {
-      const draft: Draft<State, unknown> = { ...decided, state: this.state, fail }
+      const draft: Definition.Draft<State, unknown> = { ...decided, state: this.state, fail }
       const result = success.encode(this.functions[command]!(draft, freezeDecoded(payload.decode(bytes))))
       this.accept(draft.state)
-      return encodeOutcome(Outcome.success, result)
+      return Definition.encodeOutcome(Definition.Outcome.success, result)
     } catch (cause) {
-      if (!(cause instanceof CommandError)) return encodeThrown(errorText(cause))
+      if (!(cause instanceof CommandError)) return Definition.encodeThrown(errorText(cause))
       try {
-        return encodeOutcome(Outcome.failure, error.encode(cause.error))
+        return Definition.encodeOutcome(Definition.Outcome.failure, error.encode(cause.error))
       } catch (cause) {
-        return encodeThrown(errorText(cause))
+        return Definition.encodeThrown(errorText(cause))
       }
     }
   }

@@ -9,14 +9,7 @@ import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import { nextRandom, makeRandom } from "../core/Random.ts"
 import { ProgramTooOld } from "../core/clients/Replica.ts"
 import type { ApplyContext, ChunkRestore, StateMachine } from "../core/Types.ts"
-import {
-  type Commands,
-  type CommandContext,
-  type Definition,
-  type Instance,
-  sinceOf,
-  encodeThrown
-} from "./Definition.ts"
+import * as Definition from "./Definition.ts"
 
 /** The first byte of a log entry: what it contains. */
 const EntryType = { commands: 1, declaration: 2 } as const
@@ -30,7 +23,7 @@ interface KnownCommand {
   readonly object: string
   readonly command: string
   readonly since: number
-  readonly instance: Instance
+  readonly instance: Definition.Instance
 }
 
 /** The name of a command in the log. */
@@ -69,7 +62,7 @@ export const decodeOutcomes = (bytes: Uint8Array): ReadonlyArray<Uint8Array> => 
 }
 
 export class ObjectsMachine implements StateMachine {
-  readonly instances: ReadonlyMap<string, Instance>
+  readonly instances: ReadonlyMap<string, Definition.Instance>
   /** The highest code version that this process has commands for. */
   readonly supports: number
   /** The code version for which commands were last declared, -1 before the first time. */
@@ -81,8 +74,8 @@ export class ObjectsMachine implements StateMachine {
   /** The commands that the cluster knows. */
   private clusterCommands: ReadonlyMap<string, KnownCommand> = new Map()
 
-  constructor(definitions: Readonly<Record<string, Definition<unknown, Commands>>>) {
-    const instances = new Map<string, Instance>()
+  constructor(definitions: Readonly<Record<string, Definition.Definition<unknown, Definition.Commands>>>) {
+    const instances = new Map<string, Definition.Instance>()
     for (const [object, definition] of Object.entries(definitions)) {
       const instance = definition.start()
       instances.set(object, instance)
@@ -90,7 +83,7 @@ export class ObjectsMachine implements StateMachine {
         const name = nameOf(object, command)
         if (this.programCommands.has(name))
           throw new Error(`two commands are called ${name}. Rename an object or a command`)
-        this.programCommands.set(name, { object, command, since: sinceOf(definition, schemas), instance })
+        this.programCommands.set(name, { object, command, since: Definition.sinceOf(definition, schemas), instance })
       }
     }
     this.instances = instances
@@ -126,10 +119,10 @@ export class ObjectsMachine implements StateMachine {
     return writer.done()
   }
 
-  private applyCommand(name: string, payload: Uint8Array, decided: CommandContext): Uint8Array {
+  private applyCommand(name: string, payload: Uint8Array, decided: Definition.CommandContext): Uint8Array {
     const known = this.clusterCommands.get(name)
     if (known !== undefined) return known.instance.apply(known.command, payload, decided)
-    return encodeThrown(
+    return Definition.encodeThrown(
       `the cluster does not know the command "${name}" in code version ${decided.version}. ` +
         `If it is new, set its "since" to the next code version`
     )

@@ -1,14 +1,7 @@
 /** The data on a `MemoryDisk`, and how the writes of a Raft node change it. It survives a simulated crash. */
 import type { Entry, HardState, Index, PersistWork, Restored, SnapshotMeta } from "../core/Types.ts"
 import type { Stage } from "../LogStorage.ts"
-import {
-  contains,
-  emptyExtent,
-  type ExtentFields,
-  LogExtent,
-  affectedIndexes,
-  type StagedSnapshot
-} from "./logExtent.ts"
+import * as Extents from "./logExtent.ts"
 
 export interface StoredSnapshot {
   readonly meta: SnapshotMeta
@@ -18,7 +11,7 @@ export interface StoredSnapshot {
 /** Everything that survives a crash. Only `entries` is changed in place: `entries[i]` has index `offset + i`. */
 export interface Image {
   hardState: HardState
-  extent: ExtentFields
+  extent: Extents.ExtentFields
   offset: Index
   entries: Array<Entry>
   /** Index and term of the last entry, if they are known. */
@@ -32,7 +25,7 @@ export interface Image {
 
 export const emptyImage = (): Image => ({
   hardState: { term: 0, vote: undefined, commit: 0, recoverTo: 0 },
-  extent: emptyExtent,
+  extent: Extents.emptyExtent,
   offset: 1,
   entries: [],
   tail: undefined,
@@ -43,7 +36,7 @@ export const emptyImage = (): Image => ({
 })
 
 /** Returns a snapshot's description, and how many of its bytes are stored. */
-export const stagedSnapshot = (stored: StoredSnapshot | undefined): StagedSnapshot | undefined =>
+export const stagedSnapshot = (stored: StoredSnapshot | undefined): Extents.StagedSnapshot | undefined =>
   stored && { meta: stored.meta, length: stored.chunks.reduce((sum, chunk) => sum + chunk.length, 0) }
 
 /** Bytes of the entries and chunks that are still needed. Cost: O(entries). */
@@ -58,7 +51,7 @@ export const storedBytes = ({ entries, extent, offset, snapshot, staged }: Image
 export const readableEntries = (image: Image, from: Index, to: Index): ReadonlyArray<Entry> => {
   const { corrupted } = image.extent
   const entries = image.entries.slice(from - image.offset, to + 1 - image.offset)
-  return corrupted.length === 0 ? entries : entries.filter(({ index }) => !contains(corrupted, index))
+  return corrupted.length === 0 ? entries : entries.filter(({ index }) => !Extents.contains(corrupted, index))
 }
 
 /** Returns what a node reads when it starts. */
@@ -90,16 +83,16 @@ export const appendWork = (image: Image, { compactTo, entries, hardState, trunca
 
 /** Changes the image as one write of a node does. */
 export const applyWork = (image: Image, work: PersistWork): void => {
-  const extent = new LogExtent(image.extent)
+  const extent = new Extents.LogExtent(image.extent)
   if (work.hardState !== undefined) image.hardState = work.hardState
   if (work.truncateFrom > 0 && work.truncateFrom <= extent.last) {
     image.entries.length = work.truncateFrom - image.offset
     const last = image.entries.at(-1)
-    const known = last !== undefined && !contains(extent.corrupted, last.index)
+    const known = last !== undefined && !Extents.contains(extent.corrupted, last.index)
     image.tail = known ? { index: last.index, term: last.term } : undefined
   }
   for (const entry of work.entries) image.entries[entry.index - image.offset] = entry
-  extent.persist(affectedIndexes(work))
+  extent.persist(Extents.affectedIndexes(work))
   const last = work.entries.at(-1)
   if (last !== undefined && last.index === extent.last) image.tail = { index: last.index, term: last.term }
   image.extent = { first: extent.first, last: extent.last, snapshot: extent.snapshot, corrupted: extent.corrupted }

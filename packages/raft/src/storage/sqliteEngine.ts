@@ -6,27 +6,11 @@
  * each transaction, batches do not overlap. They contain exactly the entries `[head.first, head.last]` without the
  * corrupted ranges, plus entries below `first` that are not deleted yet.
  */
-import type {
-  CorruptedRange,
-  IndexRange,
-  Entry,
-  HardState,
-  Index,
-  Install,
-  Restored,
-  SnapshotMeta
-} from "../core/Types.ts"
+import type * as Types from "../core/Types.ts"
 import type { EntriesRead, ChunkRequest, Stage } from "../LogStorage.ts"
 import { decodeBatch, chunkCrc32 } from "./batchCodec.ts"
 import { encodeChecked, type Head, withTruncation } from "./headCodec.ts"
-import {
-  LogExtent,
-  chunkRefusal,
-  type StagedSnapshot,
-  removeRange,
-  addRange,
-  type AffectedIndexes
-} from "./logExtent.ts"
+import * as Extents from "./logExtent.ts"
 import type { FailureReason } from "./FailureReason.ts"
 import { type Command, type EncodedWork, encodeEntries, type CommandResult } from "./sqliteCommands.ts"
 import { currentStage, Failure, failureOf, type Mark } from "./sqliteFile.ts"
@@ -64,7 +48,7 @@ const sql = {
   newRow: "SELECT coalesce(max(id), 0) + 1 AS id FROM snapshot"
 }
 
-interface StagedRow extends StagedSnapshot {
+interface StagedRow extends Extents.StagedSnapshot {
   readonly row: number
 }
 
@@ -76,7 +60,7 @@ const refuseIf = (refusal: FailureReason | undefined): void => {
 export const openEngine = (
   ports: FilePorts,
   file: string
-): { readonly engine: SqliteEngine; readonly restored: Restored } => {
+): { readonly engine: SqliteEngine; readonly restored: Types.Restored } => {
   const opened = openLog(ports, file)
   const { corrupted, entries, head, currentSnapshot } = opened
   const restored = {
@@ -96,10 +80,10 @@ export class SqliteEngine {
   /** The file with the head of the last acknowledged write (`sqliteFile.ts`). */
   readonly #mark: Mark
   readonly #statements = new Map<string, StatementPort>()
-  readonly #extent: LogExtent
+  readonly #extent: Extents.LogExtent
   /** What the file contains besides entries and snapshots. */
   #head: Head
-  #current: { readonly row: number; readonly index: Index; readonly bytes: number } | undefined
+  #current: { readonly row: number; readonly index: Types.Index; readonly bytes: number } | undefined
   #isDeletionDue = true
   #walBytes = 0
 
@@ -108,7 +92,7 @@ export class SqliteEngine {
     this.#mark = mark
     this.#head = head
     const { first, last, snapshot } = head
-    this.#extent = new LogExtent({ first, last, snapshot: snapshot.index, corrupted })
+    this.#extent = new Extents.LogExtent({ first, last, snapshot: snapshot.index, corrupted })
     this.#current = currentSnapshot && {
       row: currentSnapshot.row,
       index: currentSnapshot.meta.index,
@@ -168,7 +152,7 @@ export class SqliteEngine {
   #persist(works: ReadonlyArray<EncodedWork>): undefined {
     if (works.length === 0) return
     const before = this.#head.hardState
-    const affected = works.map(({ batches, compactTo, truncateFrom }): AffectedIndexes => ({
+    const affected = works.map(({ batches, compactTo, truncateFrom }): Extents.AffectedIndexes => ({
       truncateFrom,
       compactTo,
       runs: batches.map(({ first, last }) => ({ from: first, to: last }))
@@ -180,7 +164,7 @@ export class SqliteEngine {
     this.#commit(before)
   }
 
-  #applyWork({ batches, compactTo, hardState, truncateFrom }: EncodedWork, affected: AffectedIndexes): void {
+  #applyWork({ batches, compactTo, hardState, truncateFrom }: EncodedWork, affected: Extents.AffectedIndexes): void {
     if (hardState !== undefined) this.#updateHead({ hardState })
     if (truncateFrom > 0 && truncateFrom <= this.#extent.last) this.#truncate(truncateFrom)
     const last = truncateFrom > 0 ? Math.min(this.#extent.last, truncateFrom - 1) : this.#extent.last
@@ -201,7 +185,7 @@ export class SqliteEngine {
    * Deletes all entries from `from` on. If that splits a batch, writes the rest of it as a new row. The head lists the
    * latest truncations. If the file loses its newest writes, the list in the mark shows from where on entries are lost.
    */
-  #truncate(from: Index): void {
+  #truncate(from: Types.Index): void {
     this.#statement(sql.deleteFrom).run(from)
     const row = this.#statement(sql.before).get(from)
     const first = Number(row?.["first"] ?? 0)
@@ -216,10 +200,10 @@ export class SqliteEngine {
   }
 
   /** Replaces corrupted entries: rewrites the batches that contain them, with their readable entries. */
-  #replaceCorrupted(from: Index, to: Index, entries: ReadonlyArray<Entry | undefined>): void {
+  #replaceCorrupted(from: Types.Index, to: Types.Index, entries: ReadonlyArray<Types.Entry | undefined>): void {
     const before = this.#statement(sql.before).get(from)
     const rows = [...(before === undefined ? [] : [before]), ...this.#statement(sql.within).all(from, to)]
-    const intact = new Map<Index, Entry | undefined>()
+    const intact = new Map<Types.Index, Types.Entry | undefined>()
     for (const row of rows) {
       const first = Number(row["first"])
       const decoded = decodeBatch(row["body"] as Uint8Array, first)
@@ -232,8 +216,8 @@ export class SqliteEngine {
     this.#insertRuns(Array.from(intact.values()).sort((a, b) => a!.index - b!.index))
   }
 
-  #insertRuns(entries: ReadonlyArray<Entry | undefined>): void {
-    const intact = entries.filter((entry): entry is Entry => entry !== undefined)
+  #insertRuns(entries: ReadonlyArray<Types.Entry | undefined>): void {
+    const intact = entries.filter((entry): entry is Types.Entry => entry !== undefined)
     for (const { body, first } of encodeEntries(intact)) this.#statement(sql.insert).run(first, body)
   }
 
@@ -260,7 +244,7 @@ export class SqliteEngine {
   }
 
   /** Writes the head last in the transaction. Writes the mark after the transaction is durable. */
-  #commit(before: HardState): undefined {
+  #commit(before: Types.HardState): undefined {
     const { corrupted, first, last } = this.#extent
     const seq = this.#head.seq + 1
     this.#updateHead({ seq, first, last, corrupted, tail: last < first ? null : this.#head.tail })
@@ -276,7 +260,7 @@ export class SqliteEngine {
   }
 
   #storeChunk({ crc, data, meta, offset, stage }: Command & { op: "storeChunk" }): undefined {
-    refuseIf(chunkRefusal(this.staged[stage], { meta, offset, data }))
+    refuseIf(Extents.chunkRefusal(this.staged[stage], { meta, offset, data }))
     if (chunkCrc32(data, meta.index, offset) !== crc)
       throw new Failure({ _tag: "IoFailed", kind: "write", detail: "a chunk was corrupted in memory" })
     let staged = this.staged[stage]
@@ -301,7 +285,7 @@ export class SqliteEngine {
   }
 
   /** Replaces the log, or its beginning, by the received snapshot. */
-  #install(install: Install): undefined {
+  #install(install: Types.Install): undefined {
     refuseIf(this.#extent.snapshotRefusal(install.meta, "arrived"))
     const { row } = this.#verifyChunks("arrived", install.meta)
     const before = this.#head.hardState
@@ -317,7 +301,7 @@ export class SqliteEngine {
   }
 
   /** Makes a snapshot of this node's own state the current one. */
-  #adopt(meta: SnapshotMeta): undefined {
+  #adopt(meta: Types.SnapshotMeta): undefined {
     refuseIf(this.#extent.snapshotRefusal(meta, "made"))
     const { row } = this.#verifyChunks("made", meta)
     const before = this.#head.hardState
@@ -330,7 +314,7 @@ export class SqliteEngine {
     this.#commit(before)
   }
 
-  #makeCurrent(stage: Stage, row: number, meta: SnapshotMeta): void {
+  #makeCurrent(stage: Stage, row: number, meta: Types.SnapshotMeta): void {
     if (this.#current !== undefined) this.#statement(sql.stage).run("dropped", this.#current.row)
     this.#statement(sql.stage).run(currentStage, row)
     this.#current = { row, index: meta.index, bytes: meta.bytes }
@@ -343,7 +327,7 @@ export class SqliteEngine {
    * Reads back and verifies all received chunks, so that only a readable snapshot is installed. For a snapshot made
    * here their length is enough: a leader cannot wait while gigabytes are read.
    */
-  #verifyChunks(stage: Stage, meta: SnapshotMeta): StagedRow {
+  #verifyChunks(stage: Stage, meta: Types.SnapshotMeta): StagedRow {
     const staged = this.staged[stage]
     const mismatch = (detail: string) => new Failure({ _tag: "ChunksMismatch", index: meta.index, detail })
     if (staged === undefined || staged.meta.index !== meta.index) throw mismatch("no chunk of it is stored")
@@ -379,20 +363,20 @@ export class SqliteEngine {
     return new Uint8Array(parts.length === 1 ? parts[0]! : Buffer.concat(parts))
   }
 
-  #readEntries({ from, to }: IndexRange): EntriesRead {
+  #readEntries({ from, to }: Types.IndexRange): EntriesRead {
     const low = Math.max(from, this.#extent.first)
     const high = Math.min(to, this.#extent.last)
     if (low > high) return { entries: [], corrupted: [] }
     const before = this.#statement(sql.before).get(low)
     const rows = [...(before === undefined ? [] : [before]), ...this.#statement(sql.within).all(low, high)]
-    const entries: Array<Entry> = []
-    let corrupted: ReadonlyArray<CorruptedRange> = addRange([], low, high)
+    const entries: Array<Types.Entry> = []
+    let corrupted: ReadonlyArray<Types.CorruptedRange> = Extents.addRange([], low, high)
     for (const row of rows) {
       const decoded = decodeBatch(row["body"] as Uint8Array, Number(row["first"]))
       for (const entry of decoded?.entries ?? []) {
         if (entry === undefined || entry.index < low || entry.index > high) continue
         entries.push(entry)
-        corrupted = removeRange(corrupted, entry.index, entry.index)
+        corrupted = Extents.removeRange(corrupted, entry.index, entry.index)
       }
     }
     return { entries, corrupted }

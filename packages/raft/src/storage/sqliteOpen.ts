@@ -8,19 +8,7 @@ import type { CorruptedRange, Entry } from "../core/Types.ts"
 import { encodeChecked, type Head, firstLostIndex } from "./headCodec.ts"
 import { removeRange, addRange } from "./logExtent.ts"
 import { encodeEntries } from "./sqliteCommands.ts"
-import {
-  checkHeader,
-  createFile,
-  createLog,
-  currentStage,
-  Failure,
-  failureOf,
-  hasSchema,
-  isCorrupt,
-  Mark,
-  openExclusive,
-  writeHead
-} from "./sqliteFile.ts"
+import * as SqliteFile from "./sqliteFile.ts"
 import { type DatabasePort, type FilePorts, replaceFile } from "./sqlitePorts.ts"
 import { type FoundSnapshot, scan, type ScannedLog } from "./sqliteScan.ts"
 
@@ -28,7 +16,7 @@ import { type FoundSnapshot, scan, type ScannedLog } from "./sqliteScan.ts"
 export interface OpenedLog {
   readonly database: DatabasePort
   /** The file with the head of the last acknowledged write (`sqliteFile.ts`). */
-  readonly mark: Mark
+  readonly mark: SqliteFile.Mark
   readonly head: Head
   readonly entries: ReadonlyArray<Entry>
   readonly corrupted: ReadonlyArray<CorruptedRange>
@@ -52,27 +40,33 @@ const newHead = (): Head => ({
 
 const scanOrFail = (database: DatabasePort): ScannedLog => {
   try {
-    if (hasSchema(database)) return scan(database)
-    throw new Failure({ _tag: "HardStateCorrupted", detail: "the description of the tables is corrupted" })
+    if (SqliteFile.hasSchema(database)) return scan(database)
+    throw new SqliteFile.Failure({ _tag: "HardStateCorrupted", detail: "the description of the tables is corrupted" })
   } catch (error) {
-    if (!isCorrupt(error)) throw error
-    throw new Failure({ _tag: "HardStateCorrupted", detail: "SQLite cannot read the file at all" }, { cause: error })
+    if (!SqliteFile.isCorrupt(error)) throw error
+    throw new SqliteFile.Failure(
+      { _tag: "HardStateCorrupted", detail: "SQLite cannot read the file at all" },
+      { cause: error }
+    )
   }
 }
 
 const openDatabase = (ports: FilePorts, file: string): DatabasePort => {
   try {
-    return openExclusive(ports, file)
+    return SqliteFile.openExclusive(ports, file)
   } catch (error) {
-    if (!isCorrupt(error)) throw failureOf(error, "open")
-    throw new Failure({ _tag: "HardStateCorrupted", detail: "SQLite cannot open the file" }, { cause: error })
+    if (!SqliteFile.isCorrupt(error)) throw SqliteFile.failureOf(error, "open")
+    throw new SqliteFile.Failure(
+      { _tag: "HardStateCorrupted", detail: "SQLite cannot open the file" },
+      { cause: error }
+    )
   }
 }
 
 /** Copies everything readable into a new file. The old file is kept next to it for inspection. */
 const rebuild = (ports: FilePorts, file: string, old: DatabasePort, found: ScannedLog): DatabasePort => {
-  const fresh = createFile(ports, file, (database) => {
-    writeHead(database, { ...found.head, corrupted: found.corrupted })
+  const fresh = SqliteFile.createFile(ports, file, (database) => {
+    SqliteFile.writeHead(database, { ...found.head, corrupted: found.corrupted })
     const insert = database.prepare("INSERT INTO batch (first, body) VALUES (?, ?)")
     for (const { body, first } of encodeEntries(found.entries)) insert.run(first, body)
     if (found.currentSnapshot !== undefined) copySnapshot(old, database, found.currentSnapshot)
@@ -91,7 +85,7 @@ const rebuild = (ports: FilePorts, file: string, old: DatabasePort, found: Scann
 const copySnapshot = (from: DatabasePort, to: DatabasePort, { meta, row, isComplete }: FoundSnapshot): void => {
   to.prepare("INSERT INTO snapshot (id, stage, body) VALUES (?, ?, ?)").run(
     row,
-    currentStage,
+    SqliteFile.currentStage,
     encodeChecked("snapshot", meta)
   )
   to.prepare("INSERT INTO snapshot_copy (id, body) VALUES (?, ?)").run(row, encodeChecked("snapshotCopy", meta))
@@ -137,12 +131,12 @@ const writeRecovered = (database: DatabasePort, found: ScannedLog): Head => {
   database.exec("DELETE FROM batch")
   const insert = database.prepare("INSERT INTO batch (first, body) VALUES (?, ?)")
   for (const { body, first } of encodeEntries(found.entries)) insert.run(first, body)
-  writeHead(database, head)
+  SqliteFile.writeHead(database, head)
   database.exec("COMMIT")
   return head
 }
 
-const openExisting = (ports: FilePorts, file: string, mark: Mark): OpenedLog => {
+const openExisting = (ports: FilePorts, file: string, mark: SqliteFile.Mark): OpenedLog => {
   let database = openDatabase(ports, file)
   try {
     let found = scanOrFail(database)
@@ -152,7 +146,7 @@ const openExisting = (ports: FilePorts, file: string, mark: Mark): OpenedLog => 
     }
     const markedHead = mark.read()
     if (markedHead !== undefined && markedHead.log !== found.head.log) {
-      throw new Failure({ _tag: "NotALog", detail: `${file} and its mark belong to two different logs` })
+      throw new SqliteFile.Failure({ _tag: "NotALog", detail: `${file} and its mark belong to two different logs` })
     }
     const isDataLost = markedHead !== undefined && markedHead.seq > found.head.seq
     if (isDataLost) found = withLostWrites(found, markedHead)
@@ -171,27 +165,27 @@ const openExisting = (ports: FilePorts, file: string, mark: Mark): OpenedLog => 
 /** Opens the log in `file`, or creates it. */
 export const openLog = (ports: FilePorts, file: string): OpenedLog => {
   try {
-    const missing = checkHeader(file) === "missing"
-    const mark = new Mark(ports, `${file}-mark`)
+    const missing = SqliteFile.checkHeader(file) === "missing"
+    const mark = new SqliteFile.Mark(ports, `${file}-mark`)
     try {
       const markedHead = mark.read()
       if (missing && markedHead !== undefined) {
         const detail = `${file} is missing, but its mark shows that it voted in term ${markedHead.hardState.term}`
-        throw new Failure({ _tag: "HardStateCorrupted", detail })
+        throw new SqliteFile.Failure({ _tag: "HardStateCorrupted", detail })
       }
       if (missing && fs.existsSync(`${file}-wal`)) {
-        throw new Failure({
+        throw new SqliteFile.Failure({
           _tag: "HardStateCorrupted",
           detail: `${file} is missing, but its write-ahead log still exists`
         })
       }
-      if (missing) createLog(ports, file, newHead())
+      if (missing) SqliteFile.createLog(ports, file, newHead())
       return openExisting(ports, file, mark)
     } catch (error) {
       mark.close()
       throw error
     }
   } catch (error) {
-    throw failureOf(error, "open")
+    throw SqliteFile.failureOf(error, "open")
   }
 }

@@ -18,18 +18,7 @@ import {
   type Wire
 } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import {
-  Expected,
-  firstPayload,
-  fromStart,
-  limitField,
-  limitPayload,
-  onlyIf,
-  optionsOf,
-  rangePayload,
-  requeue,
-  Version
-} from "./fields.ts"
+import * as Fields from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
@@ -66,31 +55,31 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key)),
     getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (p) => h.getMany(p.keys)),
     has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key)),
-    getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Version })), (p) =>
+    getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Fields.Version })), (p) =>
       h.getVersioned(p.key)
     ),
-    set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, optionsOf(p))),
-    getAndSet: rpc("write", at, Schema.Option(v), (p) => h.getAndSet(p.key, p.value, optionsOf(p))),
+    set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, Fields.optionsOf(p))),
+    getAndSet: rpc("write", at, Schema.Option(v), (p) => h.getAndSet(p.key, p.value, Fields.optionsOf(p))),
     setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (p) =>
-      h.setMany(p.entries, optionsOf(p))
+      h.setMany(p.entries, Fields.optionsOf(p))
     ),
-    getOrSet: rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, optionsOf(p))),
-    compareAndSet: rpc("write", { ...at, expected: Expected }, Schema.Boolean, (p) =>
-      h.compareAndSet(p.key, p.expected, p.value, optionsOf(p))
+    getOrSet: rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, Fields.optionsOf(p))),
+    compareAndSet: rpc("write", { ...at, expected: Fields.Expected }, Schema.Boolean, (p) =>
+      h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
     ),
     /** Replaces the value if it is at `version`. Keeps its expiry time, unless there is a time to live. */
     replace: rpc(
       "write",
-      { ...at, version: Version },
+      { ...at, version: Fields.Version },
       Schema.Boolean,
-      (p) => onlyIf(isAt(p.key, p.version), () => h.modify(p.key, () => p.value, optionsOf(p))),
+      (p) => Fields.onlyIf(isAt(p.key, p.version), () => h.modify(p.key, () => p.value, Fields.optionsOf(p))),
       { runs: "transaction" }
     ),
     compareAndRemove: rpc(
       "write",
-      { key: k, version: Version },
+      { key: k, version: Fields.Version },
       Schema.Boolean,
-      (p) => onlyIf(isAt(p.key, p.version), () => h.remove(p.key)),
+      (p) => Fields.onlyIf(isAt(p.key, p.version), () => h.remove(p.key)),
       { runs: "transaction" }
     ),
     remove: rpc("take", { key: k }, Schema.Option(v), (p) => h.remove(p.key)),
@@ -103,11 +92,11 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     keys: rpc("read", range, Schema.Array(k), (p) => h.keys(p.range)),
     size: rpc("read", {}, Schema.Int, () => h.size),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
-    evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
-    requeue,
+    evictExpired: rpc("write", Fields.limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
+    requeue: Fields.requeue,
     changes: changesFeed(changeOf(k, v), (p) => h.changes(p)),
     stream: feed(range, entry, (p) => h.stream(p.range)),
-    follow: feed(range, followedOf(k, v), (p) => h.follow(p.range), fromStart)
+    follow: feed(range, followedOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
   }
 }
 
@@ -115,7 +104,7 @@ type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
 
 const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K, V, Remote> => {
   const getVersioned = (key: K) => send("getVersioned", { key })
-  const entries = (range?: Range<K>) => send("entries", rangePayload(range))
+  const entries = (range?: Range<K>) => send("entries", Fields.rangePayload(range))
   return {
     name,
     get: (key) => send("get", { key }),
@@ -160,19 +149,19 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
         })
       ),
     entries,
-    results: (range) => send("results", rangePayload(range)),
+    results: (range) => send("results", Fields.rangePayload(range)),
     page: ({ cursor, ...range }) => send("page", { range, cursor }),
-    keys: (range) => send("keys", rangePayload(range)),
+    keys: (range) => send("keys", Fields.rangePayload(range)),
     values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
-    first: (range) => send("first", firstPayload(range)),
-    takeFirst: (range) => send("takeFirst", firstPayload(range)),
+    first: (range) => send("first", Fields.firstPayload(range)),
+    takeFirst: (range) => send("takeFirst", Fields.firstPayload(range)),
     size: send("size", {}),
     isEmpty: Effect.map(send("first", {}), Option.isNone),
     clear: send("clear", {}),
-    evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
+    evictExpired: (limit) => send("evictExpired", Fields.limitPayload(limit)),
     changes: (options = {}) => withoutStart(listen("changes", options)),
-    stream: (range) => listen("stream", rangePayload(range)),
-    follow: (range) => listen("follow", rangePayload(range))
+    stream: (range) => listen("stream", Fields.rangePayload(range)),
+    follow: (range) => listen("follow", Fields.rangePayload(range))
   }
 }
 
@@ -184,18 +173,18 @@ const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, 
     by: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
     resultsBy: rpc("read", range, results, (p) => h.results(p.range)),
     pageBy: rpc("read", atPage(i), page, (p) => h.page(pageOf(p))),
-    followBy: feed(range, followedIndexOf(k, v), (p) => h.follow(p.range), fromStart)
+    followBy: feed(range, followedIndexOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
   }
 }
 
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
 
 const indexHandle = <I, K, V>({ listen, send }: Caller<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
-  entries: (range) => send("by", rangePayload(range)),
+  entries: (range) => send("by", Fields.rangePayload(range)),
   get: (key) => send("by", { range: { from: key, through: key } }),
-  results: (range) => send("resultsBy", rangePayload(range)),
+  results: (range) => send("resultsBy", Fields.rangePayload(range)),
   page: ({ cursor, ...range }) => send("pageBy", { range, cursor }),
-  follow: (range) => listen("followBy", rangePayload(range))
+  follow: (range) => listen("followBy", Fields.rangePayload(range))
 })
 
 type IndexTables<By> = {

@@ -8,14 +8,7 @@ import { type Collection, isExpiredNow, limitsOf, ShardedCapacity, type TxView }
 import { buildingValue, entryValue, requeueTuple, readyValue } from "@weft/domain/internal"
 import { deliveriesOf, withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
-import {
-  type RequeueTuple,
-  type Ticket,
-  cleanupOf,
-  cleanupValue,
-  isOpen,
-  type SessionRef
-} from "@weft/domain/core/sessions/SessionCells"
+import * as SessionCells from "@weft/domain/core/sessions/SessionCells"
 import { settleTake, type Settlement, type TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import { limitExceeded } from "@weft/domain/internal/errors"
@@ -207,7 +200,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     for (const stamp of stamps) this.#readTuple(tx, stamp, "removeExpired")
   }
 
-  #remove(tx: TxView, { key, stamp, tuple }: Found<T>, indexed: IndexedMasks): Pick<RequeueTuple, "index" | "masks"> {
+  #remove(
+    tx: TxView,
+    { key, stamp, tuple }: Found<T>,
+    indexed: IndexedMasks
+  ): Pick<SessionCells.RequeueTuple, "index" | "masks"> {
     const index = classesOf(tuple, indexed.masks).map((each) => this.keys.entries + each + stamp)
     tx.delete(key)
     for (const entry of index) tx.delete(entry)
@@ -226,7 +223,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   #takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks): Taken<T> {
     const { index, masks } = this.#remove(tx, found, indexed)
-    const restore: RequeueTuple = {
+    const restore: SessionCells.RequeueTuple = {
       kind: "restore",
       nonce,
       inFlight: this.keys.inFlight + found.stamp,
@@ -242,18 +239,18 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Moves a tuple to the tuples in flight, until `cleanupKey` is settled. */
   handOver(tx: TxView, found: Found<T>, cleanupKey: Key, nonce: string): void {
-    tx.set(cleanupKey, cleanupValue(this.#putInFlight(tx, found, nonce)))
+    tx.set(cleanupKey, SessionCells.cleanupValue(this.#putInFlight(tx, found, nonce)))
   }
 
   /** As `handOver`, with a key that ends in a new stamp. Returns the index of that. */
   handOverAt(tx: TxView, found: Found<T>, prefix: Key, nonce: string): number {
     const restore = this.#putInFlight(tx, found, nonce)
     const index = tx.nextIndex()
-    tx.append(prefix, index, "", cleanupValue(restore))
+    tx.append(prefix, index, "", SessionCells.cleanupValue(restore))
     return index
   }
 
-  #putInFlight(tx: TxView, found: Found<T>, nonce: string): RequeueTuple {
+  #putInFlight(tx: TxView, found: Found<T>, nonce: string): SessionCells.RequeueTuple {
     const { restore } = this.#takeOut(tx, found, nonce, this.#registry.read(tx, found.tuple.length))
     tx.set(restore.inFlight, found.value)
     return restore
@@ -291,11 +288,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   /** [10] Adds a ticket. Returns its key without the version, or `undefined` if the session has ended. */
   addTicket(
     tx: TxView,
-    session: SessionRef,
+    session: SessionCells.SessionRef,
     template: Compiled,
     record: TicketRecord
   ): { readonly prefix: Key; readonly index: number } | undefined {
-    if (!isOpen(tx, session)) return undefined
+    if (!SessionCells.isOpen(tx, session)) return undefined
     const isIndexed = this.masks(tx, template.arity).includes(template.mask)
     const prefix = this.keys.tickets + templateClass(template, isIndexed)
     return { prefix, index: this.appendTicket(tx, prefix, record) }
@@ -304,9 +301,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   /** Appends a ticket and its cleanup action without a read. Returns the index of their stamp. */
   appendTicket(tx: TxView, prefix: Key, record: TicketRecord): number {
     const index = tx.nextIndex()
-    const cleanup: Ticket = { kind: "ticket", prefix, nonce: record.nonce }
+    const cleanup: SessionCells.Ticket = { kind: "ticket", prefix, nonce: record.nonce }
     tx.append(prefix, index, "", toValue(record))
-    tx.append(takesPrefix(record.sid), index, "", cleanupValue(cleanup))
+    tx.append(takesPrefix(record.sid), index, "", SessionCells.cleanupValue(cleanup))
     return index
   }
 
@@ -394,7 +391,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   /** [14 to 17] Ends a take. `TupleRules.ts` decides what happens to its ticket or tuple. */
   settle(tx: TxView, cleanupKey: Key, end: TakeEnd): Settlement {
     const value = tx.get(cleanupKey)
-    const cleanup = value === undefined ? undefined : cleanupOf(value)
+    const cleanup = value === undefined ? undefined : SessionCells.cleanupOf(value)
     const settlement = settleTake(takeCleanupOf(cleanup), end)
     if (settlement === "nothing") return settlement
     if (cleanup?.kind === "ticket") tx.delete(cleanup.prefix + stampOf(cleanupKey))
@@ -413,7 +410,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   cancelByNonce(tx: TxView, sid: string, nonce: string): void {
     const start = takesPrefix(sid)
     for (const { key, value } of tx.range({ start, end: prefixEnd(start) })) {
-      const cleanup = cleanupOf(value)
+      const cleanup = SessionCells.cleanupOf(value)
       if ((cleanup.kind === "ticket" || cleanup.kind === "restore") && cleanup.nonce === nonce)
         this.settle(tx, key, "cancelled")
     }
@@ -423,7 +420,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   receivedTuple(tx: TxView, cleanupKey: Key): (Taken<T> & { readonly returns: number }) | undefined | "gone" {
     const value = tx.get(cleanupKey)
     if (value === undefined) return "gone"
-    const cleanup = cleanupOf(value)
+    const cleanup = SessionCells.cleanupOf(value)
     if (cleanup.kind !== "restore") return undefined
     const storedValue = tx.get(cleanup.inFlight)
     if (storedValue === undefined) return "gone"

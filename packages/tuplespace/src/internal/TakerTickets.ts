@@ -9,14 +9,7 @@ import { type CleanupAction, ownPrefix } from "@weft/domain/core/sessions/Sessio
 import type { TakeCleanup } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Bytes from "@weft/domain/core/values/ValueCodec"
-import {
-  compile,
-  fieldToText,
-  type Compiled,
-  InvalidField,
-  type PredicateFailed,
-  type Predicates
-} from "../core/Template.ts"
+import * as Template from "../core/Template.ts"
 import { fromData, type TemplateData, toData } from "../core/TemplateData.ts"
 import { stampOf } from "./SpaceKeys.ts"
 
@@ -40,7 +33,7 @@ export const makeRecord = (sid: string, nonce: string, template: ReadonlyArray<u
   nonce,
   template: toData(template),
   shown: template.map((field) => {
-    const shown = fieldToText(field)
+    const shown = Template.fieldToText(field)
     return shown === undefined ? "undefined" : shown
   })
 })
@@ -85,30 +78,30 @@ export const takeCleanupOf = (cleanup: CleanupAction | undefined): TakeCleanup =
 
 /** Compiled templates by nonce: those of this process as given, and those of others from their data. */
 export class Templates {
-  private readonly ownTemplates = new Map<string, Compiled>()
-  private readonly failures = new Map<string, PredicateFailed>()
-  private readonly foreignTemplates = new WeakMap<TicketRecord, Compiled>()
-  private readonly predicates: Predicates
+  private readonly ownTemplates = new Map<string, Template.Compiled>()
+  private readonly failures = new Map<string, Template.PredicateFailed>()
+  private readonly foreignTemplates = new WeakMap<TicketRecord, Template.Compiled>()
+  private readonly predicates: Template.Predicates
   /** What the sessions begin with whose takes this process may serve. */
   private readonly sessionPrefix: string
 
   /** `user`: `Capabilities.user`. Such a process can't hand a tuple to other users, whose processes serve themselves. */
-  constructor(predicates: Predicates, user?: string) {
+  constructor(predicates: Template.Predicates, user?: string) {
     this.sessionPrefix = ownPrefix(user)
     this.predicates = predicates
   }
 
-  add(nonce: string, compiled: Compiled): void {
+  add(nonce: string, compiled: Template.Compiled): void {
     this.ownTemplates.set(nonce, compiled)
   }
 
   /** Records that a predicate threw, if the take is of this process. */
-  recordFailure(nonce: string, error: PredicateFailed): void {
+  recordFailure(nonce: string, error: Template.PredicateFailed): void {
     if (this.ownTemplates.has(nonce)) this.failures.set(nonce, error)
   }
 
   /** Returns and clears the failures of this process's takes. */
-  takeFailures(): ReadonlyArray<readonly [nonce: string, error: PredicateFailed]> {
+  takeFailures(): ReadonlyArray<readonly [nonce: string, error: Template.PredicateFailed]> {
     if (this.failures.size === 0) return []
     const failures = [...this.failures]
     this.failures.clear()
@@ -129,17 +122,17 @@ export class Templates {
   }
 
   /** Returns `undefined` for a template that only another process can match, or serve. */
-  templateOf(record: TicketRecord): Compiled | undefined {
+  templateOf(record: TicketRecord): Template.Compiled | undefined {
     if (!record.sid.startsWith(this.sessionPrefix)) return undefined
     const decoded = this.ownTemplates.get(record.nonce) ?? this.foreignTemplates.get(record)
     if (decoded !== undefined || record.template === undefined) return decoded
     try {
-      const compiled = compile(fromData(record.template), this.predicates)
+      const compiled = Template.compile(fromData(record.template), this.predicates)
       this.foreignTemplates.set(record, compiled)
       return compiled
     } catch (error) {
       // The template is from another version of Weft, or names a predicate that only another version of the application has.
-      if (error instanceof RangeError || InvalidField.is(error)) return undefined
+      if (error instanceof RangeError || Template.InvalidField.is(error)) return undefined
       throw error
     }
   }

@@ -9,17 +9,7 @@
  */
 import type { ReadCache } from "@weft/domain/Backend"
 import * as Apply from "@weft/domain/core/commits/Apply"
-import type {
-  Cell,
-  ChangesRequest,
-  CommitRecord,
-  CommitRequest,
-  Entry,
-  Range,
-  ReadReply,
-  ReadRequest,
-  Reply
-} from "@weft/domain/core/commits/Commit"
+import type * as Commit from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import type * as Limits from "@weft/domain/core/commits/Limits"
 import { Outcomes } from "@weft/domain/core/machine/Outcomes"
@@ -105,7 +95,7 @@ export class FileStore implements Apply.View {
   }
 
   /** The cell of a key, if it is in memory whether there is one. */
-  private cachedCell(key: Key): Cell | "unknown" | undefined {
+  private cachedCell(key: Key): Commit.Cell | "unknown" | undefined {
     return this.unflushed.get(key) ?? this.table.cachedCell(key)
   }
 
@@ -132,20 +122,20 @@ export class FileStore implements Apply.View {
     }
   }
 
-  cell(key: Key): Cell | undefined {
+  cell(key: Key): Commit.Cell | undefined {
     return this.unflushed.get(key) ?? this.table.cell(key)
   }
 
-  entries(start: Key, end: Key, limit = Infinity): ReadonlyArray<Entry> {
+  entries(start: Key, end: Key, limit = Infinity): ReadonlyArray<Commit.Entry> {
     return this.range({ start, end, limit: Number.isFinite(limit) ? limit : undefined })
   }
 
   /** A range, if all of its cells are in memory. */
-  private cachedRange(range: Range): ReadonlyArray<Entry> | undefined {
+  private cachedRange(range: Commit.Range): ReadonlyArray<Commit.Entry> | undefined {
     return this.unflushed.range(range, (rows) => this.table.cachedRange(rows))
   }
 
-  private range(range: Range): ReadonlyArray<Entry> {
+  private range(range: Commit.Range): ReadonlyArray<Commit.Entry> {
     return this.unflushed.range(range, (rows) => this.table.range(rows))
   }
 
@@ -158,7 +148,7 @@ export class FileStore implements Apply.View {
   }
 
   /** Reads current cells and ranges. Checks the log first, and queries only what is not in memory. */
-  read({ at, keys, ranges }: ReadRequest): ReadReply {
+  read({ at, keys, ranges }: Commit.ReadRequest): Commit.ReadReply {
     if (!this.isStale) {
       // If everything is in memory, a single query shows that it is current. What was found is returned as it is: the
       // cache may have dropped some of it meanwhile, and the file may have a newer version of that.
@@ -185,7 +175,7 @@ export class FileStore implements Apply.View {
    * commits are on the disk, unless all of them are relaxed. Throws SQLITE_BUSY if another process is writing. After
    * an error, the read cache is as before. The caller must roll the transaction back.
    */
-  commit(batches: ReadonlyArray<ReadonlyArray<CommitRequest>>): ReadonlyArray<ReadonlyArray<Reply>> {
+  commit(batches: ReadonlyArray<ReadonlyArray<Commit.CommitRequest>>): ReadonlyArray<ReadonlyArray<Commit.Reply>> {
     const { database } = this
     const isUnsynced = batches.every((batch) => batch.every(needsNoSync))
     database.beginImmediate(isUnsynced && database.mayCommitUnsynced)
@@ -345,7 +335,7 @@ export class FileStore implements Apply.View {
   }
 
   /** Returns the next commits after `from`, and the version they reach. Call it within a transaction. */
-  commitsAfter(from: Version.Version, request: ChangesRequest): Step {
+  commitsAfter(from: Version.Version, request: Commit.ChangesRequest): Step {
     return commitsAfter(this, this.index.lastUpTo(from), from, request)
   }
 
@@ -375,9 +365,9 @@ export class FileStore implements Apply.View {
 
   private reply(
     at: Version.Version | undefined,
-    cells: ReadonlyArray<Cell | undefined>,
-    ranges: ReadonlyArray<ReadonlyArray<Entry>>
-  ): ReadReply {
+    cells: ReadonlyArray<Commit.Cell | undefined>,
+    ranges: ReadonlyArray<ReadonlyArray<Commit.Entry>>
+  ): Commit.ReadReply {
     const { version } = this
     if (at === undefined || at === version) return { version, cells, ranges }
     return { version, cells, ranges, changed: this.recent.changedKeys(at) }
@@ -461,7 +451,7 @@ const unflushedChanges = (deltas: ReadonlyArray<LoggedDelta>): number => {
   return count
 }
 
-const isBulkLoad = ({ changes }: CommitRecord): boolean => {
+const isBulkLoad = ({ changes }: Commit.CommitRecord): boolean => {
   let bytes = 0
   for (const { after, before } of changes) if (before === undefined) bytes += after!.value.size
   return bytes >= bulkLoadBytes

@@ -1,19 +1,7 @@
 /** The calls of one store to the SQL functions of its schema, and what the process learns from their responses. */
 import * as Effect from "effect/Effect"
 import { type CacheUpdate, epochAfter, ReadCache } from "@weft/domain/BackendKit"
-import type {
-  Cell,
-  CommitId,
-  CommitRecord,
-  CommitRequest,
-  Entry,
-  KeyChange,
-  Range,
-  ReadReply,
-  ReadRequest,
-  RecentKeys,
-  Reply
-} from "@weft/domain/core/commits/Commit"
+import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
@@ -47,10 +35,10 @@ export interface LogPage {
   readonly version: Version
   /** The log has every commit after this version. */
   readonly logStart: Version
-  readonly records: ReadonlyArray<CommitRecord>
+  readonly records: ReadonlyArray<Commit.CommitRecord>
 }
 
-type Replies = Effect.Effect<ReadonlyArray<Reply>, StoreError>
+type Replies = Effect.Effect<ReadonlyArray<Commit.Reply>, StoreError>
 
 type Statement = readonly [sql: string, params: ReadonlyArray<unknown>]
 
@@ -96,7 +84,7 @@ interface LogRow {
 export interface EncodedBatch {
   readonly params: ReadonlyArray<unknown>
   /** Call it with the result, once that is committed. Updates the read cache, and wakes the streams of all processes. */
-  readonly accept: (row: CommitRow) => ReadonlyArray<Reply>
+  readonly accept: (row: CommitRow) => ReadonlyArray<Commit.Reply>
 }
 
 export class PostgresStore {
@@ -139,7 +127,7 @@ export class PostgresStore {
     )
   }
 
-  readonly commit = (requests: ReadonlyArray<CommitRequest>) =>
+  readonly commit = (requests: ReadonlyArray<Commit.CommitRequest>) =>
     Effect.suspend(() => {
       const { limits } = this.options
       if (requests.length > limits.batchRequests)
@@ -158,7 +146,7 @@ export class PostgresStore {
    * The steps of `commit` before and after a call of `commit_with_sql`. No second call can follow that one, so it gets the
    * request for both paths.
    */
-  encodeWithSql(request: CommitRequest): EncodedBatch {
+  encodeWithSql(request: Commit.CommitRequest): EncodedBatch {
     const { seen } = this
     const changes = this.changesOf([request], this.knownClient.withSql)
     const { accept, params } = this.encode([request], seen)
@@ -179,7 +167,10 @@ export class PostgresStore {
   }
 
   /** Returns the changes if the fast path is worth a try. */
-  private changesOf(requests: ReadonlyArray<CommitRequest>, knownClient: string | undefined): Changes | undefined {
+  private changesOf(
+    requests: ReadonlyArray<Commit.CommitRequest>,
+    knownClient: string | undefined
+  ): Changes | undefined {
     const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.client === knownClient
     return mayBeFast ? changesOf(requests, this.options.limits, this.knowledge) : undefined
   }
@@ -189,7 +180,7 @@ export class PostgresStore {
     return [this.namespace, String(seen), String(this.cache.version()), this.settings]
   }
 
-  private encode(requests: ReadonlyArray<CommitRequest>, seen: Version): EncodedBatch {
+  private encode(requests: ReadonlyArray<Commit.CommitRequest>, seen: Version): EncodedBatch {
     const { limits } = this.options
     const refused = requests.map((request, i) => Limits.check(limits, request, i))
     const batch = encodeBatch(requests, refused, this.knowledge.frontOf)
@@ -204,7 +195,7 @@ export class PostgresStore {
   }
 
   /** The fast path. */
-  private sendChanges(requests: ReadonlyArray<CommitRequest>, changes: Changes): Replies {
+  private sendChanges(requests: ReadonlyArray<Commit.CommitRequest>, changes: Changes): Replies {
     const { seen } = this
     const call = this.statement("commit_changes", [...this.commitParams(seen), ...changes.params])
     return Effect.flatMap(this.send<Update>(requests, call, false), ({ isResent, rows }) => {
@@ -215,14 +206,14 @@ export class PostgresStore {
     })
   }
 
-  private acceptChanges(requests: ReadonlyArray<CommitRequest>, changes: Changes, row: Update, seen: Version) {
+  private acceptChanges(requests: ReadonlyArray<Commit.CommitRequest>, changes: Changes, row: Update, seen: Version) {
     this.fastPath.succeeded()
     const replies = repliesOf(requests, row.store_version)
     this.learn(requests, replies, row, changes.keys, seen)
     return replies
   }
 
-  private sendRequests(requests: ReadonlyArray<CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
+  private sendRequests(requests: ReadonlyArray<Commit.CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
     const { accept, params } = this.encode(requests, seen)
     const call = this.statement("commit_batch", params)
     return Effect.flatMap(this.send<CommitRow>(requests, call, mayBeCommitted), ({ isResent, rows }) => {
@@ -239,7 +230,7 @@ export class PostgresStore {
 
   /** Calls a function that commits. `mayBeCommitted`: an earlier call of these requests has lost its response. */
   private send<Row>(
-    requests: ReadonlyArray<CommitRequest>,
+    requests: ReadonlyArray<Commit.CommitRequest>,
     call: Statement,
     mayBeCommitted: boolean
   ): Effect.Effect<Response<Row>, StoreError> {
@@ -251,17 +242,17 @@ export class PostgresStore {
     })
   }
 
-  private unknown(id: CommitId, why: string, cause?: unknown): StoreError {
+  private unknown(id: Commit.CommitId, why: string, cause?: unknown): StoreError {
     const message = `A commit was sent to ${this.options.label}, and its response is lost: ${why}. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.`
     return commitUnknown(message, { ...id, cause })
   }
 
   /** Updates the read cache after a commit, and wakes the streams of all processes. `own` has the keys of the batch. */
   private learn(
-    requests: ReadonlyArray<CommitRequest>,
-    replies: ReadonlyArray<Reply>,
+    requests: ReadonlyArray<Commit.CommitRequest>,
+    replies: ReadonlyArray<Commit.Reply>,
     row: Update,
-    own: RecentKeys,
+    own: Commit.RecentKeys,
     seen: Version
   ): void {
     const { store_version: version } = row
@@ -278,9 +269,9 @@ export class PostgresStore {
 
   /** For `ReadBatcher`. */
   readonly read = (
-    { keys, ranges }: ReadRequest,
+    { keys, ranges }: Commit.ReadRequest,
     since: Version
-  ): Effect.Effect<ReadReply & CacheUpdate, StoreError> => {
+  ): Effect.Effect<Commit.ReadReply & CacheUpdate, StoreError> => {
     // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
     const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
     const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
@@ -292,8 +283,8 @@ export class PostgresStore {
     const params = [String(since), keys.map(bytesOf), knownVersions, ...bounds, arrayText(ranges.map(signedLimit))]
     return Effect.map(this.call<CellsRow>("read_cells", params), ([first]) => {
       const row = first!
-      const cells: Array<Cell | undefined> = keys.map(() => undefined)
-      const found = ranges.map((): Array<Entry> => [])
+      const cells: Array<Commit.Cell | undefined> = keys.map(() => undefined)
+      const found = ranges.map((): Array<Commit.Entry> => [])
       row.found_positions?.forEach((position, i) => {
         const cell = cellOf(row.found_values[i]!, row.found_versions[i]!) ?? known[position - 1]!
         if (position > 0) cells[position - 1] = cell
@@ -344,16 +335,16 @@ export class PostgresStore {
   }
 }
 
-const firstId = (requests: ReadonlyArray<CommitRequest>) => requests.find(({ id }) => id !== undefined)?.id
+const firstId = (requests: ReadonlyArray<Commit.CommitRequest>) => requests.find(({ id }) => id !== undefined)?.id
 
 /** The limit of a range as `read_cells` takes it. */
-const signedLimit = ({ limit = Infinity, reverse }: Range): number =>
+const signedLimit = ({ limit = Infinity, reverse }: Commit.Range): number =>
   Math.min(limit, Number.MAX_SAFE_INTEGER) * (reverse === true ? -1 : 1)
 
-const recordsOf = (row: LogRow): ReadonlyArray<CommitRecord> => {
+const recordsOf = (row: LogRow): ReadonlyArray<Commit.CommitRecord> => {
   if (row.clients === null) return []
   const first = row.last_version - row.clients.length + 1
-  const changes = row.clients.map((): Array<KeyChange> => [])
+  const changes = row.clients.map((): Array<Commit.KeyChange> => [])
   row.versions.forEach((version, i) => {
     const before = cellOf(row.old_values[i]!, row.old_versions[i]!)
     changes[version - first]!.push({ key: keyOf(row.keys[i]!), before, after: cellOf(row.new_values[i]!, version) })

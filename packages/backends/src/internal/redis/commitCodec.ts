@@ -4,17 +4,7 @@
  * A request may depend on an earlier one of its batch. Whether a key exists after that one is decided here, not in the
  * script.
  */
-import type {
-  CommitRequest,
-  Committed,
-  Conflict,
-  Entry,
-  RangeCheck,
-  ReadCheck,
-  Refused,
-  Reply,
-  Write
-} from "@weft/domain/core/commits/Commit"
+import type * as Commit from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes, prefixEnd, type Key } from "@weft/domain/core/keys/Key"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Limits from "@weft/domain/core/commits/Limits"
@@ -53,8 +43,8 @@ export const capEnd = (key: Key): Key => (key > end ? end : key)
  */
 export const writeBatch = (
   to: Writer,
-  batch: ReadonlyArray<CommitRequest>,
-  refused: ReadonlyArray<Refused | undefined>
+  batch: ReadonlyArray<Commit.CommitRequest>,
+  refused: ReadonlyArray<Commit.Refused | undefined>
 ): void => {
   to.number(batch.length)
   batch.forEach((request, i) => {
@@ -65,8 +55,8 @@ export const writeBatch = (
 
 /** Number of elements that `writeBatch` writes. */
 export const batchLength = (
-  batch: ReadonlyArray<CommitRequest>,
-  refused: ReadonlyArray<Refused | undefined>
+  batch: ReadonlyArray<Commit.CommitRequest>,
+  refused: ReadonlyArray<Commit.Refused | undefined>
 ): number => {
   let length = 1
   for (let i = 0; i < batch.length; i++) {
@@ -76,13 +66,13 @@ export const batchLength = (
   return length
 }
 
-const writesLength = (writes: ReadonlyArray<Write>): number => {
+const writesLength = (writes: ReadonlyArray<Commit.Write>): number => {
   let length = 0
   for (const { _tag } of writes) length += writeElements[_tag]
   return length
 }
 
-const writeRequest = (to: Writer, batch: ReadonlyArray<CommitRequest>, request: CommitRequest): void => {
+const writeRequest = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, request: Commit.CommitRequest): void => {
   const { id, ranges, reads, writes } = request
   if (id === undefined) to.boolean(false).number(0)
   else to.text(id.client).number(id.sequence)
@@ -96,13 +86,17 @@ const writeRequest = (to: Writer, batch: ReadonlyArray<CommitRequest>, request: 
   for (const write of writes) writeWrite(to, write)
 }
 
-const writeRead = (to: Writer, batch: ReadonlyArray<CommitRequest>, { after, key, version }: ReadCheck): void => {
+const writeRead = (
+  to: Writer,
+  batch: ReadonlyArray<Commit.CommitRequest>,
+  { after, key, version }: Commit.ReadCheck
+): void => {
   to.text(key)
   if (after === undefined) to.number(version).number(noRequest)
   else to.number(existsAfter(batch[after]!, key)).number(after)
 }
 
-const writeRange = (to: Writer, batch: ReadonlyArray<CommitRequest>, range: RangeCheck): void => {
+const writeRange = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, range: Commit.RangeCheck): void => {
   const { after, entries, start, version } = range
   const rangeEnd = capEnd(range.end)
   to.array(7).text(start).text(rangeEnd).number(sharedLength(start, rangeEnd))
@@ -120,7 +114,7 @@ const writeRange = (to: Writer, batch: ReadonlyArray<CommitRequest>, range: Rang
   for (const writer of writers) to.number(writer)
 }
 
-const writeWrite = (to: Writer, write: Write): void => {
+const writeWrite = (to: Writer, write: Commit.Write): void => {
   switch (write._tag) {
     case "Set":
       to.number(writeKinds.Set).text(write.key).value(write.value)
@@ -164,12 +158,12 @@ interface ReplyContext {
 /** Decodes the script's replies to `batch`. */
 export const readReplies = (
   from: Reader,
-  batch: ReadonlyArray<CommitRequest>,
-  refused: ReadonlyArray<Refused | undefined>,
+  batch: ReadonlyArray<Commit.CommitRequest>,
+  refused: ReadonlyArray<Commit.Refused | undefined>,
   context: ReplyContext
-): ReadonlyArray<Reply> => {
+): ReadonlyArray<Commit.Reply> => {
   from.array()
-  return batch.map((request, i): Reply => {
+  return batch.map((request, i): Commit.Reply => {
     if (from.isNumber) return { _tag: "Committed", version: from.number() }
     if (from.takeFalse()) return refused[i]!
     from.array()
@@ -186,10 +180,10 @@ export const readReplies = (
   })
 }
 
-const readTaken = (from: Reader): Committed => {
+const readTaken = (from: Reader): Commit.Committed => {
   const version = from.number()
   const taken = Array.from({ length: from.array() }, () => {
-    const moved: Array<Entry> = []
+    const moved: Array<Commit.Entry> = []
     for (let left = from.array(); left > 0; left -= 2)
       moved.push({ key: from.text(), cell: { value: new Value(from.bytes()!), version } })
     return moved
@@ -197,7 +191,7 @@ const readTaken = (from: Reader): Committed => {
   return { _tag: "Committed", version, taken }
 }
 
-const readConflict = (from: Reader, request: CommitRequest): Conflict => {
+const readConflict = (from: Reader, request: Commit.CommitRequest): Commit.Conflict => {
   const version = from.number()
   const keys = Array.from({ length: from.array() / 3 }, () => ({
     key: request.reads[from.number()]!.key,
@@ -209,20 +203,20 @@ const readConflict = (from: Reader, request: CommitRequest): Conflict => {
     return { start: range.start, end: range.end, expected: range.version }
   })
   const dependsOn = from.number()
-  const conflict: Conflict = { _tag: "Conflict", keys, ranges, version }
+  const conflict: Commit.Conflict = { _tag: "Conflict", keys, ranges, version }
   return dependsOn === noRequest ? conflict : { ...conflict, dependsOn }
 }
 
 const noCounter = new Value(new Uint8Array(3))
 
-const readRefusal = (from: Reader, limits: Limits.Limits): Refused => {
+const readRefusal = (from: Reader, limits: Limits.Limits): Commit.Refused => {
   const reason = from.number()
   const key = from.text()
   switch (reason) {
     case refusals.notCounter:
-      return Writes.add(noCounter, 0, key) as Refused
+      return Writes.add(noCounter, 0, key) as Commit.Refused
     case refusals.overflow:
-      return Writes.add(fromCounter(from.number()), from.number(), key) as Refused
+      return Writes.add(fromCounter(from.number()), from.number(), key) as Commit.Refused
     case refusals.deleteRangeKeys:
       return Limits.exceeded("deleteRangeKeys", limits, from.number(), key)
     case refusals.keyBytes:

@@ -13,13 +13,7 @@
  */
 import { type Collection, isExpiredNow } from "../base/Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import {
-  expiryOf,
-  deliveredBytes,
-  deliveriesOf,
-  withDeliveries,
-  withoutExpiry
-} from "../../core/values/ValueMetadata.ts"
+import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
 import { encodePart, stampLength } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
@@ -158,7 +152,7 @@ export class QueueCells {
 
   /** Appends an item, now or delayed. The caller has reserved its capacity. */
   append(tx: TxView, value: Value, dueMillis: number | undefined, priority: number): void {
-    checkRoomToGrow(tx, this.items, value, deliveredBytes)
+    checkRoomToGrow(tx, this.items, value, ValueMetadata.deliveredBytes)
     const order = this.#orderPart(this.orderOf(priority))
     const prefix = dueMillis === undefined ? this.items + order : this.delayed + encodePart(dueMillis)
     tx.append(prefix, tx.nextIndex(), order, value)
@@ -243,7 +237,7 @@ export class QueueCells {
     const lookAt = ({ end, start }: Range): ReadonlyArray<Range> => {
       const items = tx.range({ start, end, limit })
       for (const { key, value } of items) {
-        const expiry = expiryOf(value) ?? Number.POSITIVE_INFINITY
+        const expiry = ValueMetadata.expiryOf(value) ?? Number.POSITIVE_INFINITY
         const isOver = expiry <= tx.nowMillis()
         if (isOver) keys.push(key)
         if (!isOver || items.length === limit) next = Math.min(next, expiry)
@@ -373,11 +367,11 @@ export class QueueCells {
    * is delayed for at least a second, whatever the backoff, to give another process the chance to take it.
    */
   delayUnreadable(tx: TxView, { key, value }: Item, failure: string): void {
-    const deliveries = deliveriesOf(value) + 1
+    const deliveries = ValueMetadata.deliveriesOf(value) + 1
     const cleanup = this.cleanupFor(key, deliveries, Math.max(unreadableMillis, this.#backoffMillis(deliveries)))
     tx.delete(key)
     tx.add(this.taken, 1)
-    requeueOrMakeDead(tx, cleanup, withFailure(tx, withDeliveries(value, deliveries), failure))
+    requeueOrMakeDead(tx, cleanup, withFailure(tx, ValueMetadata.withDeliveries(value, deliveries), failure))
   }
 }
 
@@ -409,7 +403,7 @@ export const moveBack = (tx: TxView, { from, to }: MoveBack): void => {
  * the item could never be requeued. The error is left out then.
  */
 const withFailure = (tx: TxView, value: Value, failure: string): Value => {
-  const next = withDeliveries(value, deliveriesOf(value), failure)
+  const next = ValueMetadata.withDeliveries(value, ValueMetadata.deliveriesOf(value), failure)
   return next.size <= limitsOf(tx).valueBytes ? next : value
 }
 
@@ -423,8 +417,8 @@ const requeueOrMakeDead = (
   { dead, maxDeliveries, backoff, ready, taken }: RequeueItem,
   value: Value
 ): void => {
-  if (deliveriesOf(value) >= maxDeliveries) {
-    tx.set(dead, withoutExpiry(value))
+  if (ValueMetadata.deliveriesOf(value) >= maxDeliveries) {
+    tx.set(dead, ValueMetadata.withoutExpiry(value))
     return
   }
   tx.set(

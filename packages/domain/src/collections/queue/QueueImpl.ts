@@ -7,13 +7,7 @@ import * as Stream from "effect/Stream"
 import * as Changes from "../base/Changes.ts"
 import { recoverAbandoned } from "../../sessions/recovery.ts"
 import type { Collection } from "../base/Collection.ts"
-import {
-  deliveriesOf,
-  failureOf,
-  withoutMetadata,
-  withExpiry,
-  withDeliveries
-} from "../../core/values/ValueMetadata.ts"
+import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -90,7 +84,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const expiry = this.base.expiry(tx, options?.timeToLive)
     if (expiry === undefined) return encoded
     tx.scheduleEviction(this.base.expiring!, expiry, "ownWrite")
-    return withExpiry(encoded, expiry)
+    return ValueMetadata.withExpiry(encoded, expiry)
   }
 
   /** Appends as many items as the strategy allows. Returns how many. */
@@ -364,12 +358,12 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const { cells } = this
     const read = this.#decode(tx, items)
     return items.map(({ key, value }, i) => {
-      const bytes = withoutMetadata(value.bytes)
+      const bytes = ValueMetadata.withoutMetadata(value.bytes)
       return {
         stamp: cells.stampOf(key),
         value: Result.getSuccess(read[i]!),
-        deliveries: deliveriesOf(value),
-        failure: failureOf(value),
+        deliveries: ValueMetadata.deliveriesOf(value),
+        failure: ValueMetadata.failureOf(value),
         dueMillis: key.startsWith(cells.delayed) ? cells.dueMillis(key) : undefined,
         schema: schemaNumberOf(bytes),
         bytes
@@ -416,7 +410,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       const items = this.#selectDeadLetters(tx, which)
       for (const { key, value } of items) {
         tx.delete(key)
-        tx.set(this.cells.availableKey(this.cells.keySuffix(key)), withDeliveries(value, 0))
+        tx.set(this.cells.availableKey(this.cells.keySuffix(key)), ValueMetadata.withDeliveries(value, 0))
       }
       if (items.length > 0) tx.add(this.cells.taken, -items.length)
       return items.length

@@ -7,17 +7,7 @@
  * Law: `commit(batch)` has the same effect as `apply(this, batch)` followed by `install(delta)`. Common requests take a
  * faster path, with 0.1 µs for a read and a write. A test compares both on random histories.
  */
-import type {
-  CommitId,
-  CommitRecord,
-  CommitRequest,
-  Cell,
-  Entry,
-  KeyChange,
-  Outcome,
-  Range,
-  Reply
-} from "../commits/Commit.ts"
+import type * as Commit from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import * as Apply from "../commits/Apply.ts"
 import { Cells, defaultHistoryBytes, defaultHistoryStates } from "./Cells.ts"
@@ -50,7 +40,7 @@ export interface Memory {
   /** The least recently used client first. */
   readonly clients: ReadonlyArray<ClientState>
   /** The recent commits in order. The last one is at `version`. */
-  readonly commits: ReadonlyArray<CommitRecord>
+  readonly commits: ReadonlyArray<Commit.CommitRecord>
 }
 
 /**
@@ -92,15 +82,15 @@ export class Machine implements Apply.View {
     return this.cells.size
   }
 
-  cell(key: Key): Cell | undefined {
+  cell(key: Key): Commit.Cell | undefined {
     return this.cells.slot(key)?.cell
   }
 
-  entries(start: Key, end: Key, limit?: number): ReadonlyArray<Entry> {
+  entries(start: Key, end: Key, limit?: number): ReadonlyArray<Commit.Entry> {
     return this.cells.range({ start, end, limit })
   }
 
-  range(range: Range): ReadonlyArray<Entry> {
+  range(range: Commit.Range): ReadonlyArray<Commit.Entry> {
     return this.cells.range(range)
   }
 
@@ -125,20 +115,20 @@ export class Machine implements Apply.View {
   }
 
   /** Applies a batch. */
-  commit(batch: ReadonlyArray<CommitRequest>): ReadonlyArray<Reply> {
+  commit(batch: ReadonlyArray<Commit.CommitRequest>): ReadonlyArray<Commit.Reply> {
     if (batch.length > this.limits.batchRequests || !batch.every(FastPath.isSimple)) {
       const { delta, replies } = Apply.apply(this, batch)
       this.install(delta)
       return replies
     }
-    const replies: Array<Reply> = []
+    const replies: Array<Commit.Reply> = []
     for (const request of batch) replies.push(FastPath.commit(this, request, batch, replies))
     this.endBatch()
     return replies
   }
 
   /** Applies one request. */
-  commitOne(request: CommitRequest): Reply {
+  commitOne(request: Commit.CommitRequest): Commit.Reply {
     if (!FastPath.isSimple(request)) return this.commit([request])[0]!
     const reply = FastPath.commit(this, request, none, none)
     this.endBatch()
@@ -181,7 +171,7 @@ export class Machine implements Apply.View {
   }
 
   /** Returns the outcome of an id. If it was never seen, it is rejected from now on. */
-  outcome(id: CommitId): Outcome {
+  outcome(id: Commit.CommitId): Commit.Outcome {
     return outcomeOf(this.commitOne(sealRequest(id, Version.none)))
   }
 
@@ -200,14 +190,14 @@ export class Machine implements Apply.View {
   }
 
   /** Throws `RangeError` if `at` is neither the current version nor held by an open snapshot. */
-  cellAt(key: Key, at: Version.Version): Cell | undefined {
+  cellAt(key: Key, at: Version.Version): Commit.Cell | undefined {
     const slot = this.cells.slot(key)
     if (at !== this.version) this.checkHeld(at)
     return slot === undefined ? undefined : cellAt(slot, at)
   }
 
   /** Throws like `cellAt`. */
-  rangeAt(range: Range, at: Version.Version): ReadonlyArray<Entry> {
+  rangeAt(range: Commit.Range, at: Version.Version): ReadonlyArray<Commit.Entry> {
     if (at === this.version) return this.cells.range(range)
     this.checkHeld(at)
     return this.cells.rangeAt(range, at)
@@ -219,7 +209,7 @@ export class Machine implements Apply.View {
   }
 
   /** Returns the changes of a commit that is still kept. */
-  changesOf(version: Version.Version): ReadonlyArray<KeyChange> {
+  changesOf(version: Version.Version): ReadonlyArray<Commit.KeyChange> {
     return this.recent.changes(version)
   }
 
@@ -229,12 +219,12 @@ export class Machine implements Apply.View {
   }
 
   /** Returns a commit that is still kept. */
-  record(version: Version.Version): CommitRecord {
+  record(version: Version.Version): Commit.CommitRecord {
     return this.recent.record(version)
   }
 
   /** Calls `listener` after each commit, in order. Returns a function that removes it. */
-  watch(listener: (record: CommitRecord) => void): () => void {
+  watch(listener: (record: Commit.CommitRecord) => void): () => void {
     return this.listen((version) => listener(this.recent.record(version)))
   }
 
@@ -314,7 +304,7 @@ const none: ReadonlyArray<never> = []
  * `base` is that of the original request, or `Version.none` if that is not known. Without a base, a store that has
  * forgotten clients can't tell whether it has seen the id of an unknown client, and answers `TooOld`.
  */
-export const sealRequest = (id: CommitId, base: Version.Version): CommitRequest => ({
+export const sealRequest = (id: Commit.CommitId, base: Version.Version): Commit.CommitRequest => ({
   id,
   resolvedBelow: 0,
   base,
@@ -326,7 +316,7 @@ export const sealRequest = (id: CommitId, base: Version.Version): CommitRequest 
 })
 
 /** Returns the outcome that the reply to a `sealRequest` shows. */
-export const outcomeOf = (reply: Reply | undefined): Outcome => {
+export const outcomeOf = (reply: Commit.Reply | undefined): Commit.Outcome => {
   if (reply?._tag === "Committed") return { _tag: "Committed", version: reply.version }
   return reply?._tag === "Conflict" ? { _tag: "Rejected" } : { _tag: "Forgotten" }
 }

@@ -16,13 +16,7 @@ import { Overlap } from "../types/JobSchemas.ts"
 import { dateMillis, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
 import { cronOf, storedCron } from "../stored/StoredCron.ts"
-import {
-  scheduledId,
-  type StoredSchedule,
-  timeAfter,
-  timeAfterReplacing,
-  unlessEnded
-} from "../stored/StoredSchedule.ts"
+import * as StoredSchedule from "../stored/StoredSchedule.ts"
 
 /** Matches the text of a cron expression, which has five or six fields. No duration has that many. */
 const cronPattern = /^\s*\S+(\s+\S+){4,5}\s*$/
@@ -40,7 +34,7 @@ const intervalOf = (given: Duration.Input): number => {
   throw invalidJobInput(`The interval of a schedule must be a whole number of milliseconds above 0, not ${millis}`)
 }
 
-const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): StoredSchedule => {
+const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): StoredSchedule.StoredSchedule => {
   const start = options.start === undefined ? undefined : dateMillis("A schedule cannot start", options.start)
   const end = options.end === undefined ? undefined : dateMillis("A schedule cannot end", options.end)
   if (start !== undefined && end !== undefined && end < start)
@@ -62,7 +56,7 @@ export const setSchedule = <A>(
   const { record } = newJob(tx, { id, group, maxAttempts, priority, timeout })
   const schedule = scheduleOf(times, options)
   const now = tx.nowMillis()
-  const next = timeAfter(schedule, now)
+  const next = StoredSchedule.timeAfter(schedule, now)
   if (next === undefined) throw invalidJobInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
   const before = findJob(queue, tx, id)
   const old = before?.record.schedule
@@ -72,8 +66,9 @@ export const setSchedule = <A>(
     )
   }
   const encoded = base.values.encode(tx, value, cells.jobs)
-  const time = old === undefined ? next : timeAfterReplacing(old, before!.record.ready, schedule, next, now)
-  const ready = unlessEnded(schedule, time)
+  const time =
+    old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.record.ready, schedule, next, now)
+  const ready = StoredSchedule.unlessEnded(schedule, time)
   // The schedule has no time left before its end. That is no error, because programs set their schedules at each start,
   // also long after the end. An earlier schedule with this id is deleted.
   if (ready === undefined) return old && cells.delete(tx, before!)
@@ -109,7 +104,7 @@ export const listSchedules = <A>(
       overlap,
       priority: record.priority,
       nextMillis: record.ready,
-      lastJob: last === undefined ? undefined : scheduledId(id, last),
+      lastJob: last === undefined ? undefined : StoredSchedule.scheduledId(id, last),
       skipped
     }
   })

@@ -7,15 +7,7 @@ import { voterSetsOf } from "../membership/Configurations.ts"
 import { sendOnceVoteDurable, sendOnceLogDurable } from "../replication/Persistence.ts"
 import { voteResult } from "./Quorum.ts"
 import { startTerm } from "../replication/Replication.ts"
-import {
-  becomeCandidate,
-  becomeFollower,
-  becomeLeader,
-  becomePreCandidate,
-  canVote,
-  mayCampaign,
-  resetElectionTimer
-} from "./Role.ts"
+import * as Role from "./Role.ts"
 import type { State } from "../State.ts"
 import type { Index, NodeId, PreVote, PreVoteReply, Term, TimeoutNow, Vote, VoteReply } from "../Types.ts"
 
@@ -29,8 +21,8 @@ const electionResult = (s: State) => voteResult(voterSetsOf(s.configurations.inF
 
 /** Starts a campaign after an election timeout. Asks first whether this node could win. */
 export const campaign = (s: State): void => {
-  if (!mayCampaign(s)) return resetElectionTimer(s)
-  becomePreCandidate(s)
+  if (!Role.mayCampaign(s)) return Role.resetElectionTimer(s)
+  Role.becomePreCandidate(s)
   if (electionResult(s) === "won") return requestVotes(s, false)
   for (const to of otherVoters(s)) {
     s.messages.push({
@@ -49,7 +41,7 @@ export const campaign = (s: State): void => {
  * log are durable. Otherwise the node could vote twice after a crash.
  */
 export const requestVotes = (s: State, transfer: boolean): void => {
-  becomeCandidate(s)
+  Role.becomeCandidate(s)
   for (const to of otherVoters(s)) {
     sendOnceLogDurable(s, {
       _tag: "Vote",
@@ -74,9 +66,9 @@ const concludeElection = (s: State): void => {
   const result = electionResult(s)
   if (result === "won") {
     if (s.role === "preCandidate") return requestVotes(s, false)
-    becomeLeader(s)
+    Role.becomeLeader(s)
     startTerm(s)
-  } else if (result === "lost") becomeFollower(s, s.term, undefined)
+  } else if (result === "lost") Role.becomeFollower(s, s.term, undefined)
 }
 
 /** True if the candidate's log is at least as up to date as this one (5.4.1). */
@@ -89,7 +81,10 @@ export const hasRecentLeader = (s: State): boolean =>
 
 export const receivePreVote = (s: State, message: PreVote): void => {
   const granted =
-    message.term > s.term && canVote(s) && !hasRecentLeader(s) && isUpToDate(s, message.lastIndex, message.lastTerm)
+    message.term > s.term &&
+    Role.canVote(s) &&
+    !hasRecentLeader(s) &&
+    isUpToDate(s, message.lastIndex, message.lastTerm)
   sendOnceVoteDurable(s, {
     _tag: "PreVoteReply",
     from: s.id,
@@ -98,7 +93,7 @@ export const receivePreVote = (s: State, message: PreVote): void => {
     granted
   })
   // Two nodes that ask at the same time could both become candidates and split the votes, so one of them gives way.
-  if (granted && s.role === "preCandidate" && message.from > s.id) becomeFollower(s, s.term, undefined)
+  if (granted && s.role === "preCandidate" && message.from > s.id) Role.becomeFollower(s, s.term, undefined)
 }
 
 export const receivePreVoteReply = (s: State, message: PreVoteReply): void => {
@@ -112,13 +107,13 @@ export const receivePreVoteReply = (s: State, message: PreVoteReply): void => {
 /** Grants one vote per term, to the first candidate with an up-to-date log. `message.term` is this node's term now. */
 export const receiveVote = (s: State, message: Vote): void => {
   const isVoteFree = s.vote === message.from || (s.vote === undefined && s.leader === undefined)
-  const granted = isVoteFree && canVote(s) && isUpToDate(s, message.lastIndex, message.lastTerm)
+  const granted = isVoteFree && Role.canVote(s) && isUpToDate(s, message.lastIndex, message.lastTerm)
   if (granted) {
     if (s.vote === undefined) {
       s.vote = message.from
       s.isHardStateDirty = true
     }
-    resetElectionTimer(s)
+    Role.resetElectionTimer(s)
   }
   sendOnceVoteDurable(s, { _tag: "VoteReply", from: s.id, to: message.from, term: s.term, granted })
 }
@@ -131,6 +126,6 @@ export const receiveVoteReply = (s: State, message: VoteReply): void => {
 
 /** The leader transfers leadership: campaign at once, without pre-vote. Voters ignore their promise to it (3.10). */
 export const receiveTimeoutNow = (s: State, message: TimeoutNow): void => {
-  if (message.term !== s.term || s.role === "leader" || !mayCampaign(s)) return
+  if (message.term !== s.term || s.role === "leader" || !Role.mayCampaign(s)) return
   requestVotes(s, true)
 }

@@ -8,15 +8,7 @@ import { commitTo } from "./Commit.ts"
 import { decodeConfiguration } from "../membership/Configurations.ts"
 import { appendToLog, sendOnceVoteDurable, sendOnceWritesDurable, isLogSubmitted } from "./Persistence.ts"
 import { handleNewConfiguration } from "../membership/Membership.ts"
-import {
-  closeHoles,
-  truncateLogAndHoles,
-  endRecovery,
-  restoreEntry,
-  firstHole,
-  reportLostLog,
-  updateRecovery
-} from "./Repair.ts"
+import * as Repair from "./Repair.ts"
 import type { Hole, State } from "../State.ts"
 import type { Append, Commit, Entry, Heartbeat, Index, NodeId, Term } from "../Types.ts"
 
@@ -82,7 +74,7 @@ export const receiveAppend = (s: State, message: Append): void => {
   if (s.installing !== undefined) return
   if (s.needsSnapshot) return refuseForSnapshot(s, message)
   const { log } = s
-  const hole = firstHole(s)
+  const hole = Repair.firstHole(s)
   if (hole !== undefined && message.prevIndex >= hole.firstMissing) return refuseForCorruption(s, message, hole)
   const last = message.prevIndex + message.entries.length
   // Entries below the compacted prefix are committed, and therefore equal.
@@ -93,13 +85,13 @@ export const receiveAppend = (s: State, message: Append): void => {
     return refuseAppend(s, message, message.prevIndex, at, log.termAt(at), false)
   }
   mergeEntries(s, message.entries)
-  closeHoles(s, last)
-  const remainingHole = firstHole(s)
+  Repair.closeHoles(s, last)
+  const remainingHole = Repair.firstHole(s)
   s.matchedIndex = Math.max(
     s.matchedIndex,
     remainingHole === undefined ? last : Math.min(last, remainingHole.firstLost - 1)
   )
-  endRecovery(s)
+  Repair.endRecovery(s)
   if (remainingHole === undefined) acknowledge(s, message, last)
   else refuseForCorruption(s, message, remainingHole)
   commitTo(s, Math.min(message.commit, last))
@@ -113,11 +105,11 @@ const mergeEntries = (s: State, entries: ReadonlyArray<Entry>): void => {
     if (entry.index <= log.lastIndex) {
       const own = log.at(entry.index)
       if (own.kind === "corrupted") {
-        restoreEntry(s, entry)
+        Repair.restoreEntry(s, entry)
         continue
       }
       if (own.term === entry.term) continue
-      truncateLogAndHoles(s, entry.index)
+      Repair.truncateLogAndHoles(s, entry.index)
     }
     appendToLog(s, entry)
     if (entry.kind === "configuration") useConfiguration(s, entry)
@@ -179,14 +171,14 @@ const lacksAcknowledged = (s: State, { match, matchTerm }: Heartbeat): boolean =
 export const receiveHeartbeat = (s: State, message: Heartbeat): void => {
   if (s.installing === undefined) {
     if (s.needsSnapshot) refuseForSnapshot(s, message)
-    else if (lacksAcknowledged(s, message)) reportLostLog(s, message)
+    else if (lacksAcknowledged(s, message)) Repair.reportLostLog(s, message)
     else {
       commitTo(s, Math.min(message.commit, message.match))
-      const hole = firstHole(s)
+      const hole = Repair.firstHole(s)
       // Report the corruption here, too: a leader with nothing to append would not hear of it.
       if (hole !== undefined) refuseForCorruption(s, message, hole)
     }
-    updateRecovery(s, message)
+    Repair.updateRecovery(s, message)
   }
   sendOnceVoteDurable(s, {
     _tag: "HeartbeatReply",
