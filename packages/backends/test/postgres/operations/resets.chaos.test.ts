@@ -364,7 +364,7 @@ const replication = (): void => {
       const [blue, green] = [yield* serverOf(logical), yield* serverOf(logical)]
       yield* (yield* open(blue.url)).set("copied", "1")
       yield* run(green.url, PostgresBackend.migrationSql())
-      yield* subscribe(green, blue)
+      yield* Effect.flatten(subscribe(green, blue))
       yield* ask(green, "drop subscription move")
       const caughtUp = yield* subscribe(blue, green, "with (copy_data = false)")
       yield* (yield* open(green.url)).set("later", "1")
