@@ -1,7 +1,16 @@
 /** Activities of workflows that are transactions, on a cluster of one process. */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Schema } from "effect"
-import { ClusterSchema, ClusterWorkflowEngine, RunnerHealth, Runners, Sharding, ShardingConfig } from "effect/cluster"
+import {
+  ClusterSchema,
+  ClusterWorkflowEngine,
+  Entity,
+  RunnerHealth,
+  Runners,
+  Sharding,
+  ShardingConfig
+} from "effect/cluster"
+import { Rpc } from "effect/rpc"
 import { Activity, DurableClock, Workflow, type WorkflowEngine } from "effect/workflow"
 import { DQueue, DRef, Store } from "@weft/domain"
 import * as WeftCluster from "@weft/domain/effect/WeftCluster"
@@ -24,7 +33,7 @@ const Patient = Transfer.annotate(Workflow.SuspendOnFailure, true)
 type Step<A = number> = Effect.Effect<
   A,
   string,
-  Store | WorkflowEngine.WorkflowEngine | WorkflowEngine.WorkflowInstance
+  Store | Sharding.Sharding | WorkflowEngine.WorkflowEngine | WorkflowEngine.WorkflowInstance
 >
 
 /** An activity that takes 30 from the balance, and then runs `rest`. */
@@ -35,6 +44,15 @@ const withdrawThen = (rest: Step) =>
     error: Schema.String,
     execute: Effect.andThen(Effect.orDie(balance.update((cents) => cents - 30)), rest)
   }).annotate(ClusterSchema.WithTransaction, true)
+
+const Bank = Entity.make("Bank", [Rpc.make("Deposit", { payload: { result: Schema.Number }, success: Schema.Int })])
+  .annotateRpcs(ClusterSchema.Persisted, true)
+  .annotateRpcs(ClusterSchema.WithTransaction, true)
+
+/** Adds 1 to the balance, and responds with the given result. */
+const bank = Bank.toLayer({
+  Deposit: ({ payload }) => Effect.as(Effect.orDie(balance.update((cents) => cents + 1)), payload.result)
+})
 
 const start = Transfer.execute({ id: "one" })
 
@@ -49,8 +67,9 @@ describe.each([
     workflow
       .toLayer(() => body)
       .pipe(
+        Layer.merge(bank),
         Layer.provideMerge(ClusterWorkflowEngine.layer),
-        Layer.provide(Layer.provideMerge(Sharding.layer, Runners.layerNoop)),
+        Layer.provideMerge(Layer.provideMerge(Sharding.layer, Runners.layerNoop)),
         Layer.provide(RunnerHealth.layerNoop),
         Layer.provide(WeftCluster.layer()),
         Layer.provide(
@@ -91,6 +110,24 @@ describe.each([
       assert.deepStrictEqual([yield* start, yield* balance.get], [1, 70])
     }).pipe(Effect.provide(cluster(withdrawThen(Effect.as(sleep, 1)))))
   })
+
+  it.live("that sends a message before it sleeps sends it once", () => {
+    const deposit = Effect.flatMap(Bank.client, (client) => client("a").Deposit({ result: 0 }, { discard: true }))
+    const sleep = DurableClock.sleep({ name: "pause", duration: 20, inMemoryThreshold: 0 })
+    return Effect.gen(function* () {
+      yield* start
+      // The entity handles its requests in order, so all earlier ones are done when this one is.
+      yield* (yield* Bank.client)("a").Deposit({ result: 0 })
+      assert.strictEqual(yield* balance.get, 72)
+    }).pipe(Effect.provide(cluster(withdrawThen(Effect.as(Effect.andThen(Effect.orDie(deposit), sleep), 1)))))
+  })
+
+  it.live("or a handler whose result can't be encoded writes nothing", () =>
+    Effect.gen(function* () {
+      const response = yield* Effect.exit((yield* Bank.client)("a").Deposit({ result: 0.5 }))
+      assert.deepStrictEqual([response._tag, yield* balance.get], ["Failure", 100])
+    }).pipe(Effect.provide(cluster(Effect.succeed(0))))
+  )
 
   describe.each([
     ["", Transfer],

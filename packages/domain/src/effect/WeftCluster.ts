@@ -45,9 +45,9 @@ export const layer = ({ name = "cluster" }: Options = {}): Layer.Layer<
     Effect.gen(function* () {
       const store = yield* Store
       const locks = new ShardLocks(name, new RunnerSessions(yield* Effect.scope))
-      const messages = yield* MessageStorage.makeEncoded(encodedStorage(store, name, locks))
+      const messages = yield* withTransactions(encodedStorage(store, name, locks), store)
       return Context.make(RunnerStorage.RunnerStorage, RunnerStorage.makeEncoded(locks.toRunnerStorage(store))).pipe(
-        Context.add(MessageStorage.MessageStorage, withTransactions(messages, store))
+        Context.add(MessageStorage.MessageStorage, messages)
       )
     })
   ).pipe(Layer.provide(Snowflake.layerGenerator))

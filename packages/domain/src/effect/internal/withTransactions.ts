@@ -7,7 +7,7 @@
  * outer transaction then saves the response again.
  */
 import * as Cause from "effect/Cause"
-import type * as MessageStorage from "effect/cluster/MessageStorage"
+import * as MessageStorage from "effect/cluster/MessageStorage"
 import type * as Reply from "effect/cluster/Reply"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -31,18 +31,23 @@ const AfterCommit = Context.Reference<Array<Step> | undefined>(
 
 /** What one run of a handler has saved in the storage. */
 interface Saved {
-  /** The calls that saved its messages to other entities. */
-  readonly messages: Array<Step>
-  /** Set if its response is the result of an activity that has not succeeded. */
-  undone?: { readonly cause: Cause.Cause<unknown> | undefined; readonly saveReply: Step }
+  /** The calls that saved its durable timers. */
+  readonly timers: Array<Step>
+  /** The call that saved its response. */
+  reply?: Step
+  /** Set if the response is no success. An activity that only suspends has no cause. */
+  setback?: { readonly cause: Cause.Cause<unknown> | undefined } | undefined
 }
+
+/** The entity of Effect's workflow engine that keeps durable timers. */
+const clockEntity = "Workflow/-/DurableClock"
 
 const CurrentSaved = Context.Reference<Saved | undefined>("@weft/domain/WeftCluster/Saved", {
   defaultValue: () => undefined
 })
 
-/** Returns why an activity has not succeeded, if the response says so. An activity that only suspends has no cause. */
-const setbackOf = (reply: Reply.Reply<any>): Pick<NonNullable<Saved["undone"]>, "cause"> | undefined => {
+/** Returns why an activity has not succeeded, if the response says so. */
+const setbackOf = (reply: Reply.Reply<any>): Saved["setback"] => {
   const result: unknown = reply._tag === "WithExit" && Exit.isSuccess(reply.exit) ? reply.exit.value : undefined
   if (!Workflow.isResult(result)) return undefined
   if (result._tag === "Suspended") return { cause: result.cause }
@@ -54,25 +59,26 @@ const setbackOf = (reply: Reply.Reply<any>): Pick<NonNullable<Saved["undone"]>, 
  * that was not committed.
  */
 const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A, E, R>) {
-  const saved: Saved = { messages: [] }
+  const saved: Saved = { timers: [] }
   let later: Array<Step> = []
   let value: A
   const run = Effect.scoped(handler).pipe(
     Effect.provideService(CurrentSaved, saved),
     Effect.provideService(AfterCommit, later),
-    Effect.flatMap((result) => ((value = result), saved.undone === undefined ? Effect.void : Effect.fail(saved)))
+    Effect.flatMap((result) => ((value = result), saved.setback === undefined ? Effect.void : Effect.fail(saved)))
   )
   yield* Effect.catchIf(
     Tx.transact(run),
     (error) => error === saved,
     () => Effect.void
   )
-  if (saved.undone !== undefined) {
-    const { cause, saveReply } = saved.undone
+  if (saved.setback !== undefined) {
+    const { cause } = saved.setback
     // The activity has caught the signal by which Weft ends an attempt. That signal is no result, so it is raised again.
     if (cause !== undefined && isSignal(cause)) return yield* Effect.failCause(cause)
-    // An activity that suspends waits for a timer or a child workflow, so the messages that start these must stay.
-    const steps = cause === undefined ? [...saved.messages, saveReply] : [saveReply]
+    // An activity that suspends runs again from its start, and then sends its messages again. Only its timers must stay,
+    // because they wake it.
+    const steps = [...(cause === undefined ? saved.timers : []), saved.reply!]
     yield* Effect.provideService(Effect.orDie(Effect.all(steps)), AfterCommit, (later = []))
   }
   return { value: value!, later }
@@ -88,35 +94,41 @@ const aroundWait = (wait: Effect.Effect<void, unknown>) =>
     Effect.die(new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again"))
   )
 
-/** Returns the storage with a `withTransaction` that runs transactions of the store. */
-export const withTransactions = (storage: Storage, store: Store.Shape): Storage => {
-  const noted = <A, E>(save: Effect.Effect<A, E>) =>
-    CurrentSaved.use((saved) => Effect.tap(save, () => Effect.sync(() => saved?.messages.push(save))))
-  return {
-    ...storage,
-    saveRequest: (message) => noted(storage.saveRequest(message)),
-    saveEnvelope: (message) => noted(storage.saveEnvelope(message)),
-    saveReply: (reply) =>
-      CurrentSaved.use((saved) => {
-        const [saveReply, setback] = [storage.saveReply(reply), setbackOf(reply.reply)]
-        if (saved !== undefined && setback !== undefined) saved.undone = { ...setback, saveReply }
-        return saveReply
-      }),
-    withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
-      AfterCommit.use((outer) => {
-        const committed = transact(attemptOf(handler), Store, { aroundWait }).pipe(
-          independently,
-          Effect.provideService(Store, store),
-          Effect.catchIf(StoreError.is, Effect.die)
-        )
-        // It needs what the handler needs but the scope, and fails as the handler does.
-        return Effect.flatMap(
-          committed as Effect.Effect<{ value: A; later: Array<Step> }, E, R>,
-          ({ later, value }) => {
-            const done = Effect.orDie(Effect.all(later, { discard: true }))
-            return Effect.as(outer === undefined ? done : Effect.sync(() => void outer.push(...later)), value)
-          }
-        )
-      })
-  }
+/** Makes a storage whose `withTransaction` runs transactions of the store. */
+export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.Shape) => {
+  // If Effect can't encode a handler's result, it saves a defect instead. The caller gets that, so nothing may be written.
+  const saveReply: typeof encoded.saveReply = (reply) =>
+    CurrentSaved.use((saved) => {
+      if (saved !== undefined && reply._tag === "WithExit" && reply.exit._tag === "Failure")
+        saved.setback ??= { cause: Cause.die("The result can't be encoded") }
+      return encoded.saveReply(reply)
+    })
+  return Effect.map(MessageStorage.makeEncoded({ ...encoded, saveReply }), (storage) => transactional(storage, store))
 }
+
+const transactional = (storage: Storage, store: Store.Shape): Storage => ({
+  ...storage,
+  saveRequest: (message) =>
+    CurrentSaved.use((saved) => {
+      if (message.envelope.address.entityType === clockEntity) saved?.timers.push(storage.saveRequest(message))
+      return storage.saveRequest(message)
+    }),
+  saveReply: (reply) =>
+    CurrentSaved.use((saved) => {
+      if (saved !== undefined) [saved.reply, saved.setback] = [storage.saveReply(reply), setbackOf(reply.reply)]
+      return storage.saveReply(reply)
+    }),
+  withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
+    AfterCommit.use((outer) => {
+      const committed = transact(attemptOf(handler), Store, { aroundWait }).pipe(
+        independently,
+        Effect.provideService(Store, store),
+        Effect.catchIf(StoreError.is, Effect.die)
+      )
+      // It needs what the handler needs but the scope, and fails as the handler does.
+      return Effect.flatMap(committed as Effect.Effect<{ value: A; later: Array<Step> }, E, R>, ({ later, value }) => {
+        const done = Effect.orDie(Effect.all(later, { discard: true }))
+        return Effect.as(outer === undefined ? done : Effect.sync(() => void outer.push(...later)), value)
+      })
+    })
+})
