@@ -5,8 +5,7 @@ import { modeKinds, modesRoot, mutexTree } from "@weft/domain/core/locks/Coordin
 import * as LockCells from "@weft/domain/core/locks/LockCells"
 import { IS, IX, type Mode, S, X } from "@weft/domain/core/locks/LockRules"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
-import { pathSteps } from "@weft/domain/core/locks/pathSteps"
-import { defaultTree, reserved, type Rights } from "./needs.ts"
+import { defaultTree, reserved, type Rights, stepsOf } from "./needs.ts"
 
 export interface KeyRange {
   readonly start: Key
@@ -69,7 +68,7 @@ const subtree = (name: string, above: ReadonlyArray<Key>, node: Key): ReadonlyAr
 /** The tickets of locks on paths, mutexes, semaphores and locks with modes. */
 export const ticketRanges = ({ coordination = [], locks = [] }: Rights): TicketRanges => {
   const ofPaths = locks.flatMap(({ path, tree = defaultTree }) => {
-    const steps = pathSteps(path)
+    const steps = stepsOf(path)
     if (steps.length === 0) return prefixesOf([tree]).map((prefix) => whole(LockCells.root + prefix))
     // The same path in many trees is no range of keys.
     if (tree.endsWith("*") || !tree.isWellFormed() || !path.isWellFormed()) return []

@@ -1,5 +1,4 @@
 /** The rights of a user, what calls need, and whether the one covers the other. Pure. */
-import { pathSteps } from "@weft/domain/core/locks/pathSteps"
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
 
@@ -50,13 +49,16 @@ export const defaultTree = "default"
 const matches = (right: string, name: string): boolean =>
   right.endsWith("*") ? name.startsWith(right.slice(0, -1)) : name === right
 
+/** A right may be built from a user's name. So `.` and `..` are not resolved, and a right with them covers no lock. */
+export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
+
 /** Whether the rights cover what a call needs. */
 export const covers = (rights: Rights, need: Need): boolean => {
   const { coordination = [], functions = [], locks = [], read = [], write = [] } = rights
   if (need.kind === "lock") {
     return locks.some(
       ({ path, tree = defaultTree }) =>
-        matches(tree, need.tree) && pathSteps(path).every((step, i) => step === need.path[i])
+        matches(tree, need.tree) && stepsOf(path).every((step, i) => step === need.path[i])
     )
   }
   const isNamedIn = (names: ReadonlyArray<string>) => names.some((right) => matches(right, need.name))

@@ -6,11 +6,10 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { ClientLocks } from "@weft/domain/internal"
 import { mapClaims, type TreeDescription } from "@weft/domain/internal/client"
-import { pathSteps } from "@weft/domain/core/locks/pathSteps"
 import { denied, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
-import { covers, missingRight, type Need } from "../auth/needs.ts"
+import { covers, missingRight, type Need, stepsOf } from "../auth/needs.ts"
 import { rightsOf, whileAllowed } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
 import type { CallId } from "../protocol/callId.ts"
@@ -77,7 +76,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
     if (user === undefined) return () => true
     const rights = Option.getOrUndefined(yield* rightsOf(user))
     const mayLock = (path: ReadonlyArray<Part>) => rights !== undefined && covers(rights, needOf(path))
-    if (rights?.locks?.some(({ path }) => mayLock(pathSteps(path)))) return mayLock
+    if (rights?.locks?.some(({ path }) => mayLock(stepsOf(path)))) return mayLock
     return yield* denied(missingRight(user, needOf([])))
   })
 
