@@ -135,6 +135,23 @@ it("a handler that a new epoch interrupts is told so, and not that its lease was
   )
 })
 
+it("a worker that was woken during a pause passes the wake-up on when it stops", () =>
+  Effect.gen(function* () {
+    let runs = 0
+    const worker = jobs.worker(() => Effect.sync(() => void runs++))
+    const first = yield* Effect.forkScoped(worker)
+    yield* TestClock.adjust(10)
+    yield* Effect.forkScoped(worker)
+    yield* TestClock.adjust(10)
+    yield* Effect.andThen(jobs.pause, jobs.add(1))
+    yield* TestClock.adjust(10)
+    yield* Fiber.interrupt(first)
+    yield* jobs.resume
+    // Seconds later, the scheduler would notice the job.
+    yield* TestClock.adjust(10)
+    expect(runs).toBe(1)
+  }).pipe(Effect.scoped, Effect.provide([Store.layerMemory, TestClock.layer()]), Effect.runPromise))
+
 it("an idle worker sleeps until it has something to do, so that tests can skip days", () =>
   Effect.gen(function* () {
     const clock = yield* Clock.Clock

@@ -424,9 +424,10 @@ export class Dispatcher<A, B> {
     this.#waiter?.interruptUnsafe()
     for (const { job, result } of this.#succeeded.splice(0)) this.#endAlone(job, Exit.succeed(result))
     const key = this.#idleKey
-    if (key !== undefined) {
+    // A worker that a limit holds back has used up its wake-up, so it must pass one on, too.
+    if (key !== undefined || this.#controls === "limited") {
       const leave = base.operation("worker.stop", (tx) => {
-        cells.idleWorkers.leave(tx, key)
+        if (key !== undefined) cells.idleWorkers.leave(tx, key)
         cells.idleWorkers.wakeOne(tx)
       })
       yield* releaseInBackground(base.store, leave)
