@@ -21,7 +21,8 @@ import type { Check, Client, Rpcs } from "./collections/kinds.ts"
 import { planOf } from "./collections/plan.ts"
 
 export { Remote, type RemoteOptions } from "./client/Remote.ts"
-export type { RemoteRun } from "./collections/jobs.ts"
+export type { RemoteJobs, RemoteRun } from "./collections/jobs.ts"
+export type { RemoteSubscription, RemoteTopic } from "./collections/topic.ts"
 export type { Client, Rpcs, Services } from "./collections/kinds.ts"
 export { layerHandlers, type ServerOptions } from "./serve/collectionHandlers.ts"
 

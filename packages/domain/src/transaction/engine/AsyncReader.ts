@@ -201,7 +201,8 @@ export class AsyncReader implements Reader {
    * Returns the stored entries of a range at the snapshot's version, or `undefined` if they are not in memory.
    *
    * Returns `"written"` if a pending commit writes in the part that is read, so that the caller tries a speculative
-   * read. If that has failed, the caller passes `cantSpeculate`, and gets the entries that the attempt has waited for.
+   * read. If no speculative read is possible, the caller passes `cantSpeculate`. This method then returns the entries
+   * of an earlier fetch, provided that `useFetched` allows them.
    */
   private storedRange(
     attempt: AttemptState,

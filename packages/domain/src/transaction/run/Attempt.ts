@@ -144,8 +144,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
    * Whether the attempt must wait for a change, although its body has ended with `exit`.
    *
    * `Tx.retry` ends its fiber with a signal. A body could catch that signal with `catchCause`, and commit although its
-   * condition is not met. So the attempt waits if any such fiber has not ended with the signal. A forked fiber that has
-   * ended with it does not count: the body may go on without that fiber, as a race does when another fiber wins.
+   * condition is not met. So the attempt waits if a fiber has called `Tx.retry`, and has not ended with the signal. A
+   * forked fiber that has ended with the signal does not count: the body may go on without that fiber, as a race does when another fiber wins.
    */
   isBlocked(exit: Exit.Exit<unknown, unknown>): boolean {
     if (Exit.isFailure(exit) && isRetry(exit.cause)) return true
