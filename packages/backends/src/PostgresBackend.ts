@@ -21,7 +21,7 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import * as ChangeReader from "./internal/postgres/ChangeReader.ts"
+import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
 import { install } from "./internal/postgres/install.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
@@ -173,7 +173,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const { cache, commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
   const read = yield* ReadBatcher.make({ cache, send: store.read, ...readCalls })
-  const changes = yield* ChangeReader.make(store, notifier)
+  const changes = yield* ChangeReader.make(changeSource(store, notifier))
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
   const open = read({ keys: [], ranges: [] })
   // The schema may have been dropped since another store of this process has installed it.
@@ -196,6 +196,16 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     readCache: cache,
     external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })
   })
+})
+
+const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): ChangeReader.ChangeSource => ({
+  readLog: (from, interests) => store.readLog(from, interests),
+  listen: Effect.fnUntraced(function* ({ version, wake }) {
+    store.onNewVersion = wake
+    const listenTo = yield* notifier.watch({ namespace: store.namespace, version, wake })
+    return ({ channel }) => listenTo(channel)
+  }),
+  isTransient: () => false
 })
 
 const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened.`)

@@ -14,20 +14,21 @@ import type * as Cause from "effect/Cause"
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type * as Stream from "effect/Stream"
-import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
+import * as Stream from "effect/Stream"
+import { Backend, type Limits } from "@weft/domain/Backend"
 import { checkFormat, epochAfter, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
-import type { Change, CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { batchLength, endBytes, readReplies, stampType, writeBatch } from "./internal/redis/commitCodec.ts"
-import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
+import * as ChangeReader from "./internal/shared/ChangeReader.ts"
+import { outcome } from "./internal/shared/storeMethods.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { connect, type Connection, scriptOf } from "./internal/redis/Connection.ts"
-import { ChangeReader } from "./internal/redis/ChangeReader.ts"
+import { changeSource } from "./internal/redis/changeSource.ts"
 import { type Location, locate, withAddress } from "./internal/redis/location.ts"
 import { commitScriptText } from "./internal/redis/luaCommit.ts"
 import type { Topology } from "./internal/redis/Primary.ts"
@@ -36,7 +37,6 @@ import type { Writer } from "./internal/shared/msgpack.ts"
 import { readRecentKeys, readReply, writeRead } from "./internal/redis/readCodec.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { CallFailed, Server } from "./internal/redis/Server.ts"
-import { signalsOf } from "./internal/redis/signals.ts"
 import { discover } from "./internal/redis/topology.ts"
 
 export interface Options extends Location {
@@ -124,10 +124,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     [readScript, emptyRead]
   )
   yield* Effect.tryPromise({ try: (signal) => server.call(commitScript, emptyBatch, signal), catch: asStoreError })
-  const changeReader = yield* Effect.acquireRelease(
-    Effect.sync(() => new ChangeReader(connection, () => server.call(readScript, emptyRead))),
-    (changeReader) => Effect.sync(() => changeReader.close())
-  )
+  const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, encodeBatch, storeLabel }, requests)
   const batchedRead = yield* ReadBatcher.make({ cache, send: (given) => read(server, given), maxCalls: maxReadCalls })
@@ -144,8 +141,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     },
     read: batchedRead,
     commit,
-    changes: (request) => changes(changeReader, storeLabel, request),
-    signals: signalsOf(connection.subscribeToSignals, batchedRead, storeLabel),
+    changes: (request) => Stream.tapError(changes(request), warnIfDenied),
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
       Effect.flatMap(epochAfter(above), () =>
@@ -315,21 +311,6 @@ const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): 
 const outcomeForgotten = (storeLabel: string): StoreError =>
   unavailable(`${storeLabel} no longer knows the outcome of a commit whose first response was lost.`)
 
-const changes = (
-  changeReader: ChangeReader,
-  storeLabel: string,
-  request: ChangesRequest
-): Stream.Stream<Change, StoreError> =>
-  changesAfter(request.from, (from) =>
-    Effect.tryPromise({
-      try: (signal) => changeReader.next(request, from, signal),
-      catch: (error) => (error instanceof CallFailed ? error.error : toStoreError(storeLabel, failureOf(error), error))
-    }).pipe(
-      // Waiting transactions go on without this stream, by reads, so nobody else would tell.
-      Effect.tapError((error) => (error.reason._tag === "Denied" ? warnOnce(error.message) : Effect.void)),
-      Effect.filterOrFail(
-        (found) => found.length > 0,
-        () => asStoreError(new Error("closed"))
-      )
-    )
-  )
+/** Waiting transactions go on without their stream, by reads, so nobody else would tell. */
+const warnIfDenied = (error: StoreError): Effect.Effect<void> =>
+  error.reason._tag === "Denied" ? warnOnce(error.message) : Effect.void

@@ -28,7 +28,7 @@ import { historyLaws } from "./backend/historyLaws.ts"
 import { epochLaws, idLaws } from "./backend/idLaws.ts"
 import { syncLaws } from "./backend/syncLaws.ts"
 import { readCacheLaws } from "./backend/readCacheLaws.ts"
-import { signalLaws } from "./backend/signalLaws.ts"
+import { channelLaws } from "./backend/channelLaws.ts"
 import { rangeLaws } from "./backend/rangeLaws.ts"
 import { readLaws } from "./backend/readLaws.ts"
 import { takeLaws } from "./backend/takeLaws.ts"
@@ -87,7 +87,7 @@ export const laws: Readonly<Record<string, ReadonlyArray<Law>>> = {
   changes: changeLaws,
   durability: durabilityLaws,
   "read cache": readCacheLaws,
-  signals: signalLaws,
+  channels: channelLaws,
   histories: historyLaws
 }
 

@@ -3,11 +3,12 @@ import * as fs from "node:fs"
 import * as path from "node:path"
 import { createClient, createCluster, createSentinel } from "redis"
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Logger, Schema } from "effect"
+import { Effect, Fiber, Layer, Logger, Schema, Stream } from "effect"
 import { DQueue, Store } from "@weft/domain"
 import * as Backends from "../../src/Backends.ts"
 import { aclName, clusterCommands, neededCommands } from "../../src/internal/redis/commands.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
+import { logScriptText } from "../../src/internal/redis/luaChanges.ts"
 import { commitScriptText } from "../../src/internal/redis/luaCommit.ts"
 import { readScriptText } from "../../src/internal/redis/luaRead.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -43,7 +44,7 @@ it("the docs list the commands that a store checks, and these include all that i
     grants(setClusterUser),
     clusterCommands.map((call) => `+${aclName(call)}`)
   )
-  const called = (commitScriptText + readScriptText).matchAll(/\bcall\w*\('(\w+)'/g)
+  const called = (commitScriptText + readScriptText + logScriptText).matchAll(/\bcall\w*\('(\w+)'/g)
   assert.includeMembers(
     checked,
     Array.from(called, ([, name]) => name!.toLowerCase())
@@ -105,10 +106,11 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
       const client = yield* open({ url: asUser(server.url) })
       const untilInfo = (line: string) =>
         Effect.promise(() => until(line, async () => (await server.ask("INFO")).includes(line) || undefined))
+      yield* Effect.forkScoped(Stream.runDrain(client.store.changes({ from: yield* client.version, values: false })))
       yield* writesAndHears(client)
-      yield* untilInfo("pubsub_channels:1")
+      yield* untilInfo("pubsub_channels:2")
       yield* ask(server, "CLIENT", "KILL", "TYPE", "pubsub")
-      yield* untilInfo("pubsub_channels:1")
+      yield* untilInfo("pubsub_channels:2")
       yield* ask(server, "ACL", "SETUSER", "weft", "resetchannels")
       yield* untilInfo("blocked_clients:1")
       yield* writesAndHears(client)

@@ -89,7 +89,7 @@ it.live(
         const waitFor = Effect.fnUntraced(function* (key: string) {
           const changes = reader.store.changes({ from: yield* reader.version, values: false })
           const first = yield* Effect.forkChild(Stream.runCollect(Stream.take(changes, 1)))
-          yield* untilSubscribers(1)
+          yield* untilSubscribers(2)
           yield* writer.set(key, "")
           const [change] = yield* Fiber.join(first)
           assert.deepStrictEqual(change?._tag === "Commit" && change.changes, [{ key }])

@@ -24,7 +24,7 @@ const rawClient = (url: string) =>
 const subscribed = (server: RedisServer) =>
   Effect.promise(() =>
     until("a subscriber", async () =>
-      (await server.ask("INFO", "stats")).includes("pubsub_channels:1") ? true : undefined
+      (await server.ask("INFO", "stats")).includes("pubsub_channels:2") ? true : undefined
     )
   )
 

@@ -4,7 +4,7 @@ import { runInNewContext } from "node:vm"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effect"
 import { DJobs, DMap, Namespaces, Partitions, Tx } from "@weft/domain"
-import { statusMillis } from "../../src/internal/redis/ChangeReader.ts"
+import { quietMillis } from "../../src/internal/redis/Pushes.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { until } from "../services/kit.ts"
@@ -77,10 +77,10 @@ withRedis("a Redis Cluster of three", () => {
         yield* inEach(() => use)
         assert.isBelow((usedBytes() - bytes) / tenantCount, 100_000)
 
-        // A store that waits calls the server every `statusMillis`.
+        // A store that waits calls the server every `quietMillis`.
         const calls = Effect.zipWith(
           scripts,
-          Effect.delay(scripts, statusMillis + 500),
+          Effect.delay(scripts, quietMillis + 500),
           (before, after) => after - before
         )
         assert.strictEqual(yield* Effect.repeat(calls, { until: (count) => count === 0, times: 5 }), 0)
@@ -176,7 +176,7 @@ withRedis("stores that share a server", () => {
       const [good, corrupt] = [yield* tenant("t1"), yield* tenant("t2")]
       const changes = yield* following(good)
       yield* following(corrupt)
-      yield* untilStat([server], "pubsub_channels", (channels) => channels === 2)
+      yield* untilStat([server], "pubsub_channels", (channels) => channels === 4)
       yield* Scope.close(scope, Exit.void)
       assert.include((yield* Effect.flip(closed.get("a"))).message, "closed")
       assert.match((yield* Effect.flip(tenant("stranger"))).message, /^Denied: .*"stranger"/)

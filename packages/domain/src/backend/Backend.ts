@@ -136,13 +136,6 @@ export interface ExternalTransactions {
   readonly refuseWrite: (context: Context.Context<never>) => StoreError | undefined
 }
 
-/** An element of `Backend.signals`. */
-export interface Signal {
-  readonly version: Version
-  /** The channel's keys that this commit has changed. `unknown`: any of them may have changed up to `version`. */
-  readonly keys: ReadonlyArray<Key> | "unknown"
-}
-
 /** A store of versioned cells. It validates reads and applies writes atomically. */
 export class Backend extends Context.Service<
   Backend,
@@ -161,14 +154,9 @@ export class Backend extends Context.Service<
     readonly commit: (requests: ReadonlyArray<CommitRequest>) => Effect.Effect<ReadonlyArray<Reply>, StoreError>
     /**
      * Streams all commits after `from`, in order. If some were forgotten, the stream says so. Ends only by failure or
-     * interruption.
+     * interruption. A store on another machine should send the process little more than `ranges` and `values` ask for.
      */
     readonly changes: (request: ChangesRequest) => Stream.Stream<Change, StoreError>
-    /**
-     * Streams the changes after `from` of the keys on one channel (`core/keys/Signals.ts`), in order. Optional. Without
-     * it, an idle job worker must hear of every commit of all other workers. Ends only by failure or interruption.
-     */
-    readonly signals?: ((channel: string, from: Version) => Stream.Stream<Signal, StoreError>) | undefined
     /**
      * Returns the outcome of a commit. If the store has never seen the id, it rejects the id from then on. So every
      * result is final.

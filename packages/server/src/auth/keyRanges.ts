@@ -18,6 +18,16 @@ export const keysBelow = (prefix: Key): KeyRange => ({ start: prefix, end: prefi
 export const isCovered = (ranges: ReadonlyArray<KeyRange>, { end, start }: KeyRange): boolean =>
   ranges.some((range) => range.start <= start && start <= range.end && range.start <= end && end <= range.end)
 
+/** Returns the parts of a range that lie in the ranges. They may overlap. */
+export const partsWithin = <R extends KeyRange>(ranges: ReadonlyArray<KeyRange>, range: R): ReadonlyArray<R> =>
+  ranges
+    .map(({ end, start }) => ({
+      ...range,
+      start: start > range.start ? start : range.start,
+      end: end < range.end ? end : range.end
+    }))
+    .filter(({ end, start }) => start < end)
+
 /** What the key parts of all names that a right stands for begin with. A name that is no Unicode stands for none. */
 const prefixesOf = (names: ReadonlyArray<string>): ReadonlyArray<Key> =>
   names

@@ -22,6 +22,7 @@ import { outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
 import { Access } from "./Access.ts"
+import { partsWithin } from "./keyRanges.ts"
 import { noRights } from "./needs.ts"
 import { checkOwnCells, sessionsOf, type Stored, tooManySessions, type Verdict } from "./ownCells.ts"
 import { rights } from "./Rights.ts"
@@ -174,11 +175,11 @@ const readableChanges = (
     Stream.unwrap(
       Effect.map(latest, ({ access, version }) => {
         const asked = request.ranges ?? []
-        const key = access.unreadableKey({ keys: [], ranges: asked })
+        const key = request.onlyReadable === true ? undefined : access.unreadableKey({ keys: [], ranges: asked })
         if (key !== undefined) return Stream.fail(StoreError.make(denied(user, key)))
         let from = request.from
         const ranges = [
-          ...(asked.length > 0 ? asked : access.readable),
+          ...(asked.length > 0 ? asked.flatMap((range) => partsWithin(access.readable, range)) : access.readable),
           { start: rightsKey, end: prefixEnd(rightsKey) }
         ]
         const isUpToDate = (change: Change): boolean =>

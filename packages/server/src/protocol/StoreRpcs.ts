@@ -134,7 +134,8 @@ const FinalOutcome = wire<Outcome>(
 const Changes = wire<ChangesRequest>(
   Schema.Struct({
     from: Version,
-    ranges: Schema.optional(Schema.Array(Schema.Struct(Bounds))),
+    ranges: Schema.optional(Schema.Array(Schema.Struct({ ...Bounds, suffix: Schema.optional(Key) }))),
+    onlyReadable: Schema.optional(Schema.Boolean),
     values: Schema.Boolean,
     progress: Schema.optional(Schema.Boolean)
   })

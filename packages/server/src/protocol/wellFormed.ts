@@ -40,7 +40,8 @@ const isWrite = (write: Write): boolean => {
 export const isRead = ({ at = 0, keys, ranges }: ReadRequest): boolean =>
   isWhole(at) && keys.every(isBytes) && ranges.every((range) => isRange(range) && isLimit(range.limit))
 
-export const isChanges = ({ from, ranges = [] }: ChangesRequest): boolean => isWhole(from) && ranges.every(isRange)
+export const isChanges = ({ from, ranges = [] }: ChangesRequest): boolean =>
+  isWhole(from) && ranges.every((range) => isRange(range) && isBytes(range.suffix ?? ""))
 
 export const isVersion = (version: number): boolean => isWhole(version) && version >= 0
 

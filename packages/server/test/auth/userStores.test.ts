@@ -180,6 +180,24 @@ describe("a user of a store", () => {
       })
     ))
 
+  it("waits for the readable part of a range, and is denied a stream that asks for all of it", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, mayRead, set } = yield* served
+        yield* mayRead("prices")
+        yield* Effect.andThen(set(secret), set(price))
+        const request = { from: 0, ranges: [{ start: "", end: "\xff" }], values: false }
+        const seen = yield* adaOn({})
+          .changes({ ...request, onlyReadable: true })
+          .pipe(
+            Stream.takeUntil((change) => keysOf([change]).includes(price)),
+            Stream.runCollect
+          )
+        expect(keysOf(seen)).toEqual([price])
+        expect((yield* Effect.flip(Stream.runDrain(adaOn({}).changes(request)))).reason._tag).toBe("Denied")
+      })
+    ))
+
   it("whose right was lost in a gap of the changes sees none after it", () =>
     run(
       Effect.gen(function* () {

@@ -4,10 +4,13 @@
  * A notification is only a hint to read the log. It is a statement of its own after the commit, because `NOTIFY` within a
  * commit makes all such commits of the server sync one by one. So a process can die between the two, and a poll finds
  * what was not announced. Behind a pooler, which drops notifications, there is only the poll.
+ *
+ * Each channel of a store (`core/keys/Channels.ts`) has a name of its own for `LISTEN`, so a process hears only of the commits
+ * that concern it. All listen to the name of the schema, too. It has new epochs, and a version now and then (`logSql.ts`).
  */
-import { createHash } from "node:crypto"
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"
+import * as FiberMap from "effect/FiberMap"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Queue from "effect/Queue"
@@ -15,9 +18,11 @@ import * as RcRef from "effect/RcRef"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Version } from "@weft/domain/core/commits/Version"
+import type { Channel } from "@weft/domain/core/keys/Channels"
 import { callFailed } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import { type Server, withRealClock } from "./Server.ts"
+import { listenNameOf, tagOf } from "./tags.ts"
 
 export interface Options {
   readonly server: Server
@@ -36,10 +41,15 @@ export interface Watcher {
 }
 
 export interface Notifier {
-  /** Tells the other processes soon that a store has reached a version. */
-  readonly announce: (namespace: string, version: Version) => void
-  /** Wakes the watcher whenever its store may have another version, until the scope closes. */
-  readonly watch: (watcher: Watcher) => Effect.Effect<void, never, Scope.Scope>
+  /** Tells the processes that listen to these channels soon that a store has reached a version. `"all"` tells every one. */
+  readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
+  /**
+   * Wakes the watcher when its store has a new epoch, and now and then when it has another version. The result also wakes
+   * it for each commit on a channel. Both last until their scope closes.
+   */
+  readonly watch: (
+    watcher: Watcher
+  ) => Effect.Effect<(channel: Channel) => Effect.Effect<void, never, Scope.Scope>, never, Scope.Scope>
 }
 
 /** Time between polls while notifications arrive, in milliseconds. */
@@ -60,42 +70,57 @@ const listenerName = "weft listener"
 /** How long a process assumes that a listener is still there, in milliseconds. The question costs more than to notify. */
 const heardMillis = 1000
 
-const notifySql = "select true as is_heard from pg_notify($1, $2)"
+const notifyAll = "(select count(pg_notify(name, payload)) from unnest($1::text[], $2::text[]) n(name, payload)) sent"
+const notifySql = `select true as is_heard from ${notifyAll}`
 const notifyAndAskSql = `select exists (
   select from pg_stat_get_activity(null) where application_name = '${listenerName}'
-) as is_heard from pg_notify($1, $2)`
+) as is_heard from ${notifyAll}`
 
-/** Stores in one notification, whose payload must stay below 8,000 bytes. */
-const maxAnnounced = 250
+/** Notifications of one statement. The server compares each with the earlier ones. */
+const maxAnnounced = 1000
 
 /** How long the listening connection stays after the last watcher, and how long after a failure it comes back. */
 const lingerMillis = 10_000
 const reconnectMillis = 1000
 
-/** A short name of a store. Each user of the database may listen, and should not learn the names of tenants. */
-const tagOf = (namespace: string): string => createHash("sha256").update(namespace).digest("base64url").slice(0, 8)
+/** Adds a value to the set of a key. Returns the function that removes it. */
+const addTo = <A>(sets: Map<string, Set<A>>, key: string, value: A): (() => void) => {
+  const set = sets.get(key) ?? new Set()
+  sets.set(key, set.add(value))
+  return () => {
+    if (set.delete(value) && set.size === 0) sets.delete(key)
+  }
+}
 
 class Watchers {
   readonly byTag = new Map<string, Set<Watcher>>()
+  /** By the names of their channels. */
+  readonly byName = new Map<string, Set<Watcher>>()
+  /** Open when `byName` has changed. */
+  readonly hasOtherNames = Latch.makeUnsafe()
   isListening = false
   /** Ends the wait for the next poll. */
   readonly pollNow = Latch.makeUnsafe()
 
   add(watcher: Watcher): () => void {
-    const tag = tagOf(watcher.namespace)
-    const sameTag = this.byTag.get(tag) ?? new Set()
-    this.byTag.set(tag, sameTag.add(watcher))
+    return addTo(this.byTag, tagOf(watcher.namespace), watcher)
+  }
+
+  addName(name: string, watcher: Watcher): () => void {
+    // A copy, because a watcher may have a channel twice: with values and without.
+    const remove = addTo(this.byName, name, { ...watcher })
+    this.hasOtherNames.openUnsafe()
     return () => {
-      if (sameTag.delete(watcher) && sameTag.size === 0) this.byTag.delete(tag)
+      remove()
+      this.hasOtherNames.openUnsafe()
     }
   }
 
-  /** The payload is `tag:version`, for several stores with spaces between them. */
-  notify(payload: string): void {
-    for (const part of payload.split(" ")) {
-      const [tag = "", version] = part.split(":")
-      for (const watcher of this.byTag.get(tag) ?? []) if (Number(version) > watcher.version()) watcher.wake()
-    }
+  /** The payload is `tag:version`. `name` is that of a channel, or `undefined` for the name of the schema. */
+  notify(name: string | undefined, payload: string): void {
+    const [tag = "", version] = payload.split(":")
+    for (const watcher of (name === undefined ? this.byTag.get(tag) : this.byName.get(name)) ?? [])
+      if (Number(version) > watcher.version()) watcher.wake()
   }
 
   setListening(isListening: boolean): void {
@@ -104,14 +129,34 @@ class Watchers {
   }
 }
 
+/** Keeps the names to which a connection listens the same as those of the watchers. */
+const listenToChannels = Effect.fnUntraced(function* (connection: PgConnection.PgConnection, watchers: Watchers) {
+  const fibers = yield* FiberMap.make<string, never, SqlError>()
+  const receive = Effect.fnUntraced(function* (name: string) {
+    const notifications = yield* connection.listen(name)
+    // A commit may have come since they have read the log.
+    for (const watcher of watchers.byName.get(name) ?? []) watcher.wake()
+    return yield* Effect.forever(Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(name, payload)))
+  }, Effect.scoped)
+  const update = Effect.gen(function* () {
+    watchers.hasOtherNames.closeUnsafe()
+    for (const name of watchers.byName.keys())
+      if (!FiberMap.hasUnsafe(fibers, name)) yield* FiberMap.run(fibers, name, receive(name))
+    for (const [name] of Array.from(fibers)) if (!watchers.byName.has(name)) yield* FiberMap.remove(fibers, name)
+    yield* watchers.hasOtherNames.await
+  })
+  return yield* Effect.raceFirst(Effect.forever(update), FiberMap.join(fibers))
+})
+
 const listen = ({ schema, server }: Options, config: PgConnection.Config, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
-    const connection = yield* server.connect({ ...config, applicationName: listenerName })
+    const connection = yield* (yield* server.connect({ ...config, applicationName: listenerName })).pin
     const notifications = yield* connection.listen(schema)
     watchers.setListening(true)
     hasWarned = false
-    return yield* Effect.forever(Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(payload)))
+    const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(undefined, payload))
+    return yield* Effect.raceFirst(Effect.forever(receiveOne), listenToChannels(connection, watchers))
   })
   const onFailure = Effect.fnUntraced(function* (error: SqlError) {
     const { message } = callFailed(error, false)
@@ -151,30 +196,46 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
 
 /** Returns `announce`. What is not sent when the scope closes is sent then, unless the server is slow. */
 const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) {
-  const pending = new Map<string, Version>()
+  /** The last version of each store and channel, by a key of both. */
+  const pending = new Map<
+    string,
+    { readonly namespace: string; readonly channel: Channel | undefined; readonly version: Version }
+  >()
   const hasPending = Latch.makeUnsafe()
   let heardUntilMillis = 0
   let waitMillis = announceMillis
   const sendPending = Effect.suspend(() => {
     const announced = [...pending].slice(0, maxAnnounced)
     if (announced.length === 0) return hasPending.close
-    const payload = announced.map(([namespace, version]) => `${tagOf(namespace)}:${version}`).join(" ")
+    const names = announced.map(([, { channel, namespace }]) =>
+      channel === undefined ? schema : listenNameOf(schema, namespace, channel)
+    )
+    const payloads = announced.map(([, { namespace, version }]) => `${tagOf(namespace)}:${version}`)
     const sql = performance.now() < heardUntilMillis ? notifySql : notifyAndAskSql
-    return Effect.map(Effect.option(server.query<{ readonly is_heard: boolean }>(sql, [schema, payload])), (sent) => {
+    return Effect.map(Effect.option(server.query<{ readonly is_heard: boolean }>(sql, [names, payloads])), (sent) => {
       const isHeard = Option.exists(sent, ({ rows }) => rows[0]!.is_heard)
       if (isHeard && sql === notifyAndAskSql) heardUntilMillis = performance.now() + heardMillis
       waitMillis = isHeard ? announceMillis : unheardAnnounceMillis
-      for (const [namespace, version] of announced) if (pending.get(namespace) === version) pending.delete(namespace)
+      for (const [key, entry] of announced) {
+        // An entry that was replaced meanwhile goes last, so that busy channels don't keep others waiting.
+        const newest = pending.get(key) ?? entry
+        pending.delete(key)
+        if (newest !== entry) pending.set(key, newest)
+      }
       if (pending.size === 0) hasPending.closeUnsafe()
     })
   })
   yield* Effect.addFinalizer(() => withRealClock(Effect.timeoutOption(Effect.interruptible(sendPending), 1000)))
   const sendSoon = Effect.flatMap(hasPending.whenOpen(sendPending), () => Effect.sleep(waitMillis))
   yield* Effect.forkScoped(withRealClock(Effect.forever(sendSoon)))
-  return (namespace: string, version: Version): void => {
-    pending.set(namespace, version)
+  const announce: Notifier["announce"] = (namespace, version, channels) => {
+    for (const channel of channels === "all" ? [undefined] : channels) {
+      const key = `${namespace.length}:${namespace}${channel === undefined ? "" : `:${channel}`}`
+      if (version > (pending.get(key)?.version ?? -1)) pending.set(key, { namespace, channel, version })
+    }
     hasPending.openUnsafe()
   }
+  return announce
 })
 
 /** Sends nothing while nobody commits or watches. */
@@ -188,10 +249,15 @@ export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Re
   const running = yield* withRealClock(RcRef.make({ acquire: withRealClock(start), idleTimeToLive: lingerMillis }))
   return {
     announce: yield* makeAnnouncer(options),
-    watch: (watcher) =>
-      Effect.acquireRelease(
-        Effect.sync(() => watchers.add(watcher)),
-        Effect.sync
-      ).pipe(Effect.andThen(withRealClock(RcRef.get(running))))
+    watch: Effect.fnUntraced(function* (watcher) {
+      yield* inScope(() => watchers.add(watcher))
+      yield* withRealClock(RcRef.get(running))
+      return (channel) =>
+        inScope(() => watchers.addName(listenNameOf(options.schema, watcher.namespace, channel), watcher))
+    })
   }
 })
+
+/** Calls `add`, and its result when the scope closes. */
+const inScope = (add: () => () => void): Effect.Effect<void, never, Scope.Scope> =>
+  Effect.asVoid(Effect.acquireRelease(Effect.sync(add), (remove) => Effect.sync(remove)))

@@ -4,13 +4,16 @@ import { type CacheUpdate, epochAfter, ReadCache } from "@weft/domain/BackendKit
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
+import { channelsOf } from "@weft/domain/core/keys/Channels"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import type { Backoff } from "./fastPath/Backoff.ts"
 import { changeParameters, type Changes, changesOf, type Knowledge, repliesOf } from "./fastPath/Changes.ts"
 import { Fronts } from "./Fronts.ts"
+import type { Notifier } from "./Notifier.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import type { Response, Server } from "./Server.ts"
@@ -18,7 +21,7 @@ import type { Response, Server } from "./Server.ts"
 export interface Options {
   readonly server: Server
   /** Tells other processes of a commit. */
-  readonly announce: (namespace: string, version: Version) => void
+  readonly announce: Notifier["announce"]
   readonly schema: string
   readonly namespace: string
   /** How messages name the store. */
@@ -27,15 +30,6 @@ export interface Options {
   readonly recentBytes: number
   readonly restartEpochs: number
   readonly fastPath: Backoff
-}
-
-/** Some commits after a version. */
-export interface LogPage {
-  /** The version of the store. */
-  readonly version: Version
-  /** The log has every commit after this version. */
-  readonly logStart: Version
-  readonly records: ReadonlyArray<Commit.CommitRecord>
 }
 
 type Replies = Effect.Effect<ReadonlyArray<Commit.Reply>, StoreError>
@@ -262,8 +256,9 @@ export class PostgresStore {
     const ifNew = (_: unknown, i: number) => isNew[i]
     this.cache.addCommits(requests.filter(ifNew), replies.filter(ifNew), { version, recentKeys })
     this.fronts.addCommits(requests, replies)
-    if (own.length > 0 || (seen >= 0 && epochOf(version) !== epochOf(seen)))
-      this.options.announce(this.namespace, version)
+    const { announce } = this.options
+    if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")
+    else if (own.length > 0) announce(this.namespace, version, new Set(own.flat().flatMap(channelsOf)))
     this.see(version)
   }
 
@@ -298,13 +293,16 @@ export class PostgresStore {
     })
   }
 
-  /** Returns the next commits after `from`, if the log has them. */
-  readLog(from: Version): Effect.Effect<LogPage, StoreError> {
-    return Effect.map(this.call<LogRow>("read_log", [String(from)]), (rows) => {
-      const { log_start: trimmedTo, store_version: version } = rows[0]!
+  /** Returns the next commits after `from` that meet an interest, if the log has them. */
+  readLog(from: Version, interests: ReadonlyArray<Interest>): Effect.Effect<LogPage, StoreError> {
+    const channels = [interests, interests.filter(({ values }) => values)].map((some) =>
+      some.map(({ channel }) => bytesOf(channel))
+    )
+    return Effect.map(this.call<LogRow>("read_log", [String(from), ...channels]), (rows) => {
+      const { last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
       const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
       this.seen = Math.max(this.seen, version)
-      return { version, logStart, records: rows.flatMap(recordsOf).filter((record) => record.version > from) }
+      return { version, logStart, upTo, records: rows.flatMap(recordsOf) }
     })
   }
 
@@ -343,17 +341,18 @@ const signedLimit = ({ limit = Infinity, reverse }: Commit.Range): number =>
 
 const recordsOf = (row: LogRow): ReadonlyArray<Commit.CommitRecord> => {
   if (row.clients === null) return []
-  const first = row.last_version - row.clients.length + 1
-  const changes = row.clients.map((): Array<Commit.KeyChange> => [])
+  const changes = new Map<Version, Array<Commit.KeyChange>>()
   row.versions.forEach((version, i) => {
+    if (!changes.has(version)) changes.set(version, [])
     const before = cellOf(row.old_values[i]!, row.old_versions[i]!)
-    changes[version - first]!.push({ key: keyOf(row.keys[i]!), before, after: cellOf(row.new_values[i]!, version) })
+    changes.get(version)!.push({ key: keyOf(row.keys[i]!), before, after: cellOf(row.new_values[i]!, version) })
   })
+  const versions = [...changes.keys()].sort((a, b) => a - b)
   return row.clients.map((client, i) => ({
     _tag: "Commit",
-    version: first + i,
+    version: versions[i]!,
     id: { client: keyOf(client), sequence: row.sequences[i]! },
     atMillis: row.times[i]!,
-    changes: changes[i]!.sort((a, b) => (a.key < b.key ? -1 : 1))
+    changes: changes.get(versions[i]!)!.sort((a, b) => (a.key < b.key ? -1 : 1))
   }))
 }

@@ -1,16 +1,22 @@
 /** The SQL that appends the row of a batch to the log, and trims the log. Both functions that commit end with it. */
 import { field, settingFields } from "./commitCodec.ts"
+import { tagSql } from "./tags.ts"
 
 const setting = field("settings", "1", settingFields)
 
 /** Estimated bytes of a change in the log, besides its key and values. */
 const changeBytes = 36
 
+/** Whether the batch crosses the end of one of so many parts of a limit of the log. */
+const crosses = (parts: number): string => {
+  const [commits, bytes] = [setting.recentCommits, setting.recentBytes].map((limit) => `(${limit} / ${parts} + 1)`)
+  return `current_version / ${commits} > head.version / ${commits}
+      or (head.total_bytes + log_bytes) / ${bytes} > head.total_bytes / ${bytes}`
+}
+
 /** Runs once in a sixteenth of each limit, so that few batches pay for it. The last row always stays. */
 const trimLog = (schema: string): string => `
-    if current_version / (${setting.recentCommits} / 16 + 1) > head.version / (${setting.recentCommits} / 16 + 1)
-      or (head.total_bytes + log_bytes) / (${setting.recentBytes} / 16 + 1) > head.total_bytes / (${setting.recentBytes} / 16 + 1)
-    then
+    if ${crosses(16)} then
       with trimmed as (
         delete from ${schema}.log
         where store = head.id and version > head.log_start and version < (
@@ -25,6 +31,15 @@ const trimLog = (schema: string): string => `
       where id = head.id and t.version is not null;
     end if;`
 
+/**
+ * A process whose channels are quiet must read the log before it is trimmed beyond its position. So all listeners hear of
+ * each quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
+ */
+const tellListeners = (schema: string): string => `
+    if ${crosses(4)} then
+      perform pg_notify('${schema.slice(1, -1)}', ${tagSql("namespace")} || ':' || current_version);
+    end if;`
+
 /** Needs a variable for each column, and `log_bytes`. */
 export const appendToLog = (schema: string): string => `
     log_bytes := cardinality(change_keys) * ${changeBytes} + pg_column_size(change_keys)::bigint
@@ -32,4 +47,4 @@ export const appendToLog = (schema: string): string => `
     insert into ${schema}.log values (
       head.id, current_version, head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
       change_keys, change_versions, old_versions, old_values, new_values
-    );${trimLog(schema)}`
+    );${trimLog(schema)}${tellListeners(schema)}`

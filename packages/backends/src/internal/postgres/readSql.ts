@@ -4,13 +4,14 @@
  *
  * Versions leave the server as float8, which holds each safe integer, and which the driver reads as a number.
  */
+import { signalBytes } from "@weft/domain/core/keys/Signals"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { isIntact, isWhole, readSettings } from "./openSql.ts"
 
 /** Most keys that a response brings for the read cache of its process. */
 const maxMissedKeys = 8192
 
-/** A page of the log ends with the row that reaches one of these limits. */
+/** A page of the log ends with the row that reaches one of these limits. Only rows with wanted keys count. */
 const maxPage = { commits: 1024, bytes: 1024 * 1024 }
 
 /**
@@ -77,9 +78,20 @@ begin
 end $$;
 `
 
+/** Whether a key is on one of some channels, as in `Channels.ts`. It may be true for a few more keys. */
+const isOn = (key: string, channels: string): string => {
+  const first = `position('\\x00'::bytea in ${key})`
+  return `(''::bytea = any (${channels}) or substring(${key} for ${first}) = any (${channels})
+        or substring(${key} for ${first} + position('\\x00'::bytea in substring(${key} from ${first} + 1))) = any (${channels})
+        or substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${channels}))`
+}
+
 const readLog = (schema: string): string => `
--- Returns the rows of the log after a version, one page of them. Without any, it returns one row that has only the head.
-create or replace function ${schema}.read_log(namespace text, seen bigint, after_version bigint)
+-- Returns one page of the log after a version: the keys on some channels, and the values on those of them that are also in
+-- "value_channels". The last row has the version at which the page ends, and may have no commits.
+create or replace function ${schema}.read_log(
+  namespace text, seen bigint, after_version bigint, channels bytea[], value_channels bytea[]
+)
 returns table (
   store_version float8, log_start float8, last_version float8, clients bytea[], sequences float8[], times float8[],
   keys bytea[], versions float8[], old_versions float8[], old_values bytea[], new_values bytea[]
@@ -87,31 +99,47 @@ returns table (
 declare
   head ${schema}.heads;
   batch record;
-  max_total_bytes bigint;
+  page_commits int := 0;
+  page_bytes bigint := 0;
 begin
   select * into head from ${schema}.heads where name = namespace;
   if ${isIntact} then
     store_version := head.version;
     log_start := head.log_start;
   end if;
-  if (after_version >= log_start and after_version < store_version) is not true then
-    return next;
-    return;
+  if after_version >= log_start and after_version < store_version then
+    for batch in
+      select * from ${schema}.log l
+      where l.store = head.id and l.version > after_version and exists (select from unnest(l.keys) k where ${isOn("k", "channels")})
+      order by l.version
+    loop
+      last_version := batch.version;
+      select array_agg(c.key), array_agg(c.version), array_agg(c.old_version),
+        array_agg(case when c.has_values then c.old_value end), array_agg(case when c.has_values then c.new_value end)
+      into keys, versions, old_versions, old_values, new_values
+      from (
+        select u.*, ${isOn("u.key", "value_channels")} as has_values
+        from unnest(
+          batch.keys, batch.versions, batch.old_versions,
+          case when cardinality(value_channels) > 0 then batch.old_values end,
+          case when cardinality(value_channels) > 0 then batch.new_values end
+        ) u(key, version, old_version, old_value, new_value)
+        where ${isOn("u.key", "channels")}
+      ) c;
+      select array_agg(c.client order by c.n), array_agg(c.sequence order by c.n), array_agg(c.time order by c.n)
+      into clients, sequences, times
+      from unnest(batch.clients, batch.sequences, batch.times) with ordinality c(client, sequence, time, n)
+      where batch.version - cardinality(batch.clients) + c.n in (select unnest(versions)::bigint);
+      return next;
+      page_commits := page_commits + cardinality(clients);
+      page_bytes := page_bytes + pg_column_size(keys) + pg_column_size(old_values) + pg_column_size(new_values);
+      if last_version = store_version or page_commits >= ${maxPage.commits} or page_bytes >= ${maxPage.bytes} then
+        return;
+      end if;
+    end loop;
   end if;
-  for batch in select * from ${schema}.log l where l.store = head.id and l.version > after_version order by l.version loop
-    last_version := batch.version;
-    clients := batch.clients;
-    sequences := batch.sequences;
-    times := batch.times;
-    keys := batch.keys;
-    versions := batch.versions;
-    old_versions := batch.old_versions;
-    old_values := batch.old_values;
-    new_values := batch.new_values;
-    return next;
-    max_total_bytes := coalesce(max_total_bytes, batch.total_bytes + ${maxPage.bytes});
-    exit when batch.version >= after_version + ${maxPage.commits} or batch.total_bytes >= max_total_bytes;
-  end loop;
+  return query select store_version, log_start, store_version, null::bytea[], null::float8[], null::float8[],
+    null::bytea[], null::float8[], null::float8[], null::bytea[], null::bytea[];
 end $$;
 `
 

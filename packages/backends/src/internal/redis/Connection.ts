@@ -16,7 +16,7 @@ export interface Script {
 export const scriptOf = (text: string): Script => ({ text, sha: createHash("sha1").update(text).digest("hex") })
 
 /** An entry of a stream: its id and the one value that it holds. */
-export interface StreamEntry {
+interface StreamEntry {
   readonly id: string
   readonly value: Buffer
 }
@@ -35,21 +35,21 @@ export const connect = async (
   const channel = database === 0 ? keys[1]! : `${keys[1]}@${database}`
   const route = await topology.routeTo(keys[0]!)
   const { ask } = route.primary()
-  const [, hasSignals] = await Promise.all([
+  const [, hasChannels] = await Promise.all([
     checkCommands(ask, keys, topology.isCluster),
     mayUseChannels(ask, [channel, `${channel}:0`], topology.isCluster)
   ])
-  return new Connection({ topology, route, keys, channel, hasSignals, replyMillis })
+  return new Connection({ topology, route, keys, channel, hasChannels, replyMillis })
 }
 
 interface Options {
   readonly topology: Topology
   readonly route: Route
   readonly keys: ReadonlyArray<string>
-  /** The channel of the stream of changes. Those of signals begin with it. */
+  /** What the names of all channels of the store begin with. */
   readonly channel: string
-  /** Whether the user may use the channels of signals. */
-  readonly hasSignals: boolean
+  /** Whether the user may use them. */
+  readonly hasChannels: boolean
   readonly replyMillis: number
 }
 
@@ -65,10 +65,9 @@ export class Connection {
   /** In a cluster, PUBLISH would send each message to all nodes. */
   private readonly publish: string
   private readonly subscriptions = new Set<Subscription>()
-  private unsubscribeFromChanges: (() => void) | undefined
   private isClosed = false
-  /** Subscribes to a channel of signals. Absent for a user without these channels. */
-  readonly subscribeToSignals: Subscribe | undefined
+  /** Whether the user could publish and subscribe when the store was opened. */
+  readonly hasChannels: boolean
   /** Called when the store must poll, because too many others wait in blocking reads. */
   onPolling: () => void = () => {}
 
@@ -76,12 +75,7 @@ export class Connection {
     this.options = options
     this.changes = options.keys[1]!
     this.publish = options.topology.isCluster ? "SPUBLISH" : "PUBLISH"
-    if (options.hasSignals)
-      this.subscribeToSignals = async (name, ...listeners) => {
-        // Any command with a key finds the primary of a slot that has moved.
-        if (options.topology.isCluster) await this.send(["EXISTS", this.changes], false)
-        return this.subscribe(`${options.channel}:${name}`, ...listeners)
-      }
+    this.hasChannels = options.hasChannels
   }
 
   /** The health check of the primary that has the store now. */
@@ -100,7 +94,7 @@ export class Connection {
   }
 
   /** Returns the entries of the stream of changes after an id. */
-  async readStream(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
+  private async readStream(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
     return entries(await this.send(["XRANGE", this.changes, `(${after}`, "+", "COUNT", String(count)], true))
   }
 
@@ -128,28 +122,6 @@ export class Connection {
     return found
   }
 
-  /**
-   * Lets the server push each new entry of the stream. `listener` gets an empty buffer if it must read the stream
-   * instead, because the entry is large. `onLost` is called when the pushes end. Returns `false` for a user without the
-   * channel.
-   */
-  async listen(listener: (value: Buffer) => void, onLost: () => void): Promise<boolean> {
-    try {
-      // If this user may not publish, the other processes probably may not either.
-      await this.send([this.publish, this.options.channel, ""], false)
-      this.unsubscribeFromChanges = await this.subscribe(this.options.channel, listener, onLost)
-      return true
-    } catch (error) {
-      if (/^(NOPERM|ERR)\b/.test(textOf(error))) return false
-      throw error
-    }
-  }
-
-  /** Ends the pushes. */
-  stopListening(): void {
-    this.unsubscribeFromChanges?.()
-  }
-
   /** Connects again. The address may lead to another server now. */
   reconnect(): void {
     this.options.topology.reconnect()
@@ -170,11 +142,15 @@ export class Connection {
     // A former primary may keep a subscription, and push nothing. A store that waits runs a script every few seconds.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
     const args: Args = [command, script, String(keys.length), ...keys, argument, channel, this.publish]
-    // Both scripts return a string.
+    // All scripts return a string.
     return this.send(args, true) as Promise<Buffer>
   }
 
-  private async subscribe(...[channel, listener, onLost]: Parameters<Subscribe>): Promise<() => void> {
+  /** Subscribes to the channel of the store whose name ends with `name`. */
+  async subscribe(...[name, listener, onLost]: Parameters<Subscribe>): Promise<() => void> {
+    // Any command with a key finds the primary of a slot that has moved.
+    if (this.options.topology.isCluster) await this.send(["EXISTS", this.changes], false)
+    const channel = this.options.channel + name
     const primary = this.options.route.primary()
     let isLost = false
     let onEnd = (): void => void (isLost = true)

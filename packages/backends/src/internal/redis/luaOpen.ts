@@ -1,5 +1,5 @@
 /**
- * The first part of both Lua scripts of a store in Redis, which read and commit. It decides whether this server may
+ * The first part of all Lua scripts of a store in Redis. It decides whether this server may
  * answer, and loads the state of the store.
  *
  * Arguments:
@@ -61,6 +61,7 @@ local keyCount = call('EXISTS', unpack(KEYS))
 -- - uses, latestClient: how many outcomes were recorded in all, and the client of the last. They order the clients
 -- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
 -- - format: the number of the stored format
+-- - unpublished: the last version that subscribers may not have heard of (luaChanges.ts)
 local packedMeta = call('GET', META)
 local meta = packedMeta and munpack(packedMeta) or nil
 if meta and ${meta.format} ~= ${redisFormat} then

@@ -2,19 +2,13 @@
  * The last part of the Lua script that commits a batch in Redis. It writes the changes, after the parts before it have
  * checked the whole batch.
  */
-import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
+import { publishLua } from "./luaChanges.ts"
 import { firstHash, missedLua, redisFormat } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
 import { clientHeaderBytes, markBytes, maxUnpacked, status } from "./scriptLayout.ts"
 
-/** Largest batch that the server pushes to change readers, in bytes. They read a larger one from the stream. */
-const maxPushedBytes = 64 * 1024
-
 /** The streams are trimmed once in so many versions. */
 const versionsPerTrim = 64
-
-/** Bytes as escapes in a string of Lua. */
-const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
 
 export const writeLua = String.raw`
 -- An entry of a stream has at most 1 GiB. An error after the first write would leave half a commit.
@@ -81,27 +75,7 @@ if version > versionBefore then
     call('XTRIM', TOUCHED, 'MINID', '~', oldest)
   end
 end
--- ARGV[2] is the channel of change readers, and ARGV[3] the command that publishes. If this user may not publish, they
--- find the commit in the stream.
-if ARGV[2] and (isNewHistory or version > versionBefore) then
-  redis.pcall(ARGV[3], ARGV[2], #entry <= ${maxPushedBytes} and entry or '')
-  -- Each channel of signals gets the version of a commit and its keys on that channel.
-  for _, touched in ipairs(commits) do
-    local byChannel
-    for j = 2, #touched do
-      local k = touched[j]
-      if find(k, '${luaBytes(signalMarker)}', -${signalBytes}, true) == #k - ${signalBytes - 1} then
-        local channel = sub(k, -${signalBytes - signalMarker.length}, -2)
-        byChannel = byChannel or {}
-        byChannel[channel] = byChannel[channel] or { touched[1] }
-        table.insert(byChannel[channel], k)
-      end
-    end
-    if byChannel then
-      for channel, message in pairs(byChannel) do redis.pcall(ARGV[3], ARGV[2] .. ':' .. channel, mpack(message)) end
-    end
-  end
-end
+${publishLua}
 -- Stores the new marks of each client, and then forgets the clients beyond MAX_CLIENTS that were used least recently.
 if uses > 0 then
   for name, client in pairs(clients) do
@@ -136,7 +110,7 @@ if uses > 0 then
   end
 end
 if isNewHistory or uses > 0 or version > versionBefore then
-  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient or false, full and full.reserved or 0, ${redisFormat} }))
+  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient or false, full and full.reserved or 0, ${redisFormat}, unpublished }))
 end
 return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
 `

@@ -1,9 +1,20 @@
-/** Encodes a read for the Lua script that runs it in Redis, and decodes the response. */
-import type { Cell, Entry, ReadReply, ReadRequest, RecentKeys } from "@weft/domain/core/commits/Commit"
+/** Encodes reads of cells and of the log for the Lua scripts that run them in Redis, and decodes the responses. */
+import type {
+  Cell,
+  CommitRecord,
+  Entry,
+  KeyChange,
+  ReadReply,
+  ReadRequest,
+  RecentKeys
+} from "@weft/domain/core/commits/Commit"
+import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { Value } from "@weft/domain/core/values/Value"
+import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 import { capEnd } from "./commitCodec.ts"
+import { changeElements, recordHeader } from "./luaChanges.ts"
 import type { ScriptResponse } from "./Server.ts"
 import { versionBytes } from "./scriptLayout.ts"
 
@@ -43,8 +54,45 @@ export const readRecentKeys = (from: Reader): RecentKeys => {
   return commits
 }
 
+export const writeLogRequest =
+  (from: Version, interests: ReadonlyArray<Interest>) =>
+  (to: Writer): void => {
+    to.array(1 + 2 * interests.length).number(from)
+    for (const { channel, values } of interests) to.text(channel).boolean(values)
+  }
+
+export const readLogPage = ({ kept, rest, version }: ScriptResponse): LogPage => {
+  const upTo = rest.number()
+  const batches: Array<ReadonlyArray<CommitRecord>> = []
+  while (!rest.isAtEnd) batches.push(readBatch(rest).records)
+  return { version, logStart: kept, upTo, records: batches.flat() }
+}
+
+/** Reads the commits of one write. `history` is a random name that changes when acknowledged commits may have been lost. */
+export const readBatch = (
+  from: Reader
+): { readonly history: string; readonly records: ReadonlyArray<CommitRecord> } => {
+  from.array()
+  const history = from.text()
+  return { history, records: Array.from({ length: from.array() }, () => readRecord(from)) }
+}
+
+const readRecord = (from: Reader): CommitRecord => {
+  const length = (from.array() - recordHeader) / changeElements
+  const version = from.number()
+  const id = { client: from.text(), sequence: from.number() }
+  const atMillis = from.number()
+  const changes = Array.from({ length }, (): KeyChange => ({
+    key: from.text(),
+    before: readCell(from),
+    after: readCell(from)
+  }))
+  if (changes.length > 1) changes.sort((a, b) => (a.key < b.key ? -1 : 1))
+  return { _tag: "Commit", version, id, atMillis, changes }
+}
+
 /** A stored cell: its version (float64), then the value. */
-export const readCell = (from: Reader): Cell | undefined => {
+const readCell = (from: Reader): Cell | undefined => {
   if (from.takeFalse()) return undefined
   const version = from.peekDouble()
   return { version, value: new Value(from.bytes(versionBytes)!) }

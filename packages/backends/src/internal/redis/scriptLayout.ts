@@ -30,7 +30,8 @@ export const meta = fieldsOf(
     "bytes",
     "latestClient",
     "usedReserve",
-    "format"
+    "format",
+    "unpublished"
   ]
 )
 

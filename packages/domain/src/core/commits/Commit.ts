@@ -295,11 +295,20 @@ export interface Gap {
 export type Change = CommitRecord | Progress | Gap
 
 /** Options of a change stream. */
+/** Keys from `start` (included) to `end` (excluded). With `suffix`, only those of them that end with it. */
+export interface FollowedRange {
+  readonly start: Key
+  readonly end: Key
+  readonly suffix?: Key | undefined
+}
+
 export interface ChangesRequest {
   /** Starts after this version. */
   readonly from: Version
   /** Only keys in these ranges. All keys if empty or left out. */
-  readonly ranges?: ReadonlyArray<{ readonly start: Key; readonly end: Key }> | undefined
+  readonly ranges?: ReadonlyArray<FollowedRange> | undefined
+  /** `true`: a server leaves out the parts of `ranges` that its user may not read. Otherwise it denies the stream. */
+  readonly onlyReadable?: boolean | undefined
   /** `false`: report only the keys. Used to wait for a change. */
   readonly values: boolean
   /**

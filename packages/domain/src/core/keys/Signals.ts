@@ -1,6 +1,6 @@
 /**
- * A *signal* is a key whose last part names a channel. A store may report the changes of such keys by channel
- * (`Backend.signals`). A process that waits only for signals then hears nothing of all other commits.
+ * A *signal* is a key whose last part names a channel (`Channels.ts`). A process that waits only for signals hears nothing
+ * of the other keys of their collection.
  */
 import type { Key } from "./Key.ts"
 import { encodePart } from "./KeyCodec.ts"
@@ -18,9 +18,8 @@ export const signalBytes = signalMarker.length + digits + 1
 export const signalPart = (subject: string): Key =>
   `${signalMarker}${murmur3(subject).toString(16).padStart(digits, "0")}\0`
 
-/** Returns the channel of a key, or `undefined` if it is no signal. */
-export const channelOf = (key: Key): string | undefined => {
-  if (key.length < signalBytes || !key.startsWith(signalMarker, key.length - signalBytes)) return undefined
-  const channel = key.slice(-digits - 1, -1)
-  return /^[\da-f]+$/.test(channel) ? channel : undefined
-}
+/** Returns the last part of a signal, or `undefined` for any other key. */
+export const signalOf = (key: Key): Key | undefined =>
+  key.length >= signalBytes && key.startsWith(signalMarker, key.length - signalBytes)
+    ? key.slice(-signalBytes)
+    : undefined

@@ -13,6 +13,7 @@ import type {
   ReadReply,
   ReadRequest
 } from "../commits/Commit.ts"
+import { isFollowed } from "../keys/Channels.ts"
 import type { Key } from "../keys/Key.ts"
 import type { Machine } from "./Machine.ts"
 import * as Version from "../commits/Version.ts"
@@ -119,7 +120,7 @@ export const feed = (
 export const select = (record: CommitRecord, { ranges, values }: ChangesRequest): CommitRecord | undefined => {
   let { changes } = record
   if (ranges !== undefined && ranges.length > 0) {
-    changes = changes.filter(({ key }) => ranges.some(({ end, start }) => start <= key && key < end))
+    changes = changes.filter(({ key }) => ranges.some((range) => isFollowed(range, key)))
     if (changes.length === 0) return undefined
   }
   if (!values) changes = changes.map(({ key }): KeyChange => ({ key }))

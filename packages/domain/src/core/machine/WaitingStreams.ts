@@ -2,8 +2,9 @@
  * The change streams of a store that have reported everything, and wait for the next commit. A commit wakes only the
  * streams that want one of its keys, so it costs nothing for the other streams.
  */
-import type { ChangesRequest, Range } from "../commits/Commit.ts"
+import type { ChangesRequest, FollowedRange } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
+import { isFollowed } from "../keys/Channels.ts"
 import { RangeMap } from "../keys/RangeMap.ts"
 import type { RecentCommits } from "./RecentCommits.ts"
 
@@ -17,10 +18,13 @@ export const maxSkippedCommits = 1024
 /** Which commits wake a stream. If a stream doesn't say, every commit wakes it. */
 export type Wanted = Pick<ChangesRequest, "progress" | "ranges">
 
+/** What a store remembers of its last commits. */
+type Recent = Pick<RecentCommits, "keysOf" | "remembers" | "version">
+
 interface WaitingStream {
   readonly from: Version
   /** The keys that the stream wants. An empty array means all keys. */
-  readonly ranges: ReadonlyArray<Range>
+  readonly ranges: ReadonlyArray<FollowedRange>
   readonly wake: (from: Version) => void
 }
 
@@ -61,7 +65,7 @@ export class WaitingStreams {
   }
 
   /** Called after commits, with what the store remembers of them. */
-  notify(recent: RecentCommits): void {
+  notify(recent: Recent): void {
     if (this.all.size === 0) return
     const { version } = recent
     const since = this.version
@@ -80,7 +84,10 @@ export class WaitingStreams {
     }
     for (const stream of this.unfiltered) wakeAt(stream, stream.from)
     for (let at = since + 1; at <= version && due.size < this.all.size; at++) {
-      for (const key of recent.keysOf(at)) for (const stream of this.byRange.at(key)) wakeAt(stream, at - 1)
+      for (const key of recent.keysOf(at)) {
+        for (const stream of this.byRange.at(key))
+          if (stream.ranges.some((range) => isFollowed(range, key))) wakeAt(stream, at - 1)
+      }
     }
     if (isProgressDue) {
       this.skippedCommits = 0
@@ -91,7 +98,7 @@ export class WaitingStreams {
   }
 
   /** Whether a stream wants a key of a commit after `since`. Usually none does, so this check allocates nothing. */
-  private isAnyWanted(recent: RecentCommits, since: Version): boolean {
+  private isAnyWanted(recent: Recent, since: Version): boolean {
     for (let at = since + 1; at <= recent.version; at++) {
       for (const key of recent.keysOf(at)) if (this.byRange.hasAny(key)) return true
     }

@@ -1,19 +1,21 @@
 /**
- * Wakes waiting transactions when the store reports a change of what they read. An engine has at most one feed of all
- * changes, and one for each channel of signals. A feed starts with its first waiter and ends when nobody has waited for a
- * while, because some stores keep the process alive for it. After a gap in the stream, every waiter compares what it read
- * with the store, so no wake-up is lost.
+ * Wakes waiting transactions when the store reports a change of what they read. A feed is one stream of changed keys. It
+ * follows the channels of a read set (`core/keys/Channels.ts`), and all waiters with the same channels share it. So the
+ * ranges of a feed never change, and a waiter needs only one feed.
+ *
+ * A feed starts with its first waiter and ends when nobody has waited for a while, because some stores keep the process
+ * alive for it. After a gap in the stream, every waiter compares what it read with the store, so no wake-up is lost.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import type { Signal } from "../../backend/Backend.ts"
-import type { Change } from "../../core/commits/Commit.ts"
+import type { Change, FollowedRange } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { channelOf } from "../../core/keys/Signals.ts"
+import { widen } from "../../core/keys/Channels.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { wholeNumber } from "../run/numbers.ts"
 import type { AsyncReader } from "./AsyncReader.ts"
@@ -41,6 +43,10 @@ const maxRecentKeys = 16_384
 /** Backoff before a waiter is checked again after a gap, while the store is unavailable, in milliseconds. */
 const gapRetryMillis = 50
 
+/** Beyond so many feeds of an engine, or ranges of a feed, a waiter uses the feed of all changes. */
+const maxFeeds = 256
+const maxFeedRanges = 64
+
 /** A transaction that waits for a change. */
 export interface AttemptWaiter extends Waiter {
   readonly attempt: AttemptState
@@ -50,6 +56,35 @@ export interface AttemptWaiter extends Waiter {
   /** Ends the wait with an error of the store. */
   readonly fail: (error: StoreError) => void
 }
+
+/** The running feeds of an engine. */
+export class ChangeFeeds {
+  private readonly feeds = new Map<string, ChangeFeed>()
+  private readonly make: (ranges: ReadonlyArray<FollowedRange>, onEnd: () => void) => ChangeFeed
+
+  constructor(engine: StoreClient, waiters: Waiters, reader: AsyncReader) {
+    this.make = (ranges, onEnd) => new ChangeFeed(engine, waiters, reader, ranges, onEnd)
+  }
+
+  /** Returns the feed that a waiter with this read set needs. The caller must start it. */
+  feedFor({ entries, ranges }: AttemptState["journal"]): ChangeFeed {
+    const keys = entries.flatMap(({ key, read }) => (read ? [key] : []))
+    const followed = widen(keys, ranges ?? []) ?? []
+    const hasCapacity = this.feeds.size < maxFeeds && followed.length <= maxFeedRanges
+    return this.feedOf(hasCapacity || this.feeds.has(nameOf(followed)) ? followed : [])
+  }
+
+  private feedOf(ranges: ReadonlyArray<FollowedRange>): ChangeFeed {
+    const name = nameOf(ranges)
+    const feed = this.feeds.get(name) ?? this.make(ranges, () => this.feeds.delete(name))
+    this.feeds.set(name, feed)
+    return feed
+  }
+}
+
+/** No key has the characters between the parts. */
+const nameOf = (ranges: ReadonlyArray<FollowedRange>): string =>
+  ranges.map(({ start, suffix = "" }) => `${start}\u0100${suffix}`).join("\u0101")
 
 export class ChangeFeed {
   private readonly engine: StoreClient
@@ -66,46 +101,34 @@ export class ChangeFeed {
   /** Number of the feed's waiters. `wasAwaited` says whether a waiter has come since `untilIdle` last looked. */
   private waiting = 0
   private wasAwaited = false
-  /** `undefined` for the feed of all changes. */
-  private readonly channel: string | undefined
-  /** The running feeds of channels. All feeds of an engine share this. */
-  private readonly channels: Map<string, ChangeFeed>
+  /** Open while the feed has no waiter. */
+  private readonly isUnused = Latch.makeUnsafe(true)
+  /** None for the feed of all changes. */
+  private readonly ranges: ReadonlyArray<FollowedRange>
+  private readonly onEnd: () => void
 
   constructor(
     engine: StoreClient,
     waiters: Waiters,
     reader: AsyncReader,
-    channel?: string,
-    channels = new Map<string, ChangeFeed>()
+    ranges: ReadonlyArray<FollowedRange>,
+    onEnd: () => void
   ) {
-    this.channel = channel
-    this.channels = channels
     this.engine = engine
     this.waiters = waiters
     this.reader = reader
-  }
-
-  /**
-   * Returns the feed that a waiter with this read set needs. If all its keys are signals of one channel, that is the
-   * feed of the channel. Otherwise it is this feed, which has all changes.
-   */
-  feedFor({ entries, ranges }: AttemptState["journal"]): ChangeFeed {
-    if (this.engine.backend.signals === undefined || ranges !== undefined) return this
-    const [channel, ...others] = entries.flatMap(({ key, read }) => (read ? [channelOf(key)] : []))
-    if (channel === undefined || others.some((other) => other !== channel)) return this
-    const feed =
-      this.channels.get(channel) ?? new ChangeFeed(this.engine, this.waiters, this.reader, channel, this.channels)
-    this.channels.set(channel, feed)
-    return feed
+    this.ranges = ranges
+    this.onEnd = onEnd
   }
 
   /** Keeps the feed running for a waiter, until the returned function is called. */
   retain(): () => void {
     this.waiting++
     this.wasAwaited = true
+    this.isUnused.closeUnsafe()
     let isRetained = true
     return () => {
-      if (isRetained) this.waiting--
+      if (isRetained && --this.waiting === 0) this.isUnused.openUnsafe()
       isRetained = false
     }
   }
@@ -128,14 +151,14 @@ export class ChangeFeed {
         Effect.flatMap(Fiber.interrupt(running), () => {
           if (this.waiting > 0) return this.whileAwaited
           this.position = -1
-          if (this.channel !== undefined) this.channels.delete(this.channel)
+          this.onEnd()
           return Effect.void
         })
       )
     )
   )
 
-  private readonly untilIdle: Effect.Effect<void> = Effect.suspend(() => {
+  private readonly untilIdle: Effect.Effect<void> = Effect.flatMap(this.isUnused.await, () => {
     this.wasAwaited = false
     return Effect.flatMap(Effect.sleep(idleMillis), () =>
       this.waiting === 0 && !this.wasAwaited ? Effect.void : this.untilIdle
@@ -177,31 +200,28 @@ export class ChangeFeed {
       Effect.flatMap(
         Effect.exit(
           Effect.suspend(() => {
-            const { channel, engine, position: from } = this
-            return channel === undefined
-              ? Stream.runForEachArray(engine.backend.changes({ from, values: false }), (all) => this.onChanges(all))
-              : Stream.runForEach(engine.backend.signals!(channel, from), (signal) => this.onSignal(signal))
+            const changes = this.engine.backend.changes({
+              from: this.position,
+              ranges: this.ranges,
+              values: false,
+              onlyReadable: true
+            })
+            return Stream.runForEachArray(changes, (all) => this.onChanges(all))
           })
         ),
         (exit) => {
           const backoff = this.backoffMillis
           this.backoffMillis = Math.min(backoff * 2, maxRestartMillis)
           const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-          // The stream failed for a reason that may be permanent, such as a revoked token. The waiters would then hang
-          // without an error. So each waiter reads the store, and fails if that read is refused, too.
-          const checked = error?.endsWaits === true ? this.recheckWaiters() : Effect.void
+          // The stream failed for a reason that may last, such as a revoked token or a server's limit of streams. The
+          // waiters would then hang without an error. So each waiter reads the store, and fails if that read is refused, too.
+          const mayLast = error !== undefined && (error.endsWaits || error.reason._tag === "LimitExceeded")
+          const checked = mayLast ? this.recheckWaiters() : Effect.void
           return Effect.andThen(checked, Effect.sleep(backoff))
         }
       )
     )
   )
-
-  private onSignal({ keys, version }: Signal): Effect.Effect<void> {
-    this.backoffMillis = firstRestartMillis
-    if (keys === "unknown") this.skipTo(version)
-    else this.notifyWaiters(version, keys)
-    return this.afterChanges(keys === "unknown")
-  }
 
   private onChanges(changes: ReadonlyArray<Change>): Effect.Effect<void> {
     this.backoffMillis = firstRestartMillis
@@ -216,7 +236,8 @@ export class ChangeFeed {
         hasGap = true
       }
     }
-    return this.afterChanges(hasGap)
+    this.engine.changedVersion = Math.max(this.engine.changedVersion, this.position)
+    return hasGap ? this.recheckWaiters() : Effect.void
   }
 
   private notifyWaiters(version: Version, keys: ReadonlyArray<Key>): void {
@@ -224,11 +245,6 @@ export class ChangeFeed {
     this.position = version
     this.remember(version, keys)
     for (const key of keys) this.waiters.notify(version, key)
-  }
-
-  private afterChanges(hasGap: boolean): Effect.Effect<void> {
-    this.engine.changedVersion = Math.max(this.engine.changedVersion, this.position)
-    return hasGap ? this.recheckWaiters() : Effect.void
   }
 
   /**

@@ -14,7 +14,7 @@ import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
 import { commitJournalSync } from "./commitSync.ts"
 import { Evictor } from "./Evictor.ts"
-import { ChangeFeed } from "./ChangeFeed.ts"
+import { ChangeFeeds } from "./ChangeFeed.ts"
 import { LocalPriority } from "./LocalPriority.ts"
 import { GroupCommit } from "./GroupCommit.ts"
 import { SyncReader } from "./SyncReader.ts"
@@ -39,7 +39,7 @@ export class Engine extends StoreClient {
   readonly reader: SyncReader | AsyncReader
   /** `groupCommit` and `changeFeed` exist only for stores that answer asynchronously. */
   readonly groupCommit: GroupCommit | undefined = undefined
-  readonly changeFeed: ChangeFeed | undefined = undefined
+  readonly changeFeeds: ChangeFeeds | undefined = undefined
   /** Keys that `TxView.getUsuallyAbsent` has found absent. */
   readonly absentKeys: Set<Key> | undefined = undefined
   private isWatching = false
@@ -54,7 +54,7 @@ export class Engine extends StoreClient {
       this.absentKeys = new Set()
       this.groupCommit = new GroupCommit(this)
       this.reader = new AsyncReader(this, this.keyQueues, this.groupCommit)
-      this.changeFeed = new ChangeFeed(this, this.waiters, this.reader)
+      this.changeFeeds = new ChangeFeeds(this, this.waiters, this.reader)
       this.onForeignCommit = () => this.sharedPriority.startWatching()
     }
   }

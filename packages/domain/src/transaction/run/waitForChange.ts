@@ -90,7 +90,7 @@ const waitForReportedCommit = (
 /** Waits until the feed shows a change. Returns `false` if it doesn't remember all commits since the snapshot. */
 const untilTouched = (engine: Engine, attempt: Attempt): Effect.Effect<boolean, StoreError> =>
   Effect.callback<boolean, StoreError>((resume) => {
-    const changeFeed = engine.changeFeed!.feedFor(attempt.journal)
+    const changeFeed = engine.changeFeeds!.feedFor(attempt.journal)
     // The check and the registration are one step, so no change is missed between them.
     changeFeed.start(attempt.version)
     const isTouched = engine.isClosed || changeFeed.hasTouched(attempt, attempt.version)

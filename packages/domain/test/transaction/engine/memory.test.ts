@@ -45,10 +45,11 @@ it("an engine does not keep a queue for each key that ever had a conflict", () =
   ))
 
 it("an engine does not keep the keys of many large commits for those that wait", () =>
-  run(({ changeFeed }) =>
+  run(({ changeFeeds }) =>
     Effect.gen(function* () {
       yield* Effect.forkChild(Tx.transact(Effect.flatMap(raw.get("never"), (n) => Tx.check(n > 0))))
-      const feed = changeFeed!
+      // These keys are on no channel, so the waiter has the feed of all changes.
+      const feed = changeFeeds!.feedFor(new Journal())
       while (feed.position < 0) yield* Effect.sleep(1)
       const since = feed.position
       const hasTouched = () => feed.hasTouched({ journal: new Journal() }, since)

@@ -1,0 +1,17 @@
+/** Short names for notifications. Each user of the database may listen, and should not learn the names of tenants. Pure. */
+import { createHash } from "node:crypto"
+import type { Channel } from "@weft/domain/core/keys/Channels"
+
+const digits = 12
+
+/** The name of a store in a payload. */
+export const tagOf = (namespace: string): string =>
+  createHash("sha256").update(namespace).digest("hex").slice(0, digits)
+
+/** The same in SQL. */
+export const tagSql = (namespace: string): string =>
+  `left(encode(sha256(convert_to(${namespace}, 'UTF8')), 'hex'), ${digits})`
+
+/** The name for `LISTEN` of one channel of a store. */
+export const listenNameOf = (schema: string, namespace: string, channel: Channel): string =>
+  `weft_${tagOf(JSON.stringify([schema, namespace, channel]))}`

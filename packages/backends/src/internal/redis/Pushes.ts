@@ -1,0 +1,164 @@
+/**
+ * Tells a `ChangeReader` of the commits in Redis. The server pushes them on the channels that the process has subscribed to
+ * (`luaChanges.ts`), so following costs no call. For a user without these channels, one blocking call follows the whole log.
+ */
+import { createHash } from "node:crypto"
+import { setTimeout as sleep } from "node:timers/promises"
+import type { CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
+import type { Version } from "@weft/domain/core/commits/Version"
+import type { Interest, Listener } from "../shared/ChangeReader.ts"
+import { Reader } from "../shared/msgpack.ts"
+import type { Connection } from "./Connection.ts"
+import { hashDigits } from "./luaChanges.ts"
+import { readBatch } from "./readCodec.ts"
+import { failureOf, textOf } from "./redisError.ts"
+import type { Server } from "./Server.ts"
+
+/**
+ * After so long without a push, the follower reads the log, in milliseconds. Pushes can end without notice, in a failover
+ * or if the writer may not publish.
+ */
+export const quietMillis = 3000
+
+/** Backoff after a failed subscription, or a blocking read that has brought the follower no further, in milliseconds. */
+const retryMillis = 100
+
+/** How often blocking reads look whether the follower has its first version, in milliseconds. */
+const startMillis = 5
+
+/** Limits of a blocking read: the number of batches, and about their size in bytes. */
+const maxBatches = 64
+const readBytes = 1024 * 1024
+
+/** The end of the name of the channel that every subscriber needs. */
+const common = ""
+
+/** The end of the name of the channel for an interest. */
+export const nameOf = ({ channel, values }: Interest): string =>
+  `:${values ? "v" : "k"}${createHash("sha1").update(channel, "latin1").digest("hex").slice(0, hashDigits)}`
+
+/** Joins what several channels have of the same commits. A key may be on more than one, with or without its values. */
+const merge = (parts: ReadonlyArray<CommitRecord>): ReadonlyArray<CommitRecord> =>
+  [...Map.groupBy(parts, ({ version }) => version).values()]
+    .map((same) => {
+      const byKey = new Map<string, KeyChange>()
+      for (const change of same.flatMap(({ changes }) => changes))
+        if (!byKey.has(change.key) || (change.before ?? change.after) !== undefined) byKey.set(change.key, change)
+      return { ...same[0]!, changes: [...byKey.values()].sort((a, b) => (a.key < b.key ? -1 : 1)) }
+    })
+    .sort((a, b) => a.version - b.version)
+
+export class Pushes {
+  private readonly connection: Connection
+  private readonly server: Pick<Server, "history">
+  private readonly listener: Listener
+  /** The ends of the names of the channels whose subscription the server has confirmed. */
+  private readonly names = new Set<string>()
+  private leaveCommon: Promise<() => void> | undefined
+  /** The batch of which further messages will come. */
+  private open: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
+  private readonly quiet: NodeJS.Timeout
+  /** Whether a subscription is missing. A push would then claim that nothing else has changed. */
+  private isDeaf = false
+  private isBlocking = false
+  private isClosed = false
+  /** Called if the server denies blocking reads, too. */
+  private readonly onRefusal: (error: unknown) => void
+
+  constructor(
+    connection: Connection,
+    server: Pick<Server, "history">,
+    listener: Listener,
+    onRefusal: (error: unknown) => void
+  ) {
+    this.connection = connection
+    this.server = server
+    this.listener = listener
+    this.onRefusal = onRefusal
+    this.quiet = setInterval(listener.wake, quietMillis)
+  }
+
+  close(): void {
+    this.isClosed = true
+    clearInterval(this.quiet)
+    void this.leaveCommon?.then((leave) => leave())
+  }
+
+  /** Resolves once the listener hears of each later commit that meets the interest. Returns the function that ends this. */
+  async subscribe(interest: Interest): Promise<() => void> {
+    if (!this.connection.hasChannels) void this.followByBlocking()
+    if (this.isDeaf) return () => {}
+    const [, leave] = await Promise.all([(this.leaveCommon ??= this.join(common)), this.join(nameOf(interest))])
+    return leave
+  }
+
+  private async join(name: string): Promise<() => void> {
+    const leave = await this.connection
+      .subscribe(name, this.onMessage, () => this.listener.lose())
+      .catch(this.onFailure)
+    this.names.add(name)
+    return () => {
+      this.names.delete(name)
+      leave()
+      // The rest of the batch may have been on this channel.
+      this.miss(this.open?.version)
+    }
+  }
+
+  /** Streams go on without a subscription. They read the log, and try again with the next follower. */
+  private readonly onFailure = (error: unknown): (() => void) => {
+    this.isDeaf = true
+    if (/^(NOPERM|ERR)\b/.test(textOf(error))) void this.followByBlocking()
+    else setTimeout(() => this.listener.lose(), retryMillis).unref()
+    return () => {}
+  }
+
+  private readonly onMessage = (message: Buffer): void => {
+    if (this.isDeaf) return
+    // A message was unreadable, so nothing tells what is missing.
+    if (message.length === 0) return this.listener.lose()
+    const from = new Reader(message)
+    from.array()
+    const [history, unpublished, version] = [from.text(), from.number(), from.number()]
+    const later = Array.from({ length: from.array() }, () => from.text())
+    if (this.open?.version !== version) this.miss(this.open?.version)
+    if (from.isAtEnd || history !== this.server.history) return this.miss(version)
+    const { parts } = (this.open ??= { version, parts: [] })
+    parts.push(readBatch(from).records)
+    if (later.some((name) => this.names.has(name))) return
+    this.open = undefined
+    this.quiet.refresh()
+    this.listener.push(unpublished, version, parts.length === 1 ? parts[0]! : merge(parts.flat()))
+  }
+
+  /** Makes the follower read the commits up to a version from the log. */
+  private miss(version: Version | undefined): void {
+    this.open = undefined
+    if (version !== undefined) this.listener.push(version, version, [])
+  }
+
+  private async followByBlocking(): Promise<void> {
+    if (this.isBlocking) return
+    this.isBlocking = this.isDeaf = true
+    const { connection, listener } = this
+    // The first call reads one batch, because its size is unknown.
+    for (let count = 1; !this.isClosed;) {
+      const before = listener.version()
+      try {
+        const entries = before < 0 ? [] : await connection.awaitEntries(`${before}-1`, count)
+        for (const { value } of entries) {
+          const { history, records } = readBatch(new Reader(value))
+          if (history !== this.server.history || records.length === 0) listener.wake()
+          else listener.push(records[0]!.version - 1, records.at(-1)!.version, records)
+        }
+        const bytes = entries.reduce((sum, { value }) => sum + value.length, 0)
+        if (bytes > 0)
+          count = Math.max(1, Math.min(maxBatches, count * 2, Math.floor((readBytes * entries.length) / bytes)))
+        if (before >= 0 && (entries.length === 0 || listener.version() > before)) continue
+      } catch (error) {
+        if (failureOf(error) === "denied") return this.onRefusal(error)
+      }
+      await sleep(before < 0 ? startMillis : retryMillis, undefined, { ref: false })
+    }
+  }
+}

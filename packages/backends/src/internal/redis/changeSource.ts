@@ -1,0 +1,44 @@
+/** Connects a `ChangeReader` to a store in Redis. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { ChangeSource } from "../shared/ChangeReader.ts"
+import { type Connection, scriptOf } from "./Connection.ts"
+import { logScriptText } from "./luaChanges.ts"
+import { Pushes } from "./Pushes.ts"
+import { readLogPage, writeLogRequest } from "./readCodec.ts"
+import { failureOf, toStoreError } from "./redisError.ts"
+import { CallFailed, type Server } from "./Server.ts"
+
+const logScript = scriptOf(logScriptText)
+
+/** Backoff after a call has failed, in milliseconds. A server does not wait for the clock of a test. */
+const backOff = Effect.provideService(Effect.sleep(100), Clock.Clock, Clock.Clock.defaultValue())
+
+export const changeSource = (connection: Connection, server: Server, storeLabel: string): ChangeSource => {
+  const toError = (error: unknown): StoreError =>
+    error instanceof CallFailed ? error.error : toStoreError(storeLabel, failureOf(error), error)
+  return {
+    readLog: (from, interests) =>
+      Effect.tryPromise({
+        try: async (signal) => readLogPage(await server.call(logScript, writeLogRequest(from, interests), signal)),
+        catch: toError
+      }).pipe(Effect.tapError(() => backOff)),
+    listen: Effect.fnUntraced(function* (listener) {
+      const pushes = yield* Effect.acquireRelease(
+        Effect.sync(() => new Pushes(connection, server, listener, (error) => listener.lose(toError(error)))),
+        (pushes) => Effect.sync(() => pushes.close())
+      )
+      // The scope may close before the server has confirmed the subscription.
+      return (interest) =>
+        Effect.acquireRelease(
+          Effect.sync(() => pushes.subscribe(interest)),
+          (confirmed) => Effect.sync(() => void confirmed.then((leave) => leave()))
+        ).pipe(
+          Effect.flatMap((confirmed) => Effect.promise(() => confirmed)),
+          Effect.asVoid
+        )
+    }),
+    isTransient: (error) => error.reason._tag === "Unavailable" && error.isRetryable
+  }
+}

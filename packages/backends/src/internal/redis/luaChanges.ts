@@ -1,0 +1,186 @@
+/**
+ * The Lua that gives a process the changes that it has asked for: the part of the commit script that publishes them, and a
+ * script that reads them from the log.
+ *
+ * Each channel of the store (`core/keys/Channels.ts`) has two channels in Redis, one with values and one without. Their
+ * names are ARGV[2], ":v" or ":k", and a hash. The channel ARGV[2] itself has no commits, only the version now and then.
+ * ARGV[3] is the command that publishes.
+ *
+ * A message has two parts. The first is { history, unpublished, version, later }:
+ * - `unpublished`: the last version that a user without the right to publish has committed
+ * - `version`: that of the last commit of the batch
+ * - `later`: the ends of the names of the channels on which this batch is published next. So a subscriber of several
+ *   knows when it has all parts of a commit.
+ *
+ * The second part is a batch as in the stream `changes`. It is missing if it is too large.
+ */
+import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
+import { openLua } from "./luaOpen.ts"
+import { argument, maxUnpacked, meta, status } from "./scriptLayout.ts"
+
+/** Hexadecimal digits of the hash in the name of a channel. */
+export const hashDigits = 12
+
+/** Largest batch that the server pushes, in bytes. Subscribers read a larger one from the log. */
+const maxPushedBytes = 64 * 1024
+
+/** Each message lists the later ones. Beyond so many, a last one on the channel of all subscribers ends the batch instead. */
+const maxListedChannels = 16
+
+/** A page of the log ends with the batch that reaches one of these limits. Unread replies count against the server's memory. */
+const maxPage = { scannedCommits: 4096, commits: 1024, bytes: 1024 * 1024 }
+
+/** Entries of the stream `touched` that the script loads at once. */
+const entriesPerCall = 64
+
+/** A commit in the stream `changes` has version, client, sequence and time, and then key, before and after of each change. */
+export const recordHeader = 4
+export const changeElements = 3
+
+/** Bytes as escapes in a string of Lua. */
+const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
+
+const channelsLua = String.raw`
+-- The channels of a key besides '', as in Channels.ts. Each may be false.
+local function channelsOf(k)
+  local first = find(k, '\0', 1, true)
+  local second = false
+  if first then
+    local a, b = byte(k, first + 1, first + 2)
+    if a ~= ${typeBytes.null} and a ~= ${typeBytes.false} then b = byte(k) == ${typeBytes.null} and a end
+    second = b == ${typeBytes.string} and find(k, '\0', first + 1, true)
+  end
+  local isSignal = #k > ${signalBytes} and find(k, '${luaBytes(signalMarker)}', -${signalBytes}, true) == #k - ${signalBytes - 1}
+  return first and sub(k, 1, first) or false, second and sub(k, 1, second) or false, isSignal and sub(k, -${signalBytes})
+end
+-- Adds the change at record[j] to a list of commits.
+local function addChange(list, record, j, hasValues)
+  local last = list[#list]
+  if not last or last[1] ~= record[1] then
+    last = { unpack(record, 1, ${recordHeader}) }
+    list[#list + 1] = last
+  end
+  local n = #last
+  last[n + 1], last[n + 2], last[n + 3] = record[j], hasValues and record[j + 1], hasValues and record[j + 2]
+end
+`
+
+/** Publishes a batch, and sets `unpublished`. Comes after the batch is written. */
+export const publishLua = String.raw`
+local unpublished = isNewHistory and versionBefore or ${meta.unpublished}
+if ARGV[2] and (isNewHistory or version > versionBefore) then
+${channelsLua}
+  -- Each channel of the batch has two names, at 2 * i - 1 and 2 * i.
+  local indexOf, names = {}, {}
+  local function addChannel(channel)
+    if not channel or indexOf[channel] then return end
+    local hash, n = sub(redis.sha1hex(channel), 1, ${hashDigits}), #names
+    names[n + 1], names[n + 2], indexOf[channel] = ARGV[2] .. ':k' .. hash, ARGV[2] .. ':v' .. hash, n / 2 + 1
+  end
+  addChannel('')
+  for j = 1, #changed do
+    local whole, part, signal = channelsOf(changed[j])
+    addChannel(whole)
+    addChannel(part)
+    addChannel(signal)
+  end
+  -- If the server does not tell which channels have subscribers, the script publishes on all.
+  local counts = #names < ${maxUnpacked} and redis.pcall('PUBSUB', ARGV[3] == 'PUBLISH' and 'NUMSUB' or 'SHARDNUMSUB', unpack(names)) or {}
+  local lists, followed, ends = {}, {}, {}
+  for i = 1, #names do
+    if counts[2 * i] ~= 0 then lists[i], followed[#followed + 1], ends[#ends + 1] = {}, i, sub(names[i], #ARGV[2] + 1) end
+  end
+  if #followed > (lists[2] and 1 or 0) then
+    local function report(channel, record, j)
+      local i = channel and 2 * indexOf[channel]
+      if i and lists[i - 1] then addChange(lists[i - 1], record, j, false) end
+      if i and i > 2 and lists[i] then addChange(lists[i], record, j, true) end
+    end
+    for _, record in ipairs(records) do
+      for j = ${recordHeader + 1}, #record, ${changeElements} do
+        local whole, part, signal = channelsOf(record[j])
+        report('', record, j)
+        report(whole, record, j)
+        report(part, record, j)
+        report(signal, record, j)
+      end
+    end
+  end
+  -- A subscriber whose channels are quiet must learn the version before the log forgets the last one that it knows.
+  local step = math.ceil(RECENT_COMMITS / 4)
+  local isLong = #followed > ${maxListedChannels}
+  local tellsAll = isLong or isNewHistory or halfVersion == version or floor(version / step) > floor(versionBefore / step)
+  if tellsAll then ends[#ends + 1] = '' end
+  local function publish(name, later, batch)
+    local message = mpack({ history, unpublished, version, later }) .. (#batch <= ${maxPushedBytes} and batch or '')
+    if type(redis.pcall(ARGV[3], name, message)) == 'table' then unpublished = version end
+  end
+  for n, i in ipairs(followed) do
+    -- The second channel has all keys with their values.
+    publish(names[i], isLong and { '' } or { unpack(ends, n + 1) }, i == 2 and entry or mpack({ history, lists[i] }))
+  end
+  if tellsAll then publish(ARGV[2], {}, mpack({ history, {} })) end
+end
+`
+
+/**
+ * Reads one page of the log. Writes nothing.
+ *
+ * Arguments: those of `luaOpen.ts`. The `payload` is { from, channel, hasValues, channel, hasValues, ... }.
+ * Response: status, time, server, history, version, kept, and the version at which the page ends. Batches follow.
+ */
+export const logScriptText = `${openLua}${String.raw`
+if isNewHistory then return mpack({ ${status.closed}, now, server }) end
+${channelsLua}
+local history, version, kept, payload = ${meta.history}, ${meta.version}, ${meta.kept}, ${argument.payload}
+local from, wanted, withValues = payload[1], {}, {}
+for j = 2, #payload, 2 do
+  wanted[payload[j]] = true
+  if payload[j + 1] then withValues[payload[j]] = true end
+end
+local function isOn(channels, k)
+  if channels[''] then return true end
+  local whole, part, signal = channelsOf(k)
+  return channels[whole] or channels[part] or channels[signal] or false
+end
+local function isWanted(touched)
+  for _, commit in ipairs(touched) do
+    for j = 2, #commit do if isOn(wanted, commit[j]) then return true end end
+  end
+  return false
+end
+local function wantedPart(entry)
+  if withValues[''] then return entry end
+  local list = {}
+  for _, record in ipairs(munpack(entry)[2]) do
+    for j = ${recordHeader + 1}, #record, ${changeElements} do
+      if isOn(wanted, record[j]) then addChange(list, record, j, isOn(withValues, record[j])) end
+    end
+  end
+  return mpack({ history, list })
+end
+local upTo, batches, commits, bytes, isFull = from, {}, 0, 0, false
+while from >= kept and upTo < version and not isFull do
+  local entries = call('XRANGE', TOUCHED, format('%.0f', upTo + 1), '+', 'COUNT', ${entriesPerCall})
+  -- Somebody has removed entries. They count as forgotten.
+  if #entries == 0 then kept = version end
+  for _, e in ipairs(entries) do
+    local touched = munpack(e[2][2])
+    local isNext = #touched > 0 and touched[1][1] <= upTo + 1
+    local found = isNext and isWanted(touched) and call('XRANGE', CHANGES, e[1], e[1])
+    if not isNext or (found and #found == 0) then
+      kept = version
+      break
+    end
+    if found then
+      batches[#batches + 1] = wantedPart(found[1][2][2])
+      commits, bytes = commits + #touched, bytes + #found[1][2][2]
+    end
+    upTo = touched[#touched][1]
+    isFull = upTo - from >= ${maxPage.scannedCommits} or commits >= ${maxPage.commits} or bytes >= ${maxPage.bytes}
+    if isFull then break end
+  end
+end
+return mpack({ ${status.done}, now, server, history, version, kept, upTo }) .. table.concat(batches)
+`}`

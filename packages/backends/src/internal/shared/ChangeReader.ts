@@ -1,0 +1,277 @@
+/**
+ * Streams the changes of a store on another machine, which sends this process only the channels that its streams need
+ * (`core/keys/Channels.ts`).
+ *
+ * A stream first subscribes to its channels, and then reads the log by itself until it has caught up. So no commit falls
+ * between the two. From there on, one `Follower` serves all streams from memory. If the follower may have missed something
+ * that it can't read again, it ends. Each stream then begins anew at its own position, and reports a gap if there is one.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as RcMap from "effect/RcMap"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import type { Change, ChangesRequest, CommitRecord } from "@weft/domain/core/commits/Commit"
+import { epochOf, type Version } from "@weft/domain/core/commits/Version"
+import { type Channel, channelOf, everything } from "@weft/domain/core/keys/Channels"
+import { feed, select } from "@weft/domain/core/machine/MachineReads"
+import { WaitingStreams } from "@weft/domain/core/machine/WaitingStreams"
+import { closedError } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { SparseLog } from "./SparseLog.ts"
+
+/** A subscription outlasts its last stream by this time, in milliseconds. The next stream may then need no call. */
+const lingerMillis = 1000
+
+/** The keys of a channel, with or without their values. */
+export interface Interest {
+  readonly channel: Channel
+  readonly values: boolean
+}
+
+/** The commits after a version, up to `upTo`, as far as they meet some interests. */
+export interface LogPage {
+  /** The version of the store. */
+  readonly version: Version
+  /** The log has every commit after this version. */
+  readonly logStart: Version
+  readonly upTo: Version
+  readonly records: ReadonlyArray<CommitRecord>
+}
+
+/** What a store tells about new commits. */
+export interface Listener {
+  /** The version that the follower has reached. -1 until a stream has read the log. */
+  readonly version: () => Version
+  /** Makes the follower read the log. */
+  readonly wake: () => void
+  /**
+   * Hands over commits, which saves that read. `records` must have all that meet a confirmed subscription, after the
+   * version `after` and up to `upTo`.
+   */
+  readonly push: (after: Version, upTo: Version, records: ReadonlyArray<CommitRecord>) => void
+  /** Ends the follower, because its subscriptions are lost. With an error, its streams fail instead of beginning anew. */
+  readonly lose: (error?: StoreError) => void
+}
+
+/** Tells the listener of the commits that meet an interest, until the scope closes. */
+export type Subscribe = (interest: Interest) => Effect.Effect<void, never, Scope.Scope>
+
+export interface ChangeSource {
+  readonly readLog: (from: Version, interests: ReadonlyArray<Interest>) => Effect.Effect<LogPage, StoreError>
+  /**
+   * Runs while the store has streams. Whatever the interests, the listener must hear of a new epoch, and of the store's
+   * version before the log has forgotten the last one that it has heard of.
+   */
+  readonly listen: (listener: Listener) => Effect.Effect<Subscribe, never, Scope.Scope>
+  /** Whether a stream that has started goes on after an error. The source must back off by itself. */
+  readonly isTransient: (error: StoreError) => boolean
+}
+
+interface Subscription extends Interest {
+  /** The follower has what meets this interest after this version. */
+  since: Version
+}
+
+/** Where a stream is. */
+interface Cursor {
+  readonly request: ChangesRequest
+  from: Version
+  hasStarted: boolean
+}
+
+const nameOf = ({ channel, values }: Interest): string => `${values ? "v" : "k"}${channel}`
+
+const interestOf = (name: string): Interest => ({ channel: name.slice(1), values: name.startsWith("v") })
+
+const interestsOf = ({ progress, ranges = [], values }: ChangesRequest): ReadonlyArray<Interest> => [
+  ...[...new Set(ranges.length === 0 ? [everything] : ranges.map(channelOf))].map((channel) => ({ channel, values })),
+  // Only the channel of all keys has each version.
+  ...(progress === true && ranges.length > 0 ? [{ channel: everything, values: false }] : [])
+]
+
+/** Whether the log has the commits after a version. */
+const continues = ({ logStart, version }: LogPage, from: Version): boolean => from >= logStart && from <= version
+
+/** Returns what a stream wants of a page. */
+const changesOf = (page: LogPage, { from, request }: Cursor): ReadonlyArray<Change> => {
+  const { records, upTo, version: to } = page
+  if (!continues(page, from))
+    return [{ _tag: "Gap", from, to, reason: from > to || epochOf(from) !== epochOf(to) ? "epoch" : "trimmed" }]
+  const found = records.flatMap((record) => (record.version > from ? (select(record, request) ?? []) : []))
+  return (found.at(-1)?.version ?? from) === upTo ? found : [...found, { _tag: "Progress", version: upTo }]
+}
+
+class Follower implements Listener {
+  readonly subscriptions = new Set<Subscription>()
+  private readonly source: ChangeSource
+  private readonly onLost: () => void
+  /** `undefined` until a stream has read the log. */
+  private log: SparseLog | undefined
+  /** The highest version that a page has named. A stream above it may come from another history. */
+  private storeVersion: Version = -1
+  /** The end of the last push that could not be used. No later one is complete until the log has reached it. */
+  private missedUpTo: Version = -1
+  private readonly waiting = new WaitingStreams()
+  private readonly hasLog = Latch.makeUnsafe()
+  private readonly isBehind = Latch.makeUnsafe()
+  private isLost = false
+  private error: StoreError | undefined
+
+  constructor(source: ChangeSource, onLost: () => void) {
+    this.source = source
+    this.onLost = onLost
+  }
+
+  readonly version = (): Version => this.log?.version ?? -1
+
+  readonly wake = (): void => void this.isBehind.openUnsafe()
+
+  readonly push: Listener["push"] = (after, upTo, records) => {
+    const { log } = this
+    if (log !== undefined && Math.max(after, this.missedUpTo) <= log.version) return this.add(log, records, upTo)
+    this.missedUpTo = Math.max(this.missedUpTo, upTo)
+    this.wake()
+  }
+
+  readonly lose = (error?: StoreError): void => {
+    if (this.isLost) return
+    this.error = error
+    this.isLost = true
+    this.onLost()
+    this.waiting.wakeAll()
+  }
+
+  /** Returns the next part of a stream, and waits until there is one. Returns nothing once the follower has ended. */
+  next(cursor: Cursor, own: ReadonlyArray<Subscription>): Effect.Effect<ReadonlyArray<Change>, StoreError> {
+    return Effect.suspend(() => {
+      const { log } = this
+      const { from, request } = cursor
+      if (this.isLost) return this.error === undefined ? Effect.succeed([]) : Effect.fail(this.error)
+      const isKnown = log !== undefined && (log.remembers(from) || (from > log.version && from <= this.storeVersion))
+      if (!isKnown || own.some(({ since }) => from < since)) {
+        return Effect.flatMap(this.source.readLog(from, own), (page) => {
+          this.begin(own, page)
+          cursor.hasStarted = true
+          const found = changesOf(page, cursor)
+          return found.length > 0 ? Effect.succeed(found) : this.next(cursor, own)
+        })
+      }
+      cursor.hasStarted = true
+      const found = from < log.version ? feed(log, request, from).elements : []
+      return found.length > 0 ? Effect.succeed(found) : Effect.andThen(this.wait(log, cursor), this.next(cursor, own))
+    })
+  }
+
+  /** Called with a page that was read after these subscriptions were made. */
+  private begin(own: ReadonlyArray<Subscription>, page: LogPage): void {
+    const log = (this.log ??= new SparseLog(page.version))
+    this.storeVersion = Math.max(this.storeVersion, page.version)
+    for (const each of own) if (each.since === Infinity) each.since = Math.max(page.version, log.version)
+    this.hasLog.openUnsafe()
+    if (epochOf(page.version) !== epochOf(log.version)) this.wake()
+  }
+
+  /** Waits until the log has a commit for a stream, and moves its cursor over those before it. */
+  private wait(log: SparseLog, cursor: Cursor): Effect.Effect<void> {
+    return Effect.callback((resume) => {
+      // Other fibers may have run since the caller has looked.
+      if (cursor.from < log.version || this.isLost) return resume(Effect.void)
+      const remove = this.waiting.add(log.version, cursor.request, (from) => {
+        cursor.from = Math.max(cursor.from, from)
+        resume(Effect.void)
+      })
+      return Effect.sync(remove)
+    })
+  }
+
+  /** Waits until the store may have new commits, and reads one page of them. */
+  readonly follow: Effect.Effect<void> = Effect.flatMap(Effect.andThen(this.hasLog.await, this.isBehind.await), () => {
+    if (this.isLost) return Effect.never
+    this.isBehind.closeUnsafe()
+    const log = this.log!
+    const { version: from } = log
+    const asked = new Set(this.subscriptions)
+    return Effect.match(this.source.readLog(from, [...asked]), {
+      // Each stream then reads by itself, and reports the error.
+      onFailure: () => this.lose(),
+      onSuccess: (page) => {
+        if (!continues(page, from)) return this.lose()
+        for (const each of this.subscriptions) if (!asked.has(each)) each.since = Math.max(each.since, page.upTo)
+        this.add(log, page.records, page.upTo)
+        if (log.version < page.version) this.wake()
+      }
+    })
+  })
+
+  private add(log: SparseLog, records: ReadonlyArray<CommitRecord>, upTo: Version): void {
+    if (this.isLost || upTo <= log.version) return
+    log.add(records, upTo)
+    this.waiting.notify(log)
+    log.trim()
+  }
+}
+
+const start = Effect.fnUntraced(function* (source: ChangeSource, onLost: () => void) {
+  const follower = new Follower(source, onLost)
+  yield* Effect.addFinalizer(() => Effect.sync(() => follower.lose()))
+  const subscribe = yield* source.listen(follower)
+  yield* Effect.forkScoped(Effect.forever(follower.follow))
+  const subscriptions = yield* RcMap.make({
+    idleTimeToLive: lingerMillis,
+    lookup: Effect.fnUntraced(function* (name: string) {
+      const subscription: Subscription = { ...interestOf(name), since: Infinity }
+      yield* subscribe(subscription)
+      yield* Effect.addFinalizer(() => Effect.sync(() => follower.subscriptions.delete(subscription)))
+      follower.subscriptions.add(subscription)
+      return subscription
+    })
+  })
+  return { follower, subscriptions }
+})
+
+/** Returns the `changes` of a `Backend`. A store without streams has no fiber and keeps no commits. */
+export const make = Effect.fnUntraced(function* (
+  source: ChangeSource
+): Effect.fn.Return<(request: ChangesRequest) => Stream.Stream<Change, StoreError>, never, Scope.Scope> {
+  let isClosed = false
+  // A follower that has ended stays until its streams have left. New ones get the next.
+  let generation = 0
+  const followers = yield* RcMap.make({
+    idleTimeToLive: lingerMillis,
+    lookup: (own: number) => start(source, () => void (generation = Math.max(generation, own + 1)))
+  })
+  yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
+
+  const join = Effect.fnUntraced(function* (cursor: Cursor) {
+    if (isClosed) return yield* Effect.fail(closedError())
+    const { follower, subscriptions } = yield* RcMap.get(followers, generation)
+    const own = yield* Effect.forEach(interestsOf(cursor.request), (each) => RcMap.get(subscriptions, nameOf(each)), {
+      concurrency: "unbounded"
+    })
+    return Effect.flatMap(follower.next(cursor, own), ([first, ...rest]) => {
+      if (first === undefined) return Cause.done()
+      const last = rest.at(-1) ?? first
+      cursor.from = last._tag === "Gap" ? last.to : last.version
+      return Effect.succeed([first, ...rest] as const)
+    })
+  })
+
+  return (request) =>
+    Stream.suspend(() => {
+      const cursor: Cursor = { request, from: request.from, hasStarted: false }
+      // Closing the store interrupts a stream that is subscribing.
+      const joined = Effect.catchCause(join(cursor), (cause) =>
+        isClosed ? Effect.fail(closedError()) : Effect.failCause(cause)
+      )
+      return Stream.fromPull(joined).pipe(
+        Stream.scoped,
+        Stream.catchIf(
+          (error) => cursor.hasStarted && !isClosed && source.isTransient(error),
+          () => Stream.empty
+        ),
+        Stream.forever
+      )
+    })
+})

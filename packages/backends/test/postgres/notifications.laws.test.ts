@@ -1,0 +1,57 @@
+/** Which notifications a commit sends. A poll would find the commit, too, so the laws of streams don't show that. */
+import * as PgConnection from "@effect/sql-pg/PgConnection"
+import { assert, it } from "@effect/vitest"
+import { Effect, Queue, Redacted, Stream } from "effect"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { until } from "@weft/domain/testing/until"
+import { listenNameOf, tagOf } from "../../src/internal/postgres/tags.ts"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { Client } from "../redis/support.ts"
+import { onPostgres } from "../services/onPostgres.ts"
+
+const [mails, users] = [encode(["mails"]), encode(["users"])]
+const namespace = "t\u00e9nant"
+
+onPostgres("notifications", ({ fresh }) => {
+  it.live(
+    "a stream hears of commits on its channels without a poll, also of those that it begins to follow later",
+    () =>
+      Effect.gen(function* () {
+        const options = { ...fresh(), namespace }
+        const writer = new Client(yield* PostgresBackend.make(options))
+        const reader = yield* PostgresBackend.make({ ...options, pollMillis: 3_600_000 })
+        for (const start of [mails, users]) {
+          const ranges = [{ start, end: prefixEnd(start) }]
+          const commits = yield* reader.changes({ from: yield* writer.version, ranges, values: false }).pipe(
+            Stream.filter((change) => change._tag !== "Progress"),
+            Stream.toQueue({ capacity: "unbounded" })
+          )
+          for (let i = 0; i < 5; i++) {
+            yield* writer.set(start, `${i}`)
+            assert.include(yield* Queue.take(commits), { version: yield* writer.version })
+          }
+        }
+      })
+  )
+
+  it.live.each([
+    { limits: { recentCommits: 40 }, bytes: 1 },
+    { recentBytes: 40_000, bytes: 500 }
+  ])("other channels hear nothing, but all listeners hear of each quarter of the log: %o", ({ bytes, ...limits }) =>
+    Effect.gen(function* () {
+      const options = { ...fresh(), namespace, ...limits }
+      const writer = new Client(yield* PostgresBackend.make(options))
+      const connection = yield* (yield* PgConnection.make({ url: Redacted.make(options.url) })).pin
+      const all = yield* connection.listen(options.schema)
+      const ofUsers = yield* connection.listen(listenNameOf(options.schema, namespace, users))
+      for (let i = 0; i < 40; i++) yield* writer.set(mails, "x".repeat(bytes))
+      yield* writer.set(users, "")
+      assert.strictEqual((yield* Queue.take(ofUsers)).payload, `${tagOf(namespace)}:${yield* writer.version}`)
+      yield* until(() => Queue.sizeUnsafe(all) >= 3)
+      const heard = yield* Queue.takeAll(all)
+      assert.isAtMost(heard.length, 6)
+      for (const { payload } of heard) assert.strictEqual(payload.split(":")[0], tagOf(namespace))
+    })
+  )
+})

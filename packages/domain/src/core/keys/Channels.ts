@@ -1,0 +1,83 @@
+/**
+ * Divides the keys of a store into channels, so that a process can ask for the changes that concern it. The channels of a
+ * key follow from its bytes. So a store needs no list of who wants what, and an interest ends with its subscription.
+ *
+ * | channel | has | example |
+ * |---|---|---|
+ * | `everything` | all keys | |
+ * | a key up to its first zero byte | a collection, or a kind of Weft's own cells | `("mails")`, `(null, "lock")` |
+ * | up to the end of the next string, if that names a part | a part of these | `("mails", false, "delayed")`, `(null, "lock", "tree")` |
+ * | the last part of a signal (`Signals.ts`) | the keys that end with it | the cells of one idle worker |
+ *
+ * A string names a part if it follows `null`, `false`, or the kind of one of Weft's own cells. Users' keys follow `true`.
+ *
+ * The Lua scripts of Redis and the SQL of PostgreSQL have copies of `channelsOf`. The laws of changes compare them.
+ */
+import type { FollowedRange } from "../commits/Commit.ts"
+import { type Key, prefixEnd } from "./Key.ts"
+import { typeBytes } from "./KeyCodec.ts"
+import { signalOf } from "./Signals.ts"
+
+/** What all keys of a channel begin with, or the signal that they end with. */
+export type Channel = string
+
+/** The channel of all keys. */
+export const everything: Channel = ""
+
+/** Returns the narrowest channel that a key begins with. */
+export const prefixOf = (key: Key): Channel => {
+  const first = key.indexOf("\0") + 1
+  const next = key.charCodeAt(first)
+  const isMarked = next === typeBytes.null || next === typeBytes.false
+  const mayHaveName = isMarked || key.charCodeAt(0) === typeBytes.null
+  const hasNamedPart = mayHaveName && key.charCodeAt(isMarked ? first + 1 : first) === typeBytes.string
+  return key.slice(0, (hasNamedPart && key.indexOf("\0", first) + 1) || first)
+}
+
+/** Returns the channels that a key begins with, the widest first. */
+export const prefixesOf = (key: Key): ReadonlyArray<Channel> => {
+  const narrowest = prefixOf(key)
+  const first = key.indexOf("\0") + 1
+  if (first === 0) return [everything]
+  return first === narrowest.length ? [everything, narrowest] : [everything, key.slice(0, first), narrowest]
+}
+
+/** Returns all channels on which a change of a key is reported. */
+export const channelsOf = (key: Key): ReadonlyArray<Channel> => {
+  const signal = signalOf(key)
+  return signal === undefined ? prefixesOf(key) : [...prefixesOf(key), signal]
+}
+
+/** Returns the narrowest channel that has all keys of a range. */
+export const channelOf = ({ end, start, suffix = "" }: FollowedRange): Channel =>
+  signalOf(suffix) ?? prefixesOf(start).findLast((prefix) => end <= prefixEnd(prefix)) ?? everything
+
+/** Whether a stream that follows a range wants a key. */
+export const isFollowed = ({ end, start, suffix }: FollowedRange, key: Key): boolean =>
+  start <= key && key < end && (suffix === undefined || key.endsWith(suffix))
+
+/**
+ * Widens keys and ranges to whole channels, in a fixed order. The next wait of a transaction mostly has other keys but the
+ * same channels, so it needs no new stream. Returns `undefined` if only `everything` has them all.
+ */
+export const widen = (
+  keys: ReadonlyArray<Key>,
+  ranges: ReadonlyArray<FollowedRange>
+): ReadonlyArray<FollowedRange> | undefined => {
+  const prefixes = new Set(ranges.map(({ end, start }) => channelOf({ start, end })))
+  const signals = new Map<string, FollowedRange>()
+  for (const key of keys) {
+    const suffix = signalOf(key)
+    if (suffix === undefined) prefixes.add(prefixOf(key))
+    else {
+      const start = prefixesOf(key)[1]!
+      signals.set(start + suffix, { start, end: prefixEnd(start), suffix })
+    }
+  }
+  if (prefixes.has(everything)) return undefined
+  const widest = [...prefixes].filter((prefix) => prefixesOf(prefix).every((p) => p === prefix || !prefixes.has(p)))
+  return [
+    ...widest.sort().map((start) => ({ start, end: prefixEnd(start) })),
+    ...[...signals.keys()].sort().flatMap((name) => (prefixes.has(signals.get(name)!.start) ? [] : signals.get(name)!))
+  ]
+}

@@ -1,0 +1,138 @@
+/** What a process receives of the work of others, on each store that is reached over a network. */
+import * as net from "node:net"
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Effect, Layer, Option, Queue, Schema, type Scope, Stream } from "effect"
+import * as PostgresBackend from "@weft/backends/PostgresBackend"
+import * as RedisBackend from "@weft/backends/RedisBackend"
+import { type Backend, DJobs, DMap, Store, Tx } from "@weft/domain"
+import * as RemoteStore from "@weft/server/RemoteStore"
+import { onPgBouncer, onPostgres, type OnPostgres } from "../packages/backends/test/services/onPostgres.ts"
+import { onRedis } from "../packages/backends/test/services/onRedis.ts"
+import { serve } from "../packages/server/test/support/served.ts"
+
+/** An empty store: its address, and how a process opens it by any address. */
+interface Place {
+  readonly url: string
+  readonly layer: (url: string) => Layer.Layer<Backend, unknown>
+}
+
+/** Starts a process with connections of its own. `received` has all that the store has sent it, as latin1. */
+const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place) {
+  const address = new URL(url)
+  const port = Number(address.port)
+  const sockets = new Set<net.Socket>()
+  const line = { received: "", cut: () => sockets.forEach((socket) => socket.destroy()) }
+  const proxy = net.createServer({ noDelay: true }, (client) => {
+    const server = net.connect({ port, host: "127.0.0.1", noDelay: true })
+    sockets.add(client)
+    for (const socket of [client, server])
+      socket.on("error", () => {}).on("close", () => [client, server].forEach((each) => each.destroy()))
+    server.on("data", (bytes) => (line.received += bytes.toString("latin1")))
+    client.pipe(server).pipe(client)
+  })
+  yield* Effect.acquireRelease(
+    Effect.callback<void>((resume) => void proxy.listen(0, "127.0.0.1", () => resume(Effect.void))),
+    () => Effect.sync(() => proxy.close())
+  )
+  // A server on TCP has an address with a port.
+  address.port = String((proxy.address() as net.AddressInfo).port)
+  const context = yield* Layer.build(Store.layer(layer(address.href)))
+  const { stats } = Context.get(context, Store).engine
+  return Object.assign(line, { stats, run: Effect.provideContext(context) })
+})
+
+const count = (text: string, part: string): number => text.split(part).length - 1
+
+const flags = DMap.make("flags", { key: Schema.String, value: Schema.String })
+const foreign = DMap.make("foreign", { key: Schema.Int, value: Schema.String })
+const mails = DJobs.make("mails", { value: Schema.Int })
+
+/** Makes so many commits, 100 at a time. */
+const writeForeign = (commits: number) =>
+  Effect.forEach(Array(commits).keys(), (i) => foreign.set(i % 1000, "x".repeat(100)), {
+    concurrency: 100,
+    discard: true
+  })
+
+const toQueue = Stream.toQueue({ capacity: "unbounded" })
+
+const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = false): void => {
+  it.live("a live query, a change stream and an idle worker get nothing of another collection, and miss nothing", () =>
+    Effect.gen(function* () {
+      const shared = yield* place
+      const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
+      const { version } = yield* writer.run(Tx.versioned(flags.set("step", "0")))
+      const results = yield* reader.run(toQueue(Tx.live(flags.get("step"))))
+      const changes = yield* reader.run(toQueue(flags.changes({ from: version })))
+      assert.deepStrictEqual(yield* Queue.take(results), Option.some("0"))
+      const step = Effect.fnUntraced(function* (value: string) {
+        yield* writer.run(flags.set("step", value))
+        assert.deepStrictEqual(yield* Queue.take(results), Option.some(value))
+        assert.include(yield* Queue.take(changes), { _tag: "Updated", value })
+      })
+      yield* step("1")
+      const worker = yield* openProcess(shared)
+      const ran = yield* Queue.unbounded<number>()
+      yield* Effect.forkScoped(worker.run(mails.worker((n) => Queue.offer(ran, n))))
+      yield* writer.run(mails.add(1))
+      yield* Queue.take(ran)
+
+      // More than the log keeps.
+      const commits = 10_000
+      reader.received = ""
+      yield* writer.run(writeForeign(commits))
+      assert.notInclude(reader.received, "foreign")
+      // Polls cost bytes for each second, however many commits it has.
+      if (!isPolled) assert.isAtMost(reader.received.length / commits, 5)
+      yield* step("2")
+      assert.notInclude(worker.received, "xxxxx")
+
+      reader.cut()
+      worker.cut()
+      yield* step("3")
+      yield* writer.run(mails.add(2))
+      assert.strictEqual(yield* Queue.take(ran), 2)
+    })
+  )
+
+  it.live("a live query gets no values of its own collection but those that it reads", () =>
+    Effect.gen(function* () {
+      const shared = yield* place
+      const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
+      const results = yield* reader.run(toQueue(Tx.live(flags.get("step"))))
+      yield* Queue.take(results)
+      for (const value of ["first", "second"]) {
+        yield* writer.run(Effect.andThen(flags.set("other", "unwanted"), flags.set("step", value)))
+        assert.deepStrictEqual(yield* Queue.take(results), Option.some(value))
+      }
+      assert.strictEqual(count(reader.received, "unwanted"), 0)
+    })
+  )
+}
+
+const onPostgresAt = ({ fresh }: OnPostgres, isPooled: boolean) =>
+  Effect.sync((): Place => {
+    const { schema, url } = fresh()
+    return { url, layer: (at) => PostgresBackend.layer({ url: at, schema, ...(isPooled && { pollMillis: 10 }) }) }
+  })
+
+onRedis("bystanders on Redis", ({ fresh }) =>
+  register(
+    Effect.sync(() => {
+      const { namespace, url } = fresh()
+      return { url, layer: (at) => RedisBackend.layer({ url: at, namespace }) }
+    })
+  )
+)
+
+onPostgres("bystanders on PostgreSQL", (on) => register(onPostgresAt(on, false)))
+
+onPgBouncer("bystanders behind PgBouncer", (on) => register(onPostgresAt(on, true), true))
+
+describe("bystanders on a server", () =>
+  register(
+    Effect.map(serve({ maxQueueMillis: 600_000 }), (port) => ({
+      url: `weft://127.0.0.1:${port}`,
+      layer: (url) => RemoteStore.layer({ url })
+    }))
+  ))
