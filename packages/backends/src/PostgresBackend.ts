@@ -32,6 +32,7 @@ import * as Server from "./internal/postgres/Server.ts"
 import { driverUrl, postgresFromText, PostgresSettings, SchemaName } from "./internal/postgres/settings.ts"
 import { makeStoreInDatabase } from "./internal/postgres/withSql/commitOn.ts"
 import { inTime } from "./internal/postgres/withSql/inTime.ts"
+import { isSqlId, sqlOutcome } from "./internal/postgres/withSql/sqlIds.ts"
 import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
@@ -190,7 +191,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     read,
     commit,
     changes,
-    outcome: (id) => outcome(commit, id),
+    outcome: (id) => (isSqlId(id) ? store.whileOpen(sqlOutcome({ store, server, label }, id)) : outcome(commit, id)),
     raiseEpoch: store.raiseEpoch,
     recentKeys: cache.recentKeys,
     readCache: cache,

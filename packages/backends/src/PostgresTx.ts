@@ -45,7 +45,8 @@ export interface Options extends Tx.Options {
  *
  * - Conflicts: as `Tx.transact`, and those of your SQL.
  * - Cost: as many round trips as `sql.withTransaction`, and those for what the body reads from the store. The commit
- *   takes the store's lock for one sync, so these transactions don't share syncs with each other.
+ *   takes the store's lock for one sync, so these transactions don't share syncs with each other. One that neither reads
+ *   nor writes the store takes no lock, and one more round trip.
  *
  * @example
  * ```ts run postgres

@@ -9,6 +9,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
+import { ask, untilRow } from "../operations/support.ts"
 import { clientLayer, makeTable, names, placeAt, startProxy, untilAllEnded } from "./support.ts"
 
 onPostgres("PostgresTx with faults", (on) => {
@@ -133,6 +134,36 @@ onPostgres("PostgresTx with faults", (on) => {
     yield* untilAllEnded(on.server())
     for (const side of yield* t.written) assert.sameMembers([...side], hooks)
   })
+
+  test("with only SQL, it succeeds if only the response is lost", function* (t) {
+    t.proxy.faults.push("unanswered")
+    yield* PostgresTx.transact(Effect.andThen(t.insert("a"), Tx.onCommit(Effect.sync(() => t.seen.hooks++))))
+    assert.deepStrictEqual([yield* t.rows, t.seen.hooks, t.proxy.faults], [["a"], 1, []])
+  })
+
+  test("with only SQL, it fails if the commit is lost, and ends the session that may still get it", function* (t) {
+    t.proxy.faults.push("unsent", "delayed")
+    for (let i = 0; i < 2; i++)
+      assert.strictEqual((yield* Effect.flip(PostgresTx.transact(t.insert("a"))))._tag, "SqlError")
+    yield* untilAllEnded(on.server())
+    assert.deepStrictEqual(yield* t.rows, [])
+  })
+
+  test("with only SQL, the outcome of a commit is known until a crash, after which ids are used again", function* (t) {
+    t.proxy.faults.push("unanswered")
+    t.seen.tellsOutcomes = false
+    const { reason } = yield* Effect.flip(PostgresTx.transact(t.insert("a")))
+    if (reason._tag !== "CommitUnknown") return assert.fail(reason.message)
+    t.seen.tellsOutcomes = true
+    assert.strictEqual((yield* Store.outcome(reason))._tag, "Committed")
+    // The server recovers from the crash of a session without a new start.
+    const walWriter = "select pid from pg_stat_activity where backend_type = 'walwriter'"
+    const { pid } = (yield* ask<{ pid: number }>(on.server(), walWriter))[0]!
+    process.kill(pid, "SIGKILL")
+    yield* untilRow(on.server(), `${walWriter} and pid <> ${pid}`)
+    assert.strictEqual((yield* Store.outcome(reason))._tag, "Forgotten")
+    assert.strictEqual((yield* Store.outcome({ ...reason, sequence: reason.sequence + 1000 }))._tag, "Rejected")
+  }, 50)
 
   test("goes on after a crash of the server, which begins an epoch", function* (t) {
     yield* PostgresTx.transact(t.write("before"))

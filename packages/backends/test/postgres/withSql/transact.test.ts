@@ -10,6 +10,7 @@ import * as Lock from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../services/onPostgres.ts"
+import { sessionOf, untilRow } from "../operations/support.ts"
 import { bothLayers, clientLayer, makeTable, names, type Place, placeAt, storeLayer } from "./support.ts"
 
 type Table = Effect.Success<ReturnType<typeof makeTable>> & { readonly place: Place }
@@ -271,6 +272,28 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
+  test("only a transaction that uses the store, also through a fence, waits for its lock", function* (t) {
+    const admin = yield* sessionOf(on.url())
+    const lock = `('weft.stores'::regclass::int, hashtext('${t.place.namespace}'))`
+    const waitsForLock = Effect.fnUntraced(function* (body: Effect.Effect<unknown, unknown, Store>) {
+      yield* admin(`select pg_advisory_lock${lock}`)
+      const fiber = yield* Effect.forkChild(PostgresTx.transact(body))
+      const waiting = "select from pg_stat_activity where wait_event = 'advisory' and query like '%commit_with_sql%'"
+      yield* untilRow(on.server(), waiting)
+      yield* admin(`select pg_advisory_unlock${lock}`)
+      yield* Fiber.join(fiber)
+    })
+    yield* waitsForLock(Effect.andThen(names.get("a"), t.insert("read")))
+    yield* Lock.write("/a").withLock(waitsForLock(t.insert("fenced")))
+
+    yield* admin(`select pg_advisory_lock${lock}`)
+    yield* PostgresTx.transact(Tx.transact(t.insert("alone")))
+    const readOnly = "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY"
+    const rows = yield* Effect.provideService(PostgresTx.transact(t.rows), BeginTransaction, readOnly)
+    assert.deepStrictEqual(rows, ["alone", "fenced", "read"])
+    yield* admin(`select pg_advisory_unlock${lock}`)
+  })
+
   test("a deferred constraint waits without the store's lock, and its violation drops both sides", function* (t) {
     yield* t.sql`alter table ${t.table} add unique (name) deferrable initially deferred`
     const [hasInserted, mayCommit] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
@@ -296,8 +319,9 @@ onPostgres("PostgresTx", (on) => {
     yield* Effect.promise(() => on.server().ask("create database other owner weft"))
     const other = { ...t.place, url: t.place.url.replace(/\/weft$/, "/other") }
     const inOther = Effect.gen(function* () {
-      const { rows, write: writeThere } = yield* makeTable(other)
+      const { insert, rows, write: writeThere } = yield* makeTable(other)
       assert.include(yield* refusal(PostgresTx.transact(writeThere("a"))), "another database")
+      assert.include(yield* refusal(PostgresTx.transact(insert("a"))), "another database")
       assert.deepStrictEqual(yield* rows, [])
     }).pipe(Effect.provide(clientLayer(other.url)))
     yield* inOther

@@ -117,30 +117,55 @@ export class ExternalCommit {
     })
   }
 
+  /** Whether the attempt has read or written the store. If not, the external transaction may use `commitAlone`. */
+  get usesStore(): boolean {
+    const { ranges, reads, writes } = this.prepared!
+    return reads.length + ranges.length + writes.length > 0
+  }
+
   /**
    * Commits by `send`, which must commit the external transaction if and only if the store accepts the request. Run it
    * uninterruptibly. Succeeds if both have committed. Otherwise neither has, unless the error is `CommitUnknown`.
    */
   commit<E>(send: (request: CommitRequest) => Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
-    return Effect.gen({ self: this }, function* () {
-      const { attempt, engine } = this
+    return Effect.suspend(() => {
       const { id, resolvedBelow } = this.ids.next()
-      const base = attempt.version >= 0 ? attempt.version : Math.max(engine.lastVersion, engine.changedVersion, 0)
-      const atMillis = attempt.transaction.clock().currentTimeMillisUnsafe()
-      const exit = yield* this.awaitResponse(send({ id, resolvedBelow, base, atMillis, ...this.prepared! }))
-      if (Exit.isSuccess(exit)) {
-        this.ids.resolve(id)
-        return yield* this.accept(exit.value)
-      }
+      const atMillis = this.attempt.transaction.clock().currentTimeMillisUnsafe()
+      const sent = send({ id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! })
+      return Effect.onExit(this.settle(id, sent), () =>
+        Effect.sync(() => this.failure === undefined && this.ids.resolve(id))
+      )
+    })
+  }
+
+  /**
+   * As `commit`, but `sent` commits only the external transaction. The store must tell its outcome by `id`. Without an id,
+   * the transaction has written nothing.
+   */
+  commitAlone<E>(id: CommitId | undefined, sent: Effect.Effect<unknown, E>): Effect.Effect<void, E | StoreError> {
+    return this.settle(
+      id,
+      Effect.map(sent, (): Reply => ({ _tag: "Committed", version: this.base() }))
+    )
+  }
+
+  private base(): Version {
+    const { attempt, engine } = this
+    return attempt.version >= 0 ? attempt.version : Math.max(engine.lastVersion, engine.changedVersion, 0)
+  }
+
+  /** Accepts the reply. If none arrives, asks the store for the outcome. */
+  private settle<E>(id: CommitId | undefined, sent: Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const exit = yield* this.awaitResponse(sent)
+      if (Exit.isSuccess(exit)) return yield* this.accept(exit.value)
+      if (id === undefined) return yield* Effect.failCause(exit.cause)
       const outcome = yield* this.outcomeOf(id)
-      if (outcome._tag === "Forgotten") {
-        this.failure = unknownCommit(id.client, id.sequence, { cause: Cause.squash(exit.cause) })
-        this.decide(Exit.fail(this.failure))
-        return yield* this.failure
-      }
-      this.ids.resolve(id)
       if (outcome._tag === "Committed") return this.committed(outcome.version)
-      return yield* Effect.failCause(exit.cause)
+      if (outcome._tag === "Rejected") return yield* Effect.failCause(exit.cause)
+      this.failure = unknownCommit(id.client, id.sequence, { cause: Cause.squash(exit.cause) })
+      this.decide(Exit.fail(this.failure))
+      return yield* this.failure
     })
   }
 

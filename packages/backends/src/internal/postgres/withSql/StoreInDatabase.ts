@@ -1,6 +1,6 @@
 /** What a PostgreSQL store offers to the user's own transactions: it commits with them, or refuses to write inside. */
 import type { Backend, ExternalTransactions } from "@weft/domain/Backend"
-import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import type { CommitId, CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { CurrentSqlTransaction } from "@weft/domain/internal/CurrentSqlTransaction"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -20,6 +20,11 @@ export interface StoreInDatabase extends ExternalTransactions {
     before: ReadonlyArray<string>,
     request: CommitRequest
   ) => Effect.Effect<Reply, SqlError | StoreError>
+  /** Sends `before`, and returns an id for the outcome of the SQL transaction itself, unless that has written nothing. */
+  readonly sqlIdOn: (
+    connection: DriverConnection,
+    before: ReadonlyArray<string>
+  ) => Effect.Effect<CommitId | undefined, SqlError | StoreError>
 }
 
 const isInDatabase = (external: ExternalTransactions): external is StoreInDatabase => "commitOn" in external

@@ -12,6 +12,7 @@ import type { CommitRow, PostgresStore } from "../PostgresStore.ts"
 import type { Server } from "../Server.ts"
 import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
 import type { InTime } from "./inTime.ts"
+import { type SqlIdRow, sqlIdSql } from "./sqlIds.ts"
 import { refuseWrite, type StoreInDatabase } from "./StoreInDatabase.ts"
 
 interface Options {
@@ -40,7 +41,21 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
       onFailure: (error) => explain(options, error, request, databaseId)
     })
   })
-  return { refuseWrite, inTime, commitOn: (...args) => store.whileOpen(commitOn(...args)) }
+  const sqlIdOn: StoreInDatabase["sqlIdOn"] = Effect.fnUntraced(function* (connection, before) {
+    const statements = [...before, sqlIdSql].map((each) => [each, []] as const)
+    const results = yield* inTime("COMMIT", connection.executeBatch(statements))
+    const { client, database, sequence }: SqlIdRow = results.at(-1)![0]
+    // Another server would tell the outcome of another transaction.
+    if (database !== databaseIds.get(server) && database !== (yield* askDatabaseId(options)))
+      return yield* otherDatabase(options.label)
+    return sequence === null ? undefined : { client, sequence: Number(sequence) }
+  })
+  return {
+    refuseWrite,
+    inTime,
+    commitOn: (...args) => store.whileOpen(commitOn(...args)),
+    sqlIdOn: (...args) => store.whileOpen(sqlIdOn(...args))
+  }
 }
 
 const askDatabaseId = ({ label, server }: Options): Effect.Effect<string, StoreError> =>

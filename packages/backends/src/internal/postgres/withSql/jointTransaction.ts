@@ -107,14 +107,17 @@ const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, 
 }
 
 const commitBoth = (joint: JointConnection, commit: ExternalCommit, store: StoreInDatabase) =>
-  joint.end((before) =>
-    joint.lost !== undefined
-      ? Effect.fail(joint.lost)
-      : Effect.tapError(
-          commit.commit((request) => store.commitOn(joint.inner, before, request)),
-          (error) => (isSqlError(error) ? joint.notice(error) : Effect.void)
+  joint.end((before) => {
+    const { inner, lost } = joint
+    if (lost !== undefined) return Effect.fail(lost)
+    const committed = commit.usesStore
+      ? commit.commit((request) => store.commitOn(inner, before, request))
+      : // The id needs a round trip of its own. Otherwise it would be lost together with the response to `COMMIT`.
+        Effect.flatMap(store.sqlIdOn(inner, before), (id) =>
+          commit.commitAlone(id, store.inTime("COMMIT", inner.executeUnprepared("COMMIT", [], undefined)))
         )
-  )
+    return Effect.tapError(committed, (error) => (isSqlError(error) ? joint.notice(error) : Effect.void))
+  })
 
 /** If this fails, the connection is lost, and the server rolls back by itself. */
 const rollBack = (joint: JointConnection, { inTime }: StoreInDatabase): Effect.Effect<void> =>

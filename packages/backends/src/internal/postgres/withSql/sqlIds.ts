@@ -1,0 +1,72 @@
+/**
+ * The ids and outcomes of transactions that have only SQL. They write nothing to the store, so its clients' rows can't tell
+ * whether one has committed. PostgreSQL can, by the id of the transaction.
+ *
+ * A server gives out the ids of lost transactions again after a crash, a restore or a failover. So a `CommitId` has the
+ * *run* of the server as its client, and the transaction as its sequence.
+ */
+import type { CommitId, Outcome } from "@weft/domain/core/commits/Commit"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Effect from "effect/Effect"
+import { toStoreError } from "../postgresError.ts"
+import type { PostgresStore } from "../PostgresStore.ts"
+import type { Server } from "../Server.ts"
+import { databaseIdSql } from "./commitWithSql.ts"
+
+const clientPrefix = "PostgreSQL since "
+
+/** After the crash of one of its processes, the server recovers without a new start. But it then resets its statistics. */
+const runSql = `concat('${clientPrefix}', extract(epoch from pg_postmaster_start_time()), '/',
+  extract(epoch from pg_stat_get_bgwriter_stat_reset_time()))`
+
+export const sqlIdSql = `select ${databaseIdSql} as database, ${runSql} as client,
+  pg_current_xact_id_if_assigned()::text as sequence`
+
+/** The result of `sqlIdSql`. A transaction that has written nothing has no sequence. */
+export interface SqlIdRow {
+  readonly database: string
+  readonly client: string
+  readonly sequence: string | null
+}
+
+export const isSqlId = ({ client }: CommitId): boolean => client.startsWith(clientPrefix)
+
+/**
+ * The transaction may be visible though no synchronous standby has it. The update makes the response wait for one.
+ * `pg_xact_status` fails for an id that the server has not given out.
+ */
+const statusSql = (schema: string): string => `
+with written as (update ${schema}.stores set log_start = log_start where name = $3)
+select ${runSql} = $1 as is_same_run,
+  case when $2::text::xid8 >= pg_current_xact_id() then 'aborted' else pg_xact_status($2::text::xid8) end as status`
+
+/** Only a role with the rights of the session sees its state. */
+const endSessionSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
+where backend_xid = xid($2::text::xid8) and state = 'idle in transaction' and ${runSql} = $1`
+
+interface Status {
+  readonly is_same_run: boolean
+  readonly status: "committed" | "aborted" | "in progress" | null
+}
+
+/** Returns the outcome of such a transaction. If its `COMMIT` has not arrived, ends its session, so that it never will. */
+export const sqlOutcome = Effect.fnUntraced(function* (
+  { label, server, store }: { readonly label: string; readonly server: Server; readonly store: PostgresStore },
+  { client, sequence }: CommitId
+): Effect.fn.Return<Outcome, StoreError> {
+  const params = [client, String(sequence)]
+  const { rows } = yield* Effect.mapError(
+    server.query<Status>(statusSql(store.schema), [...params, store.namespace]),
+    (failure) => toStoreError(label, failure)
+  )
+  const { is_same_run: isSameRun, status } = rows[0]!
+  if (status === "aborted") return { _tag: "Rejected" }
+  if (status === "committed" && isSameRun) return { _tag: "Committed", version: Math.max(store.cache.version(), 0) }
+  if (status !== "in progress") return { _tag: "Forgotten" }
+  yield* Effect.ignore(server.query(endSessionSql, params))
+  return yield* unavailable(
+    `The transaction ${sequence} is still open on the server of ${label}, so it has no outcome yet. ` +
+      "Ask again, or end the session that has this backend_xid in pg_stat_activity."
+  )
+})
