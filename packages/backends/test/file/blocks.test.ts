@@ -86,7 +86,7 @@ withFile("two processes read what a map has, and stream each value that was writ
   for (const each of stores) each.close()
 })
 
-it("setting a cell in a block's bytes gives the same bytes as encoding all cells", () => {
+it("setting a cell in a block's bytes gives the same bytes as encoding all cells, and a part decodes alone", () => {
   const seed = Prng.chooseSeed()
   const random = Prng.make(seed)
   for (let step = 0; step < steps; step++) {
@@ -102,6 +102,14 @@ it("setting a cell in a block's bytes gives the same bytes as encoding all cells
       cells.set(key, cell)
       const entries = [...cells.keys()].sort().map((each) => ({ key: each, cell: cells.get(each)! }))
       assert.isTrue(block.body.equals(encodeBlock({ ...bounds, entries })), `WEFT_SEED=${seed}`)
+      const [start, end] = [random.pick(["", ...cells.keys()]), random.pick([afterAllKeys, "b\0", ...cells.keys()])]
+      const [limit, reverse] = [random.pick([1, 3, Infinity]), random.chance(0.5)]
+      const within = entries.filter((each) => start <= each.key && each.key < end)
+      assert.deepStrictEqual(
+        block.entriesWithin({ start, end, limit, reverse }).map((each) => [each.key, each.cell.version]),
+        (reverse ? within.slice(-limit) : within.slice(0, limit)).map((each) => [each.key, each.cell.version]),
+        `WEFT_SEED=${seed}`
+      )
     }
   }
 })

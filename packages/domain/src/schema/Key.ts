@@ -58,6 +58,7 @@ export class KeyOf<K> {
   #cache = new Map<unknown, Key>()
   readonly #label: string
   readonly #ast: SchemaAST.AST
+  #problemOfPrefix: ReturnType<typeof prefixCheckOf> | undefined = undefined
 
   constructor(schema: Schema.Constraint, label: string) {
     this.shape = Shape.ofKey(schema)
@@ -90,15 +91,28 @@ export class KeyOf<K> {
   }
 
   #encodeUncached(prefix: Key, key: K): Key {
-    if (typeof key === this.#primitiveType) return this.#appendPart(prefix, key as Part)
+    return this.#appendPart(prefix, this.#toPart(key))
+  }
+
+  /**
+   * Returns keys as `decodePart` would return them from the store. That is much cheaper than `encode`, but an invalid key
+   * may pass. Throws `StoreError` (`InvalidInput`).
+   */
+  partsOf(keys: ReadonlyArray<K>): ReadonlyArray<unknown> {
+    // The quick encoder exists only for Schemas without a transformation, whose keys are their own parts.
+    return this.#encodeQuickly === undefined ? keys.map((key) => this.#toPart(key)) : keys
+  }
+
+  #toPart(key: K): Part {
+    if (typeof key === this.#primitiveType) return key as Part
     const plain = this.#encodeQuickly?.(key)
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
-    if (plain !== undefined) return this.#appendPart(prefix, plain as Part)
+    if (plain !== undefined) return plain as Part
     const exit = this.#primitiveType === undefined ? this.#encode(key) : undefined
     if (exit === undefined) throw this.#invalid(`expected a ${this.#primitiveType}, got ${typeof key}`)
     if (Exit.isFailure(exit)) throw this.#invalid(messageOf(exit))
     if (mayLose(this.#ast)) this.#checkReadBack(key, exit.value)
-    return this.#appendPart(prefix, exit.value as Part)
+    return exit.value as Part
   }
 
   /**
@@ -114,7 +128,7 @@ export class KeyOf<K> {
 
   /** Appends the beginning of a string, or the first parts of a key that encodes to a tuple. Throws like `encode`. */
   encodePrefix(prefix: Key, beginning: string | ReadonlyArray<Part>): Key {
-    const problem = problemOfPrefix(this.#ast, beginning)
+    const problem = (this.#problemOfPrefix ??= prefixCheckOf(this.#ast))(beginning)
     if (problem !== undefined) {
       const message = `This prefix can't select keys of ${this.#label}: ${problem}. Nothing was read or written`
       throw invalidInput(message)
@@ -150,7 +164,7 @@ export class KeyOf<K> {
     } catch (error) {
       throw fromKeyError(error, this.#label, key)
     }
-    if (typeof part === this.#primitiveType) return part as K
+    if (typeof part === this.#primitiveType || this.#encodeQuickly?.(part) !== undefined) return part as K
     const exit = this.#primitiveType === undefined ? this.#decode(part) : undefined
     if (exit !== undefined && Exit.isSuccess(exit)) return exit.value as K
     const why =
@@ -190,31 +204,37 @@ const isString = (ast: SchemaAST.AST): boolean =>
   (ast._tag === "Literal" && typeof ast.literal === "string") ||
   (ast._tag === "Enum" && ast.enums.some(([, value]) => typeof value === "string"))
 
-const beginsTuple = ({ elements, rest }: SchemaAST.Arrays, parts: ReadonlyArray<Part>): boolean =>
-  parts.every((part, i) =>
-    (i < elements.length ? [elements[i]!] : rest).some((ast) => Schema.is(Schema.make<Schema.Top>(ast))(part))
-  )
+/** Makes a test of whether some parts can be the first ones of a tuple. */
+const beginningTestOf = ({ elements, rest }: SchemaAST.Arrays): ((parts: ReadonlyArray<Part>) => boolean) => {
+  const testOf = (ast: SchemaAST.AST) => Schema.is(Schema.make<Schema.Top>(ast))
+  const [first, further] = [elements.map(testOf), rest.map(testOf)]
+  return (parts) => parts.every((part, i) => (i < first.length ? first[i]!(part) : further.some((is) => is(part))))
+}
 
 /**
- * Returns why a prefix can't select keys of this Schema, or `undefined` if it can. Either no key can begin like this,
- * or the Schema transforms its strings, so that stored keys begin differently.
+ * Makes a function that returns why a prefix can't select keys of this Schema, or `undefined` if it can. Either no key
+ * can begin like this, or the Schema transforms its strings, so that stored keys begin differently.
  */
-const problemOfPrefix = (ast: SchemaAST.AST, beginning: string | ReadonlyArray<Part>): string | undefined => {
+const prefixCheckOf = (ast: SchemaAST.AST): ((beginning: string | ReadonlyArray<Part>) => string | undefined) => {
   const members = membersOf(ast)
   const hasStrings = members.some(isString)
-  const tuples = membersOf(SchemaAST.toEncoded(ast)).filter(SchemaAST.isArrays)
-  if (typeof beginning === "string" && hasStrings) {
-    const isTransformed = (member: SchemaAST.AST) =>
+  const transformsStrings = members.some(
+    (member) =>
       member.encoding !== undefined && (isString(member) || membersOf(SchemaAST.toEncoded(member)).some(isString))
-    return members.some(isTransformed) ? "their Schema transforms them, so they are stored as other strings" : undefined
+  )
+  const tuples = membersOf(SchemaAST.toEncoded(ast)).filter(SchemaAST.isArrays).map(beginningTestOf)
+  return (beginning) => {
+    if (typeof beginning === "string" && hasStrings) {
+      return transformsStrings ? "their Schema transforms them, so they are stored as other strings" : undefined
+    }
+    if (Array.isArray(beginning) && tuples.length > 0) {
+      if (tuples.some((begins) => begins(beginning))) return undefined
+      return "its parts do not fit the first parts of their Schema, in their encoded form"
+    }
+    if (hasStrings) return 'they are strings, so pass a string, as in `prefix: "user:"`'
+    if (tuples.length > 0) return 'they are tuples, so pass their first parts, as in `prefix: ["user"]`'
+    return "they are neither strings nor tuples. Use `from` and `until`"
   }
-  if (Array.isArray(beginning) && tuples.length > 0) {
-    if (tuples.some((tuple) => beginsTuple(tuple, beginning))) return undefined
-    return "its parts do not fit the first parts of their Schema, in their encoded form"
-  }
-  if (hasStrings) return 'they are strings, so pass a string, as in `prefix: "user:"`'
-  if (tuples.length > 0) return 'they are tuples, so pass their first parts, as in `prefix: ["user"]`'
-  return "they are neither strings nor tuples. Use `from` and `until`"
 }
 
 const primitiveTypeOf = (ast: SchemaAST.AST): string | undefined => {

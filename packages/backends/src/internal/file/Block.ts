@@ -5,7 +5,7 @@
  * key order. The first key follows `start`. A cell is its key, twice its value's length (varint), its version (varint) and its value.
  * If the version is that of the cell before, it is left out, and 1 is added to the doubled length.
  */
-import type { Cell, Entry } from "@weft/domain/core/commits/Commit"
+import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import { makeCell, makeEntry } from "@weft/domain/core/commits/shortLived"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { Value } from "@weft/domain/core/values/Value"
@@ -128,20 +128,45 @@ export class Block {
 
   /** Decodes all cells. Their values share the block's memory. */
   entries(): Array<Entry> {
+    return this.decode(this.cellsAt, this.body.length, Infinity)
+  }
+
+  /** Decodes only the cells of a range, at most its first or its last `limit`. Returns them in key order. */
+  entriesWithin({ end, limit = Infinity, reverse, start }: Range): Array<Entry> {
+    let first = start <= this.start ? this.cellsAt : this.placeOf(start).at
+    const last = end >= this.end ? this.body.length : this.placeOf(end).at
+    if (reverse === true) {
+      const offsets: Array<number> = []
+      for (const from = new ByteReader(this.body, first); from.at < last; skipCell(from)) offsets.push(from.at)
+      first = offsets[offsets.length - limit] ?? first
+    }
+    return first < last ? this.decode(first, last, limit) : []
+  }
+
+  /** Decodes up to `limit` of the cells between two offsets. */
+  private decode(first: number, last: number, limit: number): Array<Entry> {
     const from = new ByteReader(this.body)
     // Keys are read in a chain, which `start` begins.
-    from.key()
+    from.passKey()
     from.at = this.cellsAt
     const entries: Array<Entry> = []
     let version = 0
-    while (from.at < this.body.length) {
-      const key = from.key()
+    while (from.at < last && entries.length < limit) {
+      const key = from.at < first ? void from.passKey() : from.key()
       const head = from.varint()
       if ((head & 1) === 0) version = from.varint()
-      entries.push(makeEntry(key, makeCell(new Value(from.view(head >>> 1)), version)))
+      if (key === undefined) from.skip(head >>> 1)
+      else entries.push(makeEntry(key, makeCell(new Value(from.view(head >>> 1)), version)))
     }
     return entries
   }
+}
+
+const skipCell = (from: ByteReader): void => {
+  from.skipKey()
+  const head = from.varint()
+  if ((head & 1) === 0) from.varint()
+  from.skip(head >>> 1)
 }
 
 const writer = new ByteWriter()

@@ -4,7 +4,7 @@
  * A cached block says which cells its range has. That stays true until a key in the range changes, even if the table
  * splits or joins its blocks. Like `CellCache`, this has two generations.
  */
-import type { Entry } from "@weft/domain/core/commits/Commit"
+import type { Entry, Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { OrderedKeys } from "@weft/domain/core/keys/OrderedKeys"
 import type { Block } from "./Block.ts"
@@ -13,11 +13,15 @@ import type { Block } from "./Block.ts"
 const blockBytes = 400
 const entryBytes = 300
 
+/** A read of a part of a block counts as this much of a scan. A page of an index needs about that share of its cells. */
+const partialScan = 1 / 8
+
 interface Cached {
   readonly block: Block
-  /** Kept from the second use in a range on. So a scan leaves no objects behind, and a hot range is decoded once. */
+  /** Kept once `scans` has reached 1. So a scan leaves no objects behind, and a hot range is decoded once. */
   entries: ReadonlyArray<Entry> | undefined
-  isScanned: boolean
+  /** How often ranges have read the block. */
+  scans: number
   bytes: number
 }
 
@@ -48,32 +52,37 @@ export class BlockCache {
     return this.use(preceding(this.young, end), () => preceding(this.old, end))
   }
 
-  /** The cells of the block that was just found or added. */
-  entries(block: Block): ReadonlyArray<Entry> {
+  /**
+   * Returns cells of the block that was just found or added, in key order. They include those that a read of `range`
+   * needs.
+   */
+  entries(block: Block, range: Range): ReadonlyArray<Entry> {
     const cached = this.last
-    if (cached?.block !== block) return block.entries()
+    if (cached?.block !== block) return block.entriesWithin(range)
     if (cached.entries !== undefined) return cached.entries
-    const entries = block.entries()
-    if (cached.isScanned) {
-      cached.entries = entries
-      const bytes = entries.reduce((sum, { key }) => sum + entryBytes + key.length, block.body.length)
-      cached.bytes += bytes
-      this.youngBytes += bytes
-      this.ageIfFull()
+    if (cached.scans < 1) {
+      const found = block.entriesWithin(range)
+      const isWhole = range.start <= block.start && block.end <= range.end && found.length !== range.limit
+      cached.scans += isWhole ? 1 : partialScan
+      return found
     }
-    cached.isScanned = true
+    const entries = (cached.entries = block.entries())
+    const bytes = entries.reduce((sum, { key }) => sum + entryBytes + key.length, block.body.length)
+    cached.bytes += bytes
+    this.youngBytes += bytes
+    this.ageIfFull()
     return entries
   }
 
   add(block: Block): Block {
     const bytes = blockBytes + block.body.length
-    if (bytes <= this.generationBytes) this.insert({ block, entries: undefined, isScanned: false, bytes })
+    if (bytes <= this.generationBytes) this.insert({ block, entries: undefined, scans: 0, bytes })
     return block
   }
 
   /** Keeps a block only until another one is used. That is enough for keys that come in order. */
   keepAsLast(block: Block): void {
-    this.last = { block, entries: undefined, isScanned: false, bytes: 0 }
+    this.last = { block, entries: undefined, scans: 0, bytes: 0 }
   }
 
   /** Forgets the blocks of keys that have changed. */

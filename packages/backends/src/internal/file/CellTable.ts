@@ -86,7 +86,7 @@ export class CellTable {
       let block = reverse ? blocks.before(end) : blocks.at(start)
       if (block === undefined && !mayQuery) return undefined
       block ??= blocks.add(reverse ? database.blockBefore(end) : database.blockAt(start))
-      const entries = blocks.entries(block)
+      const entries = blocks.entries(block, { start, end, limit: limit - found.length, reverse })
       const from = start <= block.start ? 0 : countBelow(entries, start)
       const to = end >= block.end ? entries.length : countBelow(entries, end)
       const count = Math.min(to - from, limit - found.length)

@@ -158,11 +158,17 @@ export class ByteReader {
 
   /** Reads a key that was written after the last one that this method has read. */
   key(): Key {
+    const length = this.passKey()
+    return lastKey.toString("latin1", 0, length)
+  }
+
+  /** Like `key`, but makes no string. Returns the length of the key. */
+  passKey(): number {
     const shared = this.varint()
     const length = shared + this.varint()
     if (length > lastKey.length) lastKey = Buffer.concat([lastKey], 2 * length)
     for (let i = shared; i < length; i++) lastKey[i] = this.bytes[this.at++]!
-    return lastKey.toString("latin1", 0, length)
+    return length
   }
 
   skipKey(): void {

@@ -5,12 +5,11 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { IndexRecords, rangeWithin } from "../../collections/map/IndexRecords.ts"
 import type { Page, PageOptions } from "../../collections/map/MapTypes.ts"
-import { readPage } from "../../collections/map/pages.ts"
+import { planPage } from "../../collections/map/pages.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import { rangeOf } from "../../schema/KeyRange.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
-import type { Range } from "../../core/commits/Commit.ts"
 import { cellPrefix } from "../../core/commits/Generations.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { fits } from "../../core/values/Lineage.ts"
@@ -52,8 +51,8 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
         const notes = tx.range({ ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 })
         const page: Index["page"] = (options) =>
           base.operation("index", (inner) => {
-            const source = { label, prefix, read: (range: Range) => inner.range(range) }
-            const found = readPage(source, rangeOf(prefix, indexKey, options), options.cursor)
+            const { cells, pageOf } = planPage({ label, prefix }, rangeOf(prefix, indexKey, options), options.cursor)
+            const found = pageOf(inner.range(cells))
             const entries = found.entries.map(({ key: cell }) => {
               const { next } = decodePart(cell, prefix.length)
               return [indexKey.decode(cell.slice(0, next), prefix.length), entryKey.decode(cell, next)] as const

@@ -5,10 +5,9 @@ import type * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { liveItems } from "../../collections/base/Items.ts"
-import { readPage } from "../../collections/map/pages.ts"
+import { planPage } from "../../collections/map/pages.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
 import { cursorOf, publishedMillisOf, subscriptionPrefixOf } from "../../collections/topic/Cursor.ts"
-import type { Range } from "../../core/commits/Commit.ts"
 import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { Store } from "../../transaction/Store.ts"
@@ -31,9 +30,9 @@ export const newest = (
   const { items, name } = base
   return inSmallSteps(limit, (most) =>
     base.operation("newest", (tx) => {
-      const read = (range: Range) => liveItems(base, tx, range)
       const range = { start: items, end: prefixEnd(items), limit: most(), reverse: true }
-      const { entries, next } = readPage({ label: `topic ${JSON.stringify(name)}`, prefix: items, read }, range, cursor)
+      const { cells, pageOf } = planPage({ label: `topic ${JSON.stringify(name)}`, prefix: items }, range, cursor)
+      const { entries, next } = pageOf(liveItems(base, tx, cells))
       const messages = entries.map(({ key, value }) => ({
         publishedMillis: publishedMillisOf(key.slice(items.length)),
         value: base.values.decodeOrError(tx, value, key)

@@ -45,10 +45,9 @@ import { indexHandle } from "./indexReads.ts"
 import { IndexUpkeep } from "./indexUpkeep.ts"
 import { MapIndexes } from "./MapIndexes.ts"
 import type { DMap, IndexOptions, MapIndex, PageOptions, StoredIndex, Versioned } from "./MapTypes.ts"
-import { readPage } from "./pages.ts"
+import { planPage } from "./pages.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Store } from "../../transaction/Store.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 
@@ -392,9 +391,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly page = (options: PageOptions<K>) => {
     const { base } = this
     return base.operation("page", (tx) => {
-      const read = (range: CellRange) => Items.liveItems(base, tx, range)
-      const source = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items, read }
-      const page = readPage(source, rangeOf(base.items, this.key, options), options.cursor)
+      const source = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items }
+      const { cells, pageOf } = planPage(source, rangeOf(base.items, this.key, options), options.cursor)
+      const page = pageOf(Items.liveItems(base, tx, cells))
       return { ...page, entries: this.#entriesOf(tx, page.entries) }
     })
   }

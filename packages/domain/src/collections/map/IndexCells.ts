@@ -12,7 +12,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { cellPrefix, type Generation } from "../../core/commits/Generations.ts"
 import { uniqueMarker } from "../../core/commits/TakenItems.ts"
-import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
@@ -20,6 +20,7 @@ import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
 import { KeyOf } from "../../schema/Key.ts"
+import { IndexKeys } from "./IndexKeys.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 
@@ -43,6 +44,16 @@ const noCells: EntryCells = new Set()
 export interface Match {
   readonly key: Key
   readonly item: Item
+}
+
+/** An index cell, taken apart. */
+interface Row {
+  readonly key: Key
+  /** The index key. */
+  readonly part: Part
+  readonly entrySuffix: Key
+  /** The key of the entry in the store. */
+  readonly cellKey: Key
 }
 
 /** The key of an entry, for messages. */
@@ -76,6 +87,7 @@ export class IndexCells<K, V> {
   mismatch: StoreError | undefined = undefined
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
+  readonly #indexKeys: IndexKeys
 
   constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: IndexOptions<any, K, V>) {
     this.id = generation.id
@@ -90,6 +102,7 @@ export class IndexCells<K, V> {
     this.buildProgress = cellPrefix(base.meta, "build", generation)
     this.#entryKey = entryKey
     this.#options = options
+    this.#indexKeys = new IndexKeys((tx, cellKey, value) => this.#partsOf(tx, cellKey, value))
   }
 
   suffixOf(cellKey: Key): Key {
@@ -103,23 +116,40 @@ export class IndexCells<K, V> {
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
     const { items } = this.base
-    const { of } = this.#options
-    const read = this.base.values.decodeOrError(tx, value, cellKey)
-    if (Result.isFailure(read)) return Result.fail(read.failure)
-    const key = tryRead(() => this.#entryKey.decode(cellKey, items.length))
-    // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
-    // can be indexed all the same.
-    if (Result.isFailure(key) && of.length !== 1) return Result.fail(key.failure)
+    const entry = this.#decodeEntry(tx, cellKey, value)
+    if (Result.isFailure(entry)) return Result.fail(entry.failure)
     // The key of an index cell also contains the entry's key, and both together may exceed `keyBytes`. For a stored
     // entry that is a flaw. A new entry needs no check here, because `TxView.set` refuses its cell.
     const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes - cellKey.length + items.length
     try {
-      const found = of(read.success, Result.getOrUndefined(key) as K).map((each) => this.key.encode(this.cells, each))
+      const found = this.#options.of(...entry.success).map((each) => this.key.encode(this.cells, each))
       if (found.every(({ length }) => length <= maxLength)) return Result.succeed(new Set(found))
       return Result.fail(cannotIndex(cellKey, "its key and its index key are too long together (the limit keyBytes)"))
     } catch (error) {
       if (isNew) throw error
       return Result.fail(cannotIndex(cellKey, `\`of\` throws, or returns an invalid key: ${String(error)}`))
+    }
+  }
+
+  /** Returns the arguments of `of` for an entry. */
+  #decodeEntry(tx: TxView, cellKey: Key, value: Value): Result.Result<readonly [V, K], StoreError> {
+    const read = this.base.values.decodeOrError(tx, value, cellKey)
+    if (Result.isFailure(read)) return Result.fail(read.failure)
+    const key = tryRead(() => this.#entryKey.decode(cellKey, this.base.items.length))
+    // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
+    // can be indexed all the same.
+    if (Result.isFailure(key) && this.#options.of.length !== 1) return Result.fail(key.failure)
+    return Result.succeed([read.success, Result.getOrUndefined(key) as K])
+  }
+
+  /** Returns the index keys of an entry without encoding them, or none if this process can't compute them. */
+  #partsOf(tx: TxView, cellKey: Key, value: Value): ReadonlyArray<unknown> {
+    const entry = this.#decodeEntry(tx, cellKey, value)
+    try {
+      return Result.isFailure(entry) ? [] : this.key.partsOf(this.#options.of(...entry.success))
+    } catch {
+      // The caller then asks `cellsOf`, which says what is wrong.
+      return []
     }
   }
 
@@ -176,8 +206,9 @@ export class IndexCells<K, V> {
     for (let range = holdersOf(cell); ;) {
       const found = tx.range(range)
       for (const { key } of found) {
-        const other = key.slice(cell.length)
-        if (other !== entrySuffix && this.#statusOf(tx, cell, other) === "current") return other
+        const row = this.#rowOf(key)
+        if (row.entrySuffix === entrySuffix) continue
+        if (this.#statusOf(tx, row, tx.get(row.cellKey)) === "current") return row.entrySuffix
       }
       if (found.length < range.limit!) return undefined
       range = { ...range, start: successor(found.at(-1)!.key), limit: 2 * found.length }
@@ -194,21 +225,30 @@ export class IndexCells<K, V> {
 
   // Reads ------------------------------------------------------------------------------------------------------------
 
+  #rowOf(key: Key): Row {
+    const { next, part } = decodePart(key, this.cells.length)
+    const entrySuffix = key.slice(next)
+    return { key, part, entrySuffix, cellKey: this.base.items + entrySuffix }
+  }
+
   /**
-   * Compares an index cell with its entry:
+   * Compares an index cell with `value`, its entry:
    * - `current`: the entry has this index key. If this process can't compute the entry's keys, it trusts the process
    *   that wrote the cell.
    * - `hidden`: reads skip the cell, but must not remove it. The entry has expired, or a newer release may see other
    *   keys in it.
    * - `stale`: the entry is gone or has other keys now. The cell can be removed.
    */
-  #statusOf(tx: TxView, cell: Key, entrySuffix: Key): "current" | "hidden" | "stale" {
-    const cellKey = this.base.items + entrySuffix
-    const value = tx.get(cellKey)
+  #statusOf(
+    tx: TxView,
+    { cellKey, entrySuffix, key, part }: Row,
+    value: Value | undefined
+  ): "current" | "hidden" | "stale" {
     if (value === undefined) return "stale"
     if (isExpiredNow(tx, value)) return "hidden"
+    if (this.#indexKeys.includes(tx, cellKey, value, part)) return "current"
     const found = this.cellsOf(tx, cellKey, value)
-    if (Result.isFailure(found) || found.success.has(cell)) return "current"
+    if (Result.isFailure(found) || found.success.has(key.slice(0, -entrySuffix.length))) return "current"
     return this.#isNewer(tx, value) ? "hidden" : "stale"
   }
 
@@ -244,26 +284,22 @@ export class IndexCells<K, V> {
    */
   matches(tx: TxView, range: CellRange, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> {
     const { limit = Infinity, reverse } = range
-    const { items } = this.base
     const out: Array<Match> = []
-    const stale: Array<{ readonly key: Key; readonly entrySuffix: Key }> = []
+    const stale: Array<Row> = []
     let { end, start } = range
     for (let count = range.limit; out.length < limit; count = Math.max(count, Math.min(2 * count, maxRemovedCells))) {
-      const cells = tx.range({ start, end, limit: count, reverse }).map(({ key }) => {
-        const { next } = decodePart(key, this.cells.length)
-        return { key, cell: key.slice(0, next), entrySuffix: key.slice(next) }
-      })
+      const cells = tx.range({ start, end, limit: count, reverse }).map(({ key }) => this.#rowOf(key))
       tx.prefetch(
-        cells.map(({ entrySuffix }) => items + entrySuffix),
+        cells.map(({ cellKey }) => cellKey),
         []
       )
-      for (const { cell, entrySuffix, key } of cells) {
+      for (const row of cells) {
         if (out.length === limit) break
-        if (skipped?.has(items + entrySuffix) === true) continue
-        const status = this.#statusOf(tx, cell, entrySuffix)
-        if (status === "stale" && stale.length < maxRemovedCells) stale.push({ key, entrySuffix })
-        if (status !== "current") continue
-        out.push({ key, item: { key: items + entrySuffix, value: tx.get(items + entrySuffix)! } })
+        if (skipped?.has(row.cellKey) === true) continue
+        const value = tx.get(row.cellKey)
+        const status = this.#statusOf(tx, row, value)
+        if (status === "stale" && stale.length < maxRemovedCells) stale.push(row)
+        if (status === "current") out.push({ key: row.key, item: { key: row.cellKey, value: value! } })
       }
       if (count === undefined || cells.length < count) break
       if (reverse === true) end = cells.at(-1)!.key

@@ -6,13 +6,14 @@ import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
+import { outdatedIndex } from "../base/Collection.ts"
 import { followIndex, type Row } from "./followIndex.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import { isDenied, type MapIndexes } from "./MapIndexes.ts"
 import type { MapIndex } from "./MapTypes.ts"
-import { readPage } from "./pages.ts"
+import { planPage } from "./pages.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 
 /**
@@ -21,11 +22,16 @@ import { tryRead } from "../../schema/CollectionValues.ts"
  */
 const maxUndoneWrites = 500
 
+/** The index cells that a read wants. */
+interface Plan {
+  readonly cells: CellRange
+}
+
 /** What a read works with. */
-interface Reading<K, V> {
+interface Reading<K, V, P extends Plan = Plan> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
-  readonly cells: CellRange
+  readonly plan: P
   /**
    * Changed entries that this process could not index. Only `results` and `follow` accept such entries. All other reads
    * fail at the first.
@@ -40,28 +46,29 @@ interface Reading<K, V> {
  * A read inside the caller's transaction must not add writes to it, and a user who may only read can't commit any. In
  * these cases the read undoes its writes once it has its result.
  */
-const read = <K, V, A>(
+const read = <K, V, P extends Plan, A>(
   indexes: MapIndexes<K, V>,
   name: string,
   label: keyof MapIndex<any, K, V>,
-  cellsOf: (index: IndexCells<K, V>) => CellRange,
-  run: (reading: Reading<K, V>) => A
+  planOf: (index: IndexCells<K, V>) => P,
+  run: (reading: Reading<K, V, P>) => A
 ): Effect.Effect<A, StoreError, any> => {
+  // The operation runs again after each fetch, and needs the same plan each time.
+  let planned: { readonly index: IndexCells<K, V>; readonly plan: P } | undefined
   const operation = (maxWrites: number, keepsWrites: boolean) =>
     indexes.base.operation(`${name}.${label}`, (tx) => {
       const used = indexes.usedIn(tx, name)
-      const cells = used && cellsOf(used)
-      // Fetches the range together with the notes of changed entries. Not for a page, whose range depends on its
-      // cursor.
-      const ranges = used === undefined ? [] : [firstNotes(used), ...(label === "page" ? [] : [cells!])]
-      tx.prefetch([indexes.records.listKey], ranges)
+      if (used === undefined) throw outdatedIndex
+      if (planned?.index !== used) planned = { index: used, plan: planOf(used) }
+      const { plan } = planned
+      tx.prefetch([indexes.records.listKey], [firstNotes(used), plan.cells])
       const index = indexes.ready(tx, name)
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {
         if (label !== "results" && label !== "follow") throw mayBelongTo(index, entry)
         unreadable.push(entry)
       })
-      const result = run({ tx, index, cells: cells!, unreadable })
+      const result = run({ tx, index, plan, unreadable })
       if (!keepsWrites) tx.undoWrites()
       return result
     })
@@ -78,18 +85,18 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
   const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
     matches.map(({ item }) => [keyOf(item.key), base.values.decode(tx, item.value, item.key)] as const)
-  const entries = ({ cells, index, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, cells))
+  const entries = ({ index, plan, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, plan.cells))
   /**
    * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
    * range occurs several times.
    */
-  const rows = ({ cells, index, tx, unreadable }: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
+  const rows = ({ index, plan, tx, unreadable }: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
     const row = (cellKey: string, stored: Row<K, V>["stored"], value: Row<K, V>["value"]) =>
       [cellKey, { stored, key: keyOf(cellKey), value }] as const
     // An entry that could not be indexed may still have index cells, but these belong to an earlier value. So `matches`
     // skips such entries, and they are added at the end.
-    const placed = index.matches(tx, cells, unplaced).map(({ item }) =>
+    const placed = index.matches(tx, plan.cells, unplaced).map(({ item }) =>
       row(
         item.key,
         item.value,
@@ -99,20 +106,25 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
     return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }
   const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
-  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
+  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => ({
+    cells: rangeOf(index.cells, index.key, range)
+  })
   return {
-    get: (at) => read(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
+    get: (at) =>
+      read(indexes, name, "get", (index) => ({ cells: rangeWithin(index.key.encode(index.cells, at)) }), entries),
     entries: (range) => read(indexes, name, "entries", within(range), entries),
     results: (range) => read(indexes, name, "results", within(range), results),
     follow: (range) => {
       const readRows = read(indexes, name, "follow", within(range), (reading) => new Map(rows(reading)))
       return followIndex(readRows, base.store, `${base.name}.${name}.follow`)
     },
-    page: (options) =>
-      read(indexes, name, "page", within(options), ({ cells, index, tx }) => {
-        const source = { label: index.label, prefix: index.cells, read: (part: CellRange) => index.matches(tx, part) }
-        const page = readPage(source, cells, options.cursor)
+    page: (options) => {
+      const planOf = (index: IndexCells<K, V>) =>
+        planPage({ label: index.label, prefix: index.cells }, within(options)(index).cells, options.cursor)
+      return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {
+        const page = plan.pageOf(index.matches(tx, plan.cells))
         return { ...page, entries: entriesOf(tx, page.entries) }
       })
+    }
   }
 }

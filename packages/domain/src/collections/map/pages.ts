@@ -10,15 +10,13 @@ import { fromBytes, type Key, maxKeyBytes, successor, toBytes } from "../../core
 import type { Page } from "./MapTypes.ts"
 
 /** A map or an index, as paging reads it. */
-export interface PageSource<A> {
+export interface PageSource {
   readonly label: string
   /**
    * All keys of the source begin with this prefix. So does the key in each cursor, so a cursor of another source is
    * recognized and refused.
    */
   readonly prefix: Key
-  /** Returns the cells of a range, up to its limit. Leaves out expired entries and stale index cells. */
-  readonly read: (range: CellRange) => ReadonlyArray<A>
 }
 
 interface Position {
@@ -29,7 +27,7 @@ interface Position {
 
 const encodeCursor = ({ isDown, key }: Position): string => Base64Url.encode(toBytes((isDown ? "<" : ">") + key))
 
-const decodeCursor = (cursor: string, { label, prefix }: PageSource<unknown>): Position => {
+const decodeCursor = (cursor: string, { label, prefix }: PageSource): Position => {
   const bytes = typeof cursor === "string" ? Result.getOrUndefined(Base64Url.decode(cursor)) : undefined
   const text = bytes === undefined ? "" : fromBytes(bytes)
   const key = text.slice(1)
@@ -41,25 +39,32 @@ const decodeCursor = (cursor: string, { label, prefix }: PageSource<unknown>): P
   )
 }
 
-/** Returns one page of a range, in the order of the range. Throws `StoreError` (`InvalidInput`). */
-export const readPage = <A extends { readonly key: Key }>(
-  source: PageSource<A>,
-  range: CellRange,
-  cursor: string | undefined
-): Page<A> => {
+/** One page, before it is read. */
+export interface PageRead {
+  /** The cells to read. They are one more than the page has, to learn whether a next page exists. */
+  readonly cells: CellRange
+  /** Makes the page from the rows of `cells`, without expired entries and stale index cells. */
+  readonly pageOf: <A extends { readonly key: Key }>(found: ReadonlyArray<A>) => Page<A>
+}
+
+/** Plans the read of one page of a range, in the order of the range. Throws `StoreError` (`InvalidInput`). */
+export const planPage = (source: PageSource, range: CellRange, cursor: string | undefined): PageRead => {
   const { limit = 0, reverse = false } = range
   if (limit < 1) throw invalidInput(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
   const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
   const isDown = from?.isDown ?? reverse
   const start = from !== undefined && !isDown && from.key > range.start ? from.key : range.start
   const end = from !== undefined && isDown && from.key < range.end ? from.key : range.end
-  // Reads one entry more than the page has, to learn whether a next page exists.
-  const found = source.read({ start, end, limit: limit + 1, reverse: isDown })
-  const entries = found.slice(0, limit)
-  const last = found.length > limit ? entries.at(-1)!.key : undefined
-  const onward = last === undefined ? undefined : encodeCursor({ key: isDown ? last : successor(last), isDown })
-  const back = from && encodeCursor({ key: from.key, isDown: !isDown })
-  return isDown === reverse
-    ? { entries, next: onward, previous: back }
-    : { entries: entries.toReversed(), next: back, previous: onward }
+  return {
+    cells: { start, end, limit: limit + 1, reverse: isDown },
+    pageOf: (found) => {
+      const entries = found.slice(0, limit)
+      const last = found.length > limit ? entries.at(-1)!.key : undefined
+      const onward = last === undefined ? undefined : encodeCursor({ key: isDown ? last : successor(last), isDown })
+      const back = from && encodeCursor({ key: from.key, isDown: !isDown })
+      return isDown === reverse
+        ? { entries, next: onward, previous: back }
+        : { entries: entries.toReversed(), next: back, previous: onward }
+    }
+  }
 }

@@ -31,6 +31,9 @@ import { typeId } from "../../core/typeId.ts"
  */
 const maxAwaitedCommits = 8
 
+/** On a store on this host, a prefetch of up to so many ranges leaves them to the reads. */
+const maxNearRanges = 2
+
 export class AsyncReader implements Reader {
   static readonly is = typeId(this, "AsyncReader")
   readonly fetcher: Fetcher
@@ -424,7 +427,11 @@ export class AsyncReader implements Reader {
     if (attempt.snapshot.state === "speculative") return { keys, ranges }
     const fetched = attempt.snapshot.fetchedIfAny
     const version = this.cacheVersion(attempt)
+    // The cache of a file reads a range from the file, and keeps no result. Asking it here would read the range twice.
+    // If it fails later, the operation runs again, which is cheap for a few ranges.
+    const isNear = version >= 0 && this.engine.backend.capabilities.reach === "host" && ranges.length <= maxNearRanges
     const isKnown = (range: Range) =>
+      isNear ||
       fetched?.ranges.has(rangeName(range)) === true ||
       (unacknowledged.writes(range.start, range.end) && rows.range(range) !== undefined) ||
       this.cachedRange(attempt, range, version) !== undefined
