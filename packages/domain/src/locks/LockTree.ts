@@ -131,7 +131,7 @@ export interface AnyLock<out R = never> {
    *
    * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
    * - Cost: for a free lock, 1 commit to take it and 1 to release it. Each transaction of the work has 1 more read.
-   *   Waiting costs no polling.
+   *   Waiting costs no polling. Over a network, the caller does not wait for the response to the release.
    *
    * @example
    * ```ts run

@@ -106,6 +106,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
   private readonly prefix: Key
   private readonly label: string
   private readonly maxWaiters: number
+  /** The stores in which the last request of this process has found its lock taken. */
+  private readonly contended = new WeakSet<object>()
   private readonly encode: (path: P) => string | ReadonlyArray<Part>
 
   constructor(name: string, options: Options<P, Id>) {
@@ -219,7 +221,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           (tx) => {
             const looks = mayBeFree && tx === (first ??= tx)
             const request = looks
-              ? lockOps.request(tx, requester.session, cleanup, conflictRanges)
+              ? lockOps.request(tx, requester.session, cleanup, this.rangesToRead(tx, requester, conflictRanges))
               : lockOps.request(tx, requester.session, waiting, undefined)
             if (!looks || request?.isGranted !== false) return request
             // Queues without having looked. Otherwise it would be a conflict if the lock was released meanwhile.
@@ -231,6 +233,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         (queued): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> => {
           if (queued === undefined) return Effect.succeed(undefined)
           const held = new HeldLock(target, requester.session, queued.stamp, cleanup)
+          this.noteContention(requester, !queued.isGranted)
           if (queued.isGranted) {
             held.recordGrant(queued.version)
             return Effect.succeed(held)
@@ -255,7 +258,9 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     const request = this.makeRequest(nodes, options, (target, requester, cleanup) => {
       const { session } = requester
       const appendIfFree = (tx: TxView) => {
-        if (lockOps.isFree(tx, conflictRanges, session.existsKey)) return lockOps.request(tx, session, cleanup, [])
+        const isFree = lockOps.isFree(tx, this.rangesToRead(tx, requester, conflictRanges), session.existsKey)
+        this.noteContention(requester, !isFree)
+        if (isFree) return lockOps.request(tx, session, cleanup, [])
         recoverAbandoned(tx, target.store)
         return "taken" as const
       }
@@ -265,6 +270,21 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       )
     })
     return Effect.map(request, ({ held }) => held)
+  }
+
+  /**
+   * Returns the ranges that a request must read to know that its lock is free. Most locks are free, so the request
+   * usually reads none, and lets its commit check that they are empty. If the lock is taken, that commit is rejected,
+   * which costs the store more than a read. So while locks of this tree are found taken, requests read first.
+   */
+  private rangesToRead(tx: TxView, { client, engine }: Requester, ranges: ReadonlyArray<Range>): ReadonlyArray<Range> {
+    // For a client, the server has fetched the ranges already, together with the client's earlier requests.
+    return client === undefined && !this.contended.has(engine) && tx.assumeEmpty(ranges) ? [] : ranges
+  }
+
+  private noteContention({ engine }: Requester, isTaken: boolean): void {
+    if (isTaken) this.contended.add(engine)
+    else this.contended.delete(engine)
   }
 
   /** Makes a request under this process's session. If it doesn't complete, it is removed. */

@@ -212,6 +212,21 @@ export const rangeLaws: ReadonlyArray<Law> = [
         assert.deepEqual(yield* contents(store, "x"), ["1"])
       })
   ),
+  law("a range checked at a version that the store has not reached is checked by its entries", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      const ranges = [{ start: "a", end: "c", version: Number.MAX_SAFE_INTEGER, entries: [] }]
+      const ifEmpty = (value: string) => ({ ranges, writes: [set("b", value)] })
+      expectCommitted(yield* client.commitOne(ifEmpty("1")))
+      expectConflict(yield* client.commitOne(ifEmpty("2")))
+      const replies = yield* client.commit({ writes: [deleteKey("b")] }, ifEmpty("3"), ifEmpty("4"))
+      assert.deepEqual(
+        replies.map(({ _tag }) => _tag),
+        ["Committed", "Committed", "Conflict"]
+      )
+      assert.deepEqual(yield* contents(store, "b"), ["3"])
+    })
+  ),
   law("deleting a range deletes all of its keys and no others", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")

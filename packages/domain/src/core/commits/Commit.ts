@@ -75,7 +75,8 @@ export interface ReadCheck {
  * A range that was read, and the condition for the commit. If the read had a limit, `end` is already cut to the last
  * key returned.
  * - Normally, no key in the range may have been written or deleted since `version`. If the store has forgotten commits
- *   that far back, the keys and versions in the range must equal `entries`. Without `entries` that is a conflict.
+ *   that far back, or has not reached `version`, the keys and versions in the range must equal `entries`. Without
+ *   `entries` that is a conflict.
  * - With `after` = i, the range was read on top of requests 0 to i of this batch. The first condition must hold for the
  *   store before the batch. Each of these requests that writes in the range must have taken effect. No later request
  *   before this one may have written in it.

@@ -26,6 +26,8 @@ export interface RangeRead {
   readonly start: Key
   readonly end: Key
   readonly entries: ReadonlyArray<Entry>
+  /** Set if the range was not read at all, so that no version is known at which it had these entries. */
+  readonly isAssumed?: true
 }
 
 /** A range that this transaction deletes, and the value of `Journal.changeCount` when it did. */

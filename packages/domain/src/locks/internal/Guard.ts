@@ -27,6 +27,11 @@ export abstract class Guard<R> {
   /** Releases the lock. Never fails. */
   abstract get release(): Effect.Effect<void, never, R>
 
+  /** Releases the lock at the end of `run`. A subclass may return before the store has answered. */
+  protected get releaseAfterWork(): Effect.Effect<void, never, R> {
+    return this.release
+  }
+
   /** Adds this lock to those that fence the work of a fiber. */
   protected abstract fence<R2>(context: Context.Context<R2>): Context.Context<R2>
 
@@ -61,7 +66,7 @@ export abstract class Guard<R> {
 
   /** Runs the work under the lock, then releases it. The work is interrupted if the lock is lost. */
   run<A, E, R2>(self: Effect.Effect<A, E, R2>, restore: Restore): Effect.Effect<A, E | Lock.LockError, R2 | R> {
-    return Effect.onExit(restore(this.guard(self)), () => this.release)
+    return Effect.onExit(restore(this.guard(self)), () => this.releaseAfterWork)
   }
 
   /** Runs the work under the lock, in a fiber of its own that is interrupted if the lock is lost. */

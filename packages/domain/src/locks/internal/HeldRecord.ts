@@ -4,6 +4,7 @@
  * lock is interrupted when it is lost.
  */
 import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -13,7 +14,8 @@ import type { LockError } from "../LockTree.ts"
 import type { Queued } from "./requestUnderSession.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { releaseInBackground } from "../../transaction/run/eventually.ts"
+import { transact } from "../../transaction/run/runTransaction.ts"
+import { eventually, outsideLocks, releaseInBackground } from "../../transaction/run/eventually.ts"
 import { type Fence, Fences } from "../../transaction/run/LockFences.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
@@ -29,6 +31,9 @@ export interface HeldRecordOptions<Id> {
   readonly stamp: Key
   readonly owner: string
 }
+
+/** In one turn of the event loop the engine passes its queued commits to the store's client, which writes them in the next. */
+const untilSent = Effect.andThen(Effect.yieldNow, Effect.yieldNow)
 
 export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   readonly engine: Engine
@@ -76,6 +81,30 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
       if (fiber.getRef(ClientRequests.Current) !== undefined) return Effect.void
       const deleted = Operation.makeRelaxed(this.store, `${this.label}.release`, (tx) => this.deleteRecord(tx))
       return releaseInBackground(this.store, deleted)
+    })
+  }
+
+  /**
+   * Over a network, the caller does not wait for the response to the release, which could tell it nothing. It waits until
+   * the release is queued, so that its own later transactions see the lock as free. Then it lets the event loop send
+   * the release, because the caller may compute for a long time next.
+   */
+  protected override get releaseAfterWork(): Effect.Effect<void, never, Id> {
+    const { engine, store } = this
+    return Effect.withFiber(({ context }) => {
+      const isForClient = Context.get(context, ClientRequests.Current) !== undefined
+      const isNear = engine.sync !== undefined || engine.backend.capabilities.reach === "host"
+      if (isForClient || isNear) return this.release
+      this.released = true
+      const queued = Deferred.makeUnsafe<void>()
+      const label = `${this.label}.release`
+      const deleted = Operation.make(store, label, (tx) => this.deleteRecord(tx))
+      const onQueued = () => void Deferred.doneUnsafe(queued, Effect.void)
+      const release = outsideLocks(
+        transact(deleted, store, { label, onQueued, durability: "relaxed" }) as typeof deleted
+      )
+      const storeOnly = Context.make(store, Context.getUnsafe(context, store))
+      return Effect.andThen(eventually(engine, release, storeOnly, queued), untilSent)
     })
   }
 }

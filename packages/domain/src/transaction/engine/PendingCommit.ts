@@ -241,9 +241,11 @@ export const checksOf = (
  */
 const rangeCheckOf = (
   { base, isChained, lineage }: PendingCommit,
-  { end, entries, start }: RangeRead,
+  { end, entries, isAssumed, start }: RangeRead,
   batchIndex: number
 ): RangeCheck | undefined => {
+  // No store has reached this version, so the store compares the entries instead of looking at its recent commits.
+  if (isAssumed) return { start, end, version: Number.MAX_SAFE_INTEGER, entries: entries.map(keyAndVersion) }
   const stored = isChained ? undefined : entries.map(keyAndVersion)
   if (lineage !== undefined && !lineage.isBroken) {
     return {

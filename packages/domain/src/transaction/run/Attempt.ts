@@ -388,6 +388,15 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     entry.known = true
   }
 
+  assumeEmpty(ranges: ReadonlyArray<Range>): boolean {
+    const { backend, groupCommit } = this.engine
+    const isFirstAttempt = this.parent === undefined && this.transaction.number === 1
+    if (!isFirstAttempt || groupCommit === undefined || backend.capabilities.reach === "host") return false
+    if (ranges.some(({ end, start }) => groupCommit.speculativeReads.isWritten(start, end))) return false
+    for (const { end, start } of ranges) this.journal.addRange({ start, end, entries: [], isAssumed: true })
+    return true
+  }
+
   private ownValue(entry: JournalEntry): Value {
     return entry.kind === WriteKind.add ? fromCounter(this.sum(entry)) : entry.value!
   }

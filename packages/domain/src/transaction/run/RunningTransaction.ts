@@ -34,6 +34,9 @@ export interface TransactOptions {
   readonly locked?: true | undefined
   /** Set only by `transactExternally`, for a transaction that commits together with the user's SQL. */
   readonly external?: ExternalOptions | undefined
+  readonly durability?: Durability | undefined
+  /** Called when a commit has joined the queue of this process. Later transactions of the process see its writes. */
+  readonly onQueued?: (() => void) | undefined
   /** Wraps each wait for a change. */
   readonly aroundWait?: (wait: Effect.Effect<void, unknown>) => Effect.Effect<void, unknown>
 }
@@ -144,10 +147,10 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return typeof operationOrLabel === "object" ? labelOf(operationOrLabel) : operationOrLabel
   }
 
-  /** If this transaction consists of a single operation, the durability that this operation asks for. */
+  /** If this transaction consists of a single operation, the durability that this operation asks for. Else that of the options. */
   get durability(): Durability | undefined {
     const { operationOrLabel } = this
-    return typeof operationOrLabel === "object" ? operationOrLabel.durability : undefined
+    return typeof operationOrLabel === "object" ? operationOrLabel.durability : this.options.durability
   }
 
   get isOneOperation(): boolean {

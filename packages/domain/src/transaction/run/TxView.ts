@@ -54,6 +54,12 @@ export interface TxView {
    * write, and that are a transaction of their own.
    */
   readonly assume: (key: Key, cell: Cell | undefined) => void
+  /**
+   * Assumes that ranges are empty, which saves the round trip of reading them. The commit validates the assumption.
+   * Returns `false` if the operation must read the ranges instead: after a conflict, or where a read is cheap. This is
+   * only for operations that write, and that are a transaction of their own.
+   */
+  readonly assumeEmpty: (ranges: ReadonlyArray<Range>) => boolean
   /** Fetches keys and ranges in one round trip, if the store is on a network. Adds nothing to the read set. */
   readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
   readonly set: (key: Key, value: Value) => void

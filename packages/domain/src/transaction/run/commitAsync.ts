@@ -86,6 +86,7 @@ export const submit = (
     }
     transaction.leaveLine()
     pending.observe((resolution) => resume(Exit.succeed(resolution)))
+    transaction.options.onQueued?.()
     return Effect.suspend(() => {
       if (groupCommit.withdraw(pending)) return Effect.void
       const taken = attempt.hooks === undefined ? itemsTakenBy(attempt) : undefined

@@ -22,12 +22,13 @@ const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.space
  * Runs the transaction `self`, and retries it until it has taken effect exactly once.
  *
  * The caller waits for the first try, but at most for `commitGraceMillis`, so that a process can end while its store
- * does not answer. Further tries run in the background, with `context`.
+ * does not answer. Further tries run in the background, with `context`. Whoever completes `ended` ends the wait sooner.
  */
 export const eventually = <R>(
   engine: Engine,
   self: Effect.Effect<unknown, StoreError, R>,
-  context: Context.Context<R>
+  context: Context.Context<R>,
+  ended?: Deferred.Deferred<void>
 ): Effect.Effect<void, never, R> => {
   const run = Effect.matchEffect(self, {
     onSuccess: () => Effect.void,
@@ -39,14 +40,15 @@ export const eventually = <R>(
   return Effect.uninterruptible(
     Effect.withFiber((fiber) => {
       if (engine.isClosed) return Effect.void
-      const ended = Deferred.makeUnsafe<void>()
+      const waited = ended ?? Deferred.makeUnsafe<void>()
       // The caller's context has what `run` needs, and the caller's clock.
       const first = Effect.provideContext(run, fiber.context as Context.Context<R>)
       engine.fork(
-        Effect.onExit(first, () => Deferred.succeed(ended, undefined)),
+        Effect.onExit(first, () => Deferred.succeed(waited, undefined)),
         true
       )
-      return Effect.asVoid(Effect.timeoutOption(Deferred.await(ended), engine.options.commitGraceMillis))
+      if (Deferred.isDoneUnsafe(waited)) return Effect.void
+      return Effect.asVoid(Effect.timeoutOption(Deferred.await(waited), engine.options.commitGraceMillis))
     })
   )
 }
