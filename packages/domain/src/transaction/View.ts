@@ -2,11 +2,15 @@
  * Keeps a local copy of something read from a store, and updates it when the store changes. The copy is available as a
  * `SubscriptionRef`.
  *
- * Outside a transaction, `View.current` reads the copy from memory. It may be slightly out of date. Inside a
- * transaction, `view.get` also reads from memory, but the commit validates it. If the copy was out of date, the
+ * Outside a transaction, `View.current` reads the copy from memory. It may be slightly out of date, but never by more
+ * than `maxAge`. Inside a transaction, `view.get` also reads from memory, but the commit validates it. If the copy was out of date, the
  * transaction runs again and reads from the store.
  */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import * as SubscriptionRef from "effect/SubscriptionRef"
@@ -21,12 +25,19 @@ import { attemptOf, transact, inAttempt } from "./run/runTransaction.ts"
 import type { StoreKey, StoreShape } from "./engine/StoreKey.ts"
 import { Store } from "./Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import { CopyAge } from "./run/CopyAge.ts"
+import { millisOption } from "./run/durations.ts"
+
+const defaultMaxAgeMillis = 10_000
 
 /** The value of a view and its version. */
 export interface Viewed<A> {
   readonly value: A
   /** The version of the store that `value` was read at. */
   readonly version: Version
+  /** Set while the view can't read the store. `value` is then the last one that it could read, and may be outdated. */
+  readonly error?: StoreError | undefined
 }
 
 /** A view's value and what it was computed from. */
@@ -52,48 +63,88 @@ export interface View<in out A, out R = Store> {
    * - Cost: no read if the copy is current. Otherwise, or after a write in the same transaction, it runs that effect.
    */
   readonly get: Effect.Effect<A, StoreError, R>
+  /**
+   * What `View.current` runs.
+   *
+   * - Conflicts: none.
+   * - Cost: as `View.current`.
+   */
+  readonly "~current": Effect.Effect<A, StoreError>
 }
 
 /**
- * Returns the latest known value from memory, without asking the store.
+ * Returns the latest known value from memory. The value was current at most `maxAge` ago.
  *
+ * - Errors: the error of the view's effect, while that fails for a lasting reason, such as `Undecodable` or `Denied`.
+ *   `Unavailable` if the store has not answered for `maxAge`, or the view can't keep up with its changes.
  * - Conflicts: none.
- * - Cost: no round trip.
+ * - Cost: no round trip. While the view is in use, it asks the store for a sign of life twice in `maxAge`, in the
+ *   background. After a longer pause, the first reader waits for that.
  */
-export const current = <A>(view: View<A, unknown>): Effect.Effect<A> =>
-  Effect.map(SubscriptionRef.get(view.ref), ({ value }) => value)
+export const current = <A>(view: View<A, unknown>): Effect.Effect<A, StoreError> => view["~current"]
 
 /** Backoff between reads that fail, for example at a value that only a newer version of the application can read. */
 const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
+/** The error for the readers of a view whose effect has failed, or has thrown an exception. */
+const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
+  Option.getOrElse(Cause.findErrorOption(cause), () =>
+    invalidInput(
+      `The effect of a view has thrown ${String(Cause.squash(cause))}. The view is outdated until it succeeds`
+    )
+  )
+
 /**
  * Makes a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope closes.
- * Fails with `InvalidInput` if `read` writes. While `read` fails later, the view keeps its last value.
+ * Fails with `InvalidInput` if `read` writes. If `read` fails later, the view logs a warning, tells its readers, and
+ * tries again every second.
  *
  * - Conflicts: none, it only reads.
- * - Cost: runs `read` now, and again after each change of what it has read.
+ * - Cost: runs `read` now, and again after each change of what it has read. For a large map, `follow` is cheaper.
  */
 export const make = <A, R, Id = Store>(
   read: Effect.Effect<A, StoreError, R>,
-  options?: { readonly store?: StoreKey<Id> | undefined }
-): Effect.Effect<View<A, R>, StoreError, R | Id | Scope.Scope> =>
-  Effect.gen(function* () {
+  options?: {
+    readonly store?: StoreKey<Id> | undefined
+    /** How long ago the value of `View.current` may have been current. Default: 10 seconds. */
+    readonly maxAge?: Duration.Input | undefined
+  }
+): Effect.Effect<View<A, R>, StoreError, R | Id | Scope.Scope> => {
+  const maxAgeMillis = millisOption("maxAge of a view", options?.maxAge ?? defaultMaxAgeMillis)
+  return Effect.gen(function* () {
     const store = (options?.store ?? Store) as StoreKey<any>
-    const compute = Effect.map(runQuery(read, store, { label: "View" }), computedOf)
+    const { engine }: StoreShape = yield* store
+    const age = new CopyAge(engine, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
+    const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), computedOf))
     let computed = yield* compute
+    let failure: StoreError | undefined
     const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
     const refresh = Effect.flatMap(
-      Effect.suspend(() => Effect.andThen(untilOutdated(computed), compute)),
+      Effect.suspend(() => Effect.andThen(failure === undefined ? untilOutdated(computed) : Effect.void, compute)),
       (next) => {
         computed = next
+        failure = undefined
         return SubscriptionRef.set(ref, { value: next.value, version: next.version })
       }
     )
-    const { engine }: StoreShape = yield* store
+    const report = (cause: Cause.Cause<StoreError>) => {
+      const [before, error] = [failure, (failure = errorOf(cause))]
+      age.markOutdated()
+      if (before?.reason._tag === error.reason._tag || engine.isClosing) return Effect.void
+      return Effect.andThen(
+        SubscriptionRef.set(ref, { value: computed.value, version: computed.version, error }),
+        Effect.logWarning(`A view is outdated, and stays so until it can read again. ${error.message}`)
+      )
+    }
+    // `sandbox` makes the retry also cover a defect, such as an exception in `read`.
+    const reported = Effect.tapError(Effect.sandbox(refresh), report)
     yield* Effect.forkScoped(
-      // `sandbox` makes the retry also cover a defect, such as an exception in `read`.
-      Effect.forever(Effect.retry(Effect.sandbox(refresh), { schedule: backoffs, while: () => !engine.isClosing }))
+      Effect.forever(Effect.retry(reported, { schedule: backoffs, while: () => !engine.isClosing }))
     )
+    const unlessFailed = Effect.suspend(() =>
+      failure?.isTemporary === false ? Effect.fail(failure) : Effect.succeed(computed.value)
+    )
+    const current = Effect.andThen(unlessFailed, Effect.andThen(age.untilRecent, unlessFailed))
     const getFromCopy = inAttempt((attempt) =>
       // In a transaction of another store, `read` reports the mistake.
       attempt.engine === engine && useCopy(attempt, computed) ? { value: computed.value } : undefined
@@ -101,8 +152,10 @@ export const make = <A, R, Id = Store>(
     const get = Effect.flatMap(getFromCopy, (found) => (found === undefined ? read : Effect.succeed(found.value)))
     const getInTransaction = transact(get, store, {})
     // Inside a transaction, run `read` there if the copy can't be used.
-    return { ref, get: Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? getInTransaction : get)) }
+    const getAnywhere = Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? getInTransaction : get))
+    return { ref, get: getAnywhere, "~current": current }
   })
+}
 
 const computedOf = <A>({ attempt, value, version }: QueryResult<A>): ComputedView<A> => ({
   // The value is frozen, because all readers of the view share it.

@@ -8,11 +8,13 @@ import type { Range } from "../core/commits/Commit.ts"
 import { restoreMarker } from "../core/SystemKeys.ts"
 import type { Item, TxView } from "./run/TxView.ts"
 
-export const restoreNotComplete = (): StoreError =>
-  unavailable(
-    "The store is being restored from a backup, so it has only a part of its data. Nothing was read or written. " +
-      "Try again when the restore has ended. If it was stopped, run it again"
-  )
+const notComplete =
+  "The store is being restored from a backup, so it has only a part of its data. Nothing was read or written. " +
+  "Try again when the restore has ended. If it was stopped, run it again"
+
+export const restoreNotComplete = (): StoreError => unavailable(notComplete)
+
+export const isRestoreNotComplete = ({ reason }: StoreError): boolean => reason.message === notComplete
 
 /** Throws `StoreError` (`Unavailable`) unless the store is complete. */
 export const refuseDuringRestore = (tx: TxView): void => {

@@ -1,11 +1,12 @@
 /**
- * Reads whole collections that are too large for one read. The result comes in pages, which all show the version of the
- * first page.
+ * Reads whole collections that are too large for one read, as they were at one version.
  *
- * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. The scan
- * therefore follows the store's stream of changes, and undoes in each page what has changed since the first.
+ * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. A scan
+ * therefore follows the store's stream of changes. `scan` undoes in each page what has changed since the first, and can
+ * pass on each page at once. `scanToEnd` returns what has changed up to the last page.
  */
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
@@ -13,7 +14,7 @@ import type { Backend, ReadReply } from "../backend/Backend.ts"
 import { unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { restoreNotComplete } from "./restoreMarker.ts"
-import type { Cell, Change, Entry } from "../core/commits/Commit.ts"
+import type { Cell, Change, Entry, KeyChange } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
 import { restoreMarker } from "../core/SystemKeys.ts"
@@ -83,6 +84,78 @@ interface ScanPosition {
   readonly from: Key
 }
 
+/** Reads ranges page by page. A read that is not `at` a version fails while the store is being restored. */
+const pagesOf = (backend: Backend["Service"], ranges: ReadonlyArray<KeySpan>) => {
+  let limit = pageItems
+  const read = (position: ScanPosition, at?: Version): Effect.Effect<ReadReply, StoreError> => {
+    const { from, range } = position
+    const keys = at === undefined ? [restoreMarker] : []
+    return backend.read({ keys, ranges: [{ start: from, end: ranges[range]!.end, limit }], at }).pipe(
+      Effect.filterOrFail(({ cells }) => cells[0] === undefined, restoreNotComplete),
+      Effect.catchIf(
+        (error) => isTooLarge(error) && limit > 1,
+        () => {
+          limit = Math.ceil(limit / 4)
+          return read(position, at)
+        }
+      )
+    )
+  }
+  const afterPage = (reply: ReadReply, { range }: ScanPosition): ScanPosition | undefined => {
+    const entries = reply.ranges[0]!
+    if (entries.length >= limit) return { range, from: successor(entries.at(-1)!.key) }
+    return range + 1 < ranges.length ? { range: range + 1, from: ranges[range + 1]!.start } : undefined
+  }
+  return { read, afterPage }
+}
+
+/** The content of a range at `version`: its `rows`, except for the keys in `changed`, which have the cells given there. */
+export interface Scanned<A> {
+  readonly version: Version
+  readonly rows: ReadonlyArray<A>
+  readonly changed: ReadonlyMap<Key, Cell | undefined>
+}
+
+/**
+ * Reads a range as it is at the end of the scan, for a caller that keeps all of it. `convert` gets each page with its
+ * version. Returns `undefined` if the store's stream of changes has had a gap meanwhile.
+ */
+export const scanToEnd = <A, R>(
+  backend: Backend["Service"],
+  span: KeySpan,
+  convert: (entries: ReadonlyArray<Entry>, version: Version) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+): Effect.Effect<Scanned<A> | undefined, StoreError, R> =>
+  Effect.gen(function* () {
+    const { afterPage, read } = pagesOf(backend, [span])
+    const start: ScanPosition = { range: 0, from: span.start }
+    const first = yield* read(start)
+    const changed = new Map<Key, Cell | undefined>()
+    let next = afterPage(first, start)
+    const changes = new KnownChanges(first.version, ({ after, key }) => {
+      if (key >= span.start && key < span.end) changed.set(key, after)
+    })
+    const following = next === undefined ? undefined : yield* changes.follow(backend, [span])
+    const pages = [yield* convert(first.ranges[0]!, first.version)]
+    let newest = first.version
+    while (next !== undefined && changes.error === undefined) {
+      const page: ReadReply = yield* read(next)
+      // A store that lags, or has lost commits, may answer from before the first page. No change would correct that page.
+      if (page.version < first.version) return undefined
+      newest = Math.max(newest, page.version)
+      next = afterPage(page, next)
+      pages.push(yield* convert(page.ranges[0]!, page.version))
+    }
+    yield* next === undefined ? changes.waitUntilKnown(newest) : Effect.fail(changes.error!)
+    if (following !== undefined) yield* Fiber.interrupt(following)
+    return { version: changes.version, rows: pages.flat(), changed }
+  }).pipe(
+    Effect.scoped,
+    Effect.catchIf(
+      (error) => error === tooSlow,
+      () => Effect.undefined
+    )
+  )
+
 /**
  * Streams the entries of one or more ranges, which must not overlap, in their order. Each range has at least one page.
  * Fails with `Unavailable` if others write so much meanwhile that the store forgets what the ranges contained. Needs
@@ -92,46 +165,18 @@ export const scan = (
   backend: Backend["Service"],
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>]
 ): Stream.Stream<Page, StoreError> => {
-  let limit = pageItems
-  const read = (position: ScanPosition, at?: Version): Effect.Effect<ReadReply, StoreError> => {
-    const { from, range } = position
-    return Effect.catchIf(
-      backend.read({
-        keys: at === undefined ? [restoreMarker] : [],
-        ranges: [{ start: from, end: ranges[range]!.end, limit }],
-        at
-      }),
-      (error) => isTooLarge(error) && limit > 1,
-      () => {
-        limit = Math.ceil(limit / 4)
-        return read(position, at)
-      }
-    )
-  }
-  const afterPage = (reply: ReadReply, { range }: ScanPosition): ScanPosition | undefined => {
-    const entries = reply.ranges[0]!
-    if (entries.length >= limit) return { range, from: successor(entries.at(-1)!.key) }
-    return range + 1 < ranges.length ? { range: range + 1, from: ranges[range + 1]!.start } : undefined
-  }
+  const { afterPage, read } = pagesOf(backend, ranges)
   const pages = Effect.gen(function* () {
     const start: ScanPosition = { range: 0, from: ranges[0].start }
     const first = yield* read(start)
-    if (first.cells[0] !== undefined) return yield* restoreNotComplete()
     const { version } = first
     const pastContent = new PastContent(version, ranges)
-    if (afterPage(first, start) !== undefined) {
-      const changes = backend.changes({ from: version, ranges, values: true, progress: true })
-      yield* Effect.forkScoped(
-        Effect.catch(
-          Stream.runForEach(changes, (change) => Effect.sync(() => pastContent.addChange(change))),
-          (error) => Effect.sync(() => pastContent.fail(error))
-        )
-      )
-    }
+    const changes = new KnownChanges(version, (change) => pastContent.addChange(change))
+    if (afterPage(first, start) !== undefined) yield* changes.follow(backend, ranges)
     return Stream.paginate<ScanPosition, Page, StoreError>(start, (position) =>
       Effect.gen(function* () {
         const reply = position === start ? first : yield* read(position, version)
-        yield* pastContent.waitUntilKnown(reply.version)
+        yield* changes.waitUntilKnown(reply.version)
         const next = afterPage(reply, position)
         const { from, range } = position
         const page: Page = {
@@ -148,20 +193,64 @@ export const scan = (
   return Stream.unwrap(pages)
 }
 
+/** Passes on the changes of a store while a scan runs, and knows how far they have come. */
+class KnownChanges {
+  /** All changes up to here are known. */
+  version: Version
+  /** Why no further change will be known. */
+  error: StoreError | undefined = undefined
+  readonly #onChange: (change: KeyChange) => void
+  readonly #updated = Latch.makeUnsafe()
+
+  constructor(version: Version, onChange: (change: KeyChange) => void) {
+    this.version = version
+    this.#onChange = onChange
+  }
+
+  /** Receives the changes of ranges until the scope closes. */
+  follow(backend: Backend["Service"], ranges: ReadonlyArray<KeySpan>) {
+    const changes = backend.changes({ from: this.version, ranges, values: true, progress: true })
+    return Stream.runForEachArray(changes, (all) => Effect.sync(() => all.forEach((change) => this.#add(change)))).pipe(
+      Effect.catch((error) => Effect.sync(() => this.#fail(error))),
+      Effect.forkScoped
+    )
+  }
+
+  #add(change: Change): void {
+    // After a gap, some changes are unknown. Later ones must not raise `version` as if all were known.
+    if (this.error !== undefined) return
+    if (change._tag === "Gap") return this.#fail(tooSlow)
+    if (change._tag === "Commit") change.changes.forEach(this.#onChange)
+    this.version = change.version
+    this.#updated.openUnsafe()
+  }
+
+  #fail(error: StoreError): void {
+    this.error = error
+    this.#updated.openUnsafe()
+  }
+
+  /** Waits until all changes up to `version` are known. */
+  waitUntilKnown(version: Version): Effect.Effect<void, StoreError> {
+    return Effect.suspend(() => {
+      if (version <= this.version) return Effect.void
+      if (this.error !== undefined) return Effect.fail(this.error)
+      this.#updated.closeUnsafe()
+      return Effect.andThen(this.#updated.await, this.waitUntilKnown(version))
+    })
+  }
+}
+
 /** Remembers what cells contained at the version of the first page, if they were changed afterwards. */
 class PastContent {
   readonly #version: Version
   readonly #ranges: ReadonlyArray<KeySpan>
   readonly #before = new Map<Key, Cell | undefined>()
-  readonly #updated = Latch.makeUnsafe()
-  /** All changes up to here are known. */
-  #knownVersion: Version
-  #error: StoreError | undefined = undefined
   /** The scan has read everything before this position. `undefined` when it has read all ranges. */
   #nextPosition: ScanPosition | undefined
 
   constructor(version: Version, ranges: ReadonlyArray<KeySpan>) {
-    this.#version = this.#knownVersion = version
+    this.#version = version
     this.#ranges = ranges
     this.#nextPosition = { range: 0, from: "" }
   }
@@ -174,32 +263,8 @@ class PastContent {
     return rangeIndex > range || (rangeIndex === range && key >= from)
   }
 
-  addChange(change: Change): void {
-    // After a gap, some old contents are unknown. Later changes must not raise `#knownVersion` as if all were known.
-    if (this.#error !== undefined) return
-    if (change._tag === "Gap") return this.fail(tooSlow)
-    if (change._tag === "Commit") {
-      for (const { before, key } of change.changes) {
-        if (!this.#before.has(key) && this.#isAhead(key)) this.#before.set(key, before)
-      }
-    }
-    this.#knownVersion = change.version
-    this.#updated.openUnsafe()
-  }
-
-  fail(error: StoreError): void {
-    this.#error = error
-    this.#updated.openUnsafe()
-  }
-
-  /** Waits until all changes up to `version` are known. */
-  waitUntilKnown(version: Version): Effect.Effect<void, StoreError> {
-    return Effect.suspend(() => {
-      if (version === this.#version || version <= this.#knownVersion) return Effect.void
-      if (this.#error !== undefined) return Effect.fail(this.#error)
-      this.#updated.closeUnsafe()
-      return Effect.andThen(this.#updated.await, this.waitUntilKnown(version))
-    })
+  addChange({ before, key }: KeyChange): void {
+    if (!this.#before.has(key) && this.#isAhead(key)) this.#before.set(key, before)
   }
 
   /**

@@ -7,7 +7,16 @@ import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { LimitExceeded, make as storeError } from "../../src/backend/StoreError.ts"
+import { denied } from "../../src/backend/errors.ts"
+import type { Followed } from "../../src/collections/base/Changes.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
+import { restoreMarker } from "../../src/core/SystemKeys.ts"
+import { fromCounter } from "../../src/core/values/Value.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import * as Prng from "../../testing/Prng.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { LimitExceeded, type StoreError, make as storeError } from "../../src/backend/StoreError.ts"
 import * as Archive from "../../src/admin/archive/Archive.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import { Store } from "../../src/transaction/Store.ts"
@@ -114,3 +123,87 @@ it("a stream fails if the store has forgotten changes since its first page, alth
     expect([...seen]).toEqual([0])
     expect(failure).toContain("has forgotten what this range contained")
   }).pipe(Effect.provide(Store.layer(late({ limits: { recentCommits: 4 } }))), Effect.runPromise))
+
+it("a snapshot that takes longer than the store remembers is read once, and a slow consumer misses no change", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make({ limits: { recentCommits: 16 } })
+    const { run: write } = yield* FarStore.openProcess(server)
+    const { run: read } = yield* FarStore.openProcess(FarStore.remote(server, { there: Effect.sleep(100) }))
+    const count = 4_000
+    yield* write(map.setMany(Array.from({ length: count }, (_, i) => [2 * i, 0] as const)))
+    const random = Prng.make(Prng.chooseSeed())
+    const change = (i: number) =>
+      random.chance(0.3) ? Effect.asVoid(map.remove(random.below(2 * count))) : map.set(random.below(2 * count), i)
+    const changes = Effect.forEach(Array.from({ length: 2_000 }), (_, i) => Effect.delay(change(i), 1))
+    yield* Effect.forkScoped(write(Effect.andThen(changes, map.set(-1, 0))))
+    const copy = new Map<number, number>()
+    let snapshots = 0
+    const follower = map.follow().pipe(
+      Stream.tap((element) => {
+        applyChange(copy, element)
+        if (element._tag !== "Snapshot") return Effect.void
+        expect([...copy.keys()]).toEqual([...copy.keys()].sort((a, b) => a - b))
+        snapshots++
+        return Effect.sleep(300)
+      }),
+      Stream.takeUntil(() => copy.has(-1)),
+      Stream.runDrain
+    )
+    yield* read(follower)
+    expect(snapshots, `WEFT_SEED=${random.seed}`).toBe(1)
+    expect(copy, `WEFT_SEED=${random.seed}`).toEqual(new Map(yield* write(map.entries())))
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
+it("a copy loses an entry at its expiry time, although its process may not write", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    let refusals = 0
+    const commit = () => (refusals++, Effect.fail(denied("This user may only read")))
+    const { run: read } = yield* FarStore.openProcess({ ...FarStore.remote(server), commit })
+    /** Writes in a process that ends at once, and so evicts nothing. */
+    const write = <A>(self: Effect.Effect<A, StoreError, Store>) =>
+      Effect.scoped(Effect.flatMap(FarStore.openProcess(server), ({ run }) => run(self)))
+    yield* write(Effect.forEach([1, 2, 3], (key) => map.set(key, 0, { timeToLive: key * 1_000 })))
+    const copy = new Map<number, number>()
+    const tags: Array<string> = []
+    const handle = (element: Followed<number, number>) => (applyChange(copy, element), tags.push(element._tag))
+    yield* Effect.forkScoped(read(Stream.runForEach(map.follow(), (element) => Effect.succeed(handle(element)))))
+    const keysAfter = (millis: number) => Effect.map(Effect.sleep(millis), () => [...copy.keys()].sort())
+    expect(yield* keysAfter(500)).toEqual([1, 2, 3])
+    yield* write(map.set(2, 1, { timeToLive: "1 hour" }))
+    expect(yield* keysAfter(1_000)).toEqual([2, 3])
+    expect(yield* keysAfter(2_000)).toEqual([2])
+    // The copy has lost both entries already. So one is added again, and the removal of the other is no news.
+    yield* write(Effect.andThen(map.set(1, 5), map.remove(3)))
+    expect(yield* keysAfter(60_000)).toEqual([1, 2])
+    expect(tags).toEqual(["Snapshot", "Updated", "Evicted", "Evicted", "Added"])
+    expect(refusals).toBeLessThan(10)
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
+it("follow shows an entry again that has become readable", () =>
+  Effect.gen(function* () {
+    const older = DMap.make("roles", { key: Schema.Int, value: Schema.Literals(["read"]) })
+    const newer = DMap.make("roles", { key: Schema.Int, value: Schema.Literals(["read", "audit"]) })
+    yield* older.set(1, "read")
+    const next = yield* Stream.toPull(older.follow())
+    yield* next
+    yield* newer.set(1, "audit")
+    expect(yield* next).toMatchObject([{ _tag: "Unreadable", key: 1, isPresent: true }])
+    yield* newer.set(1, "read")
+    expect(yield* next).toMatchObject([{ _tag: "Added", key: 1, value: "read" }])
+  }).pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise))
+
+it("follow waits for the end of a restore, and then goes on with a snapshot", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const { run } = yield* FarStore.openProcess(server)
+    const { run: read } = yield* FarStore.openProcess(FarStore.remote(server))
+    const { version } = yield* run(Tx.versioned(map.set(1, 1)))
+    const elements = yield* Effect.forkScoped(read(Stream.runCollect(Stream.take(map.follow(), 2))))
+    yield* Effect.sleep(100)
+    yield* run(Operation.make(Store, "mark", (tx) => tx.set(restoreMarker, fromCounter(1))))
+    yield* server.raiseEpoch!(version)
+    yield* Effect.sleep("1 minute")
+    yield* run(Operation.make(Store, "unmark", (tx) => tx.delete(restoreMarker)))
+    expect(yield* Fiber.join(elements)).toMatchObject([{ _tag: "Snapshot" }, { _tag: "Snapshot", entries: [[1, 1]] }])
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))

@@ -1,16 +1,20 @@
 /** Live views of a collection. */
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as SubscriptionRef from "effect/SubscriptionRef"
 import { describe, expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DRef from "../../src/collections/DRef.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as View from "../../src/transaction/View.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
 import { until } from "../../testing/until.ts"
 import { setups, later, raw } from "./support.ts"
 
@@ -52,6 +56,25 @@ for (const setup of setups) {
           yield* newer.set({ a: 2 })
           const changed = Stream.filter(SubscriptionRef.changes(view.ref), ({ value }) => "a" in value && value.a === 2)
           yield* Stream.runHead(changed)
+        }).pipe(Effect.scoped, Effect.provide(setup.layer()))
+      ))
+
+    it("fails its readers while it can't read, so that a removed entry does not stay", () =>
+      Effect.runPromise(
+        Effect.gen(function* () {
+          const older = DMap.make("keys", { key: Schema.String, value: Schema.Literals(["read"]) })
+          const newer = DMap.make("keys", { key: Schema.String, value: Schema.Literals(["read", "audit"]) })
+          yield* older.set("leaked", "read")
+          const view = yield* View.make(older.entries())
+          const viewed = (isFailing: boolean) =>
+            Stream.runHead(Stream.filter(SubscriptionRef.changes(view.ref), ({ error }) => isFailing === !!error))
+          yield* newer.set("auditor", "audit")
+          yield* older.remove("leaked")
+          yield* viewed(true)
+          expect((yield* Effect.flip(View.current(view))).reason._tag).toBe("Undecodable")
+          yield* newer.remove("auditor")
+          yield* viewed(false)
+          expect(yield* View.current(view)).toEqual([])
         }).pipe(Effect.scoped, Effect.provide(setup.layer()))
       ))
 
@@ -114,4 +137,49 @@ describe("a view in a transaction, answering later", () => {
       }).pipe(Effect.scoped, Effect.provide(Store.layer(Layer.succeed(Backend, backend))))
     )
   })
+})
+
+describe("the age of a view", () => {
+  /** A view of a process whose calls can be held back. Its stream of changes just stays silent. */
+  const viewOf = Effect.fnUntraced(function* (readMillis: number) {
+    const server = MemoryBackend.make()
+    const link = { isCut: false, calls: 0 }
+    const there = Effect.suspend(() => (link.calls++, Effect.repeat(Effect.sleep(100), { while: () => link.isCut })))
+    const reader = yield* FarStore.openProcess(FarStore.remote(server, { there }))
+    const writer = yield* FarStore.openProcess(server)
+    const view = yield* reader.run(View.make(Effect.tap(raw.keys("a", "b"), Effect.sleep(readMillis))))
+    const outcome = Effect.match(View.current(view), {
+      onSuccess: () => "value",
+      onFailure: (error) => error.reason._tag
+    })
+    return { link, outcome, write: writer.run }
+  })
+
+  it("an idle view sends nothing, and a view that is cut off fails its readers until the store answers", () =>
+    Effect.gen(function* () {
+      const { link, outcome } = yield* viewOf(0)
+      const { calls } = link
+      yield* Effect.sleep("1 hour")
+      expect(link.calls).toBe(calls)
+      expect(yield* outcome).toBe("value")
+      link.isCut = true
+      expect(yield* Effect.delay(outcome, "9 seconds")).toBe("value")
+      expect(yield* Effect.delay(outcome, "2 seconds")).toBe("Unavailable")
+      link.isCut = false
+      expect(yield* Effect.delay(outcome, "1 second")).toBe("value")
+      expect(yield* Effect.delay(outcome, "1 second")).toBe("value")
+    }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
+  it("a view that reads for longer than maxAge fails its readers only while its data keeps changing", () =>
+    Effect.gen(function* () {
+      const { outcome, write } = yield* viewOf(12_000)
+      expect(yield* outcome).toBe("value")
+      let count = 0
+      const change = Effect.suspend(() => write(raw.set(`a${count++}`, 1)))
+      const writer = yield* Effect.forkScoped(Effect.forever(Effect.delay(change, 1_000)))
+      yield* Effect.sleep("15 seconds")
+      for (let i = 0; i < 60; i++) expect(yield* Effect.delay(outcome, 500)).toBe("Unavailable")
+      yield* Fiber.interrupt(writer)
+      expect(yield* Effect.delay(outcome, "1 minute")).toBe("value")
+    }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 })

@@ -313,32 +313,6 @@ export const pages = <K, V>(
   )
 }
 
-/**
- * Streams a snapshot of the items of a map or set within bounds, and then their changes. After a gap in the changes,
- * begins again with a new snapshot.
- */
-export const follow = <K, V>(
-  base: Collection<V>,
-  key: KeyOf<K>,
-  bounds: Bounds<K> | undefined
-): Stream.Stream<Followed<K, V>, StoreError, any> => {
-  const isKnown = (change: Change<K, V>): change is Exclude<Change<K, V>, Gap> => change._tag !== "Gap"
-  const snapshotAndChanges = Effect.gen(function* () {
-    const read = yield* Stream.runCollect(pages(base, key, bounds))
-    const snapshot: Snapshot<K, V> = {
-      _tag: "Snapshot",
-      version: read[0]!.version,
-      entries: read.flatMap(({ entries }) => entries),
-      unreadable: read.flatMap(({ unreadable }) => unreadable)
-    }
-    // `rangeOf` can't throw here, because `pages` has checked the same bounds.
-    const { end, start } = rangeOf(base.items, key, bounds)
-    const changes = stream(base, { ...entriesOf(base, key), start, end }, { from: snapshot.version })
-    return Stream.concat(Stream.succeed(snapshot), Stream.takeWhile(changes, isKnown))
-  })
-  return Stream.forever(Stream.unwrap(snapshotAndChanges))
-}
-
 /** Changes of the items of a collection whose keys have no Schema. */
 export const items = <K, V>(
   base: Collection<any>,

@@ -2,6 +2,7 @@
 import type { Key } from "../../core/keys/Key.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import * as Changes from "./Changes.ts"
+import { follow } from "./follow.ts"
 import type { Collection } from "./Collection.ts"
 import * as Items from "./Items.ts"
 import type { KeyOf } from "../../schema/Key.ts"
@@ -58,5 +59,5 @@ export class KeyedCollection<K, V> {
 
   readonly changes = (options?: Changes.Options) => Changes.entries(this.base, this.key, options)
 
-  readonly follow = (range?: Bounds<K>) => Changes.follow(this.base, this.key, range)
+  readonly follow = (range?: Bounds<K>) => follow(this.base, this.key, range)
 }

@@ -433,6 +433,8 @@ export interface DMap<in out K, in out V, out R = Store> {
   /**
    * Streams a `Snapshot` of the entries in a range, by default all, then every change in it. After a gap in the changes,
    * it begins again with another snapshot. So you can keep a copy with two cases: replace everything, and apply one change.
+   * An entry is `Evicted` at its expiry time, also if no process removes it. An entry that becomes readable is `Added`.
+   * While the store is being restored, the stream waits.
    *
    * - Conflicts: none, it joins no transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.

@@ -103,7 +103,10 @@ export class Evictor {
     /** Evicts once. Returns `true` if no expired value is left, but a value will expire later. */
     const visit = Effect.gen(function* () {
       const now = yield* Clock.currentTimeMillis
-      const next = yield* Effect.catch(evict, () => Effect.succeed(now + retryMillis))
+      // A user who may only read leaves the eviction to others.
+      const next = yield* Effect.catch(evict, ({ endsWaits }) =>
+        Effect.succeed(endsWaits ? undefined : now + retryMillis)
+      )
       if (next !== undefined) watched.dueMillis = Math.min(watched.dueMillis, next)
       return next !== undefined && next > now
     })

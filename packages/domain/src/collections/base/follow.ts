@@ -1,0 +1,201 @@
+/**
+ * Implements `follow` of a map or set: a snapshot, and then its changes.
+ *
+ * Reading a large snapshot takes longer than a busy store remembers its commits. So the follower receives changes from
+ * the first page on, and never stops receiving for long:
+ * 1. It reads the pages, each at whatever version the store has. Meanwhile it keeps the newest cell of each changed key.
+ * 2. When the changes have reached the version of the last page, these cells replace those of the pages. The result is
+ *    the content at that version. So the snapshot needs no more memory than the range, however much others write.
+ * 3. Later changes wait in a queue while the consumer handles the snapshot. The queue has as many places as the snapshot
+ *    has entries. If the consumer is further behind, a new snapshot is cheaper.
+ */
+import * as Arr from "effect/Array"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Queue from "effect/Queue"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Change, Entry } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { expiryOf } from "../../core/values/ValueMetadata.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
+import type { Engine } from "../../transaction/engine/Engine.ts"
+import { storeIn } from "../../transaction/engine/StoreKey.ts"
+import { sleepUntil } from "../../transaction/engine/timers.ts"
+import { isRestoreNotComplete } from "../../transaction/restoreMarker.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { type KeySpan, scanToEnd } from "../../transaction/scan.ts"
+import type { Followed } from "./Changes.ts"
+import type { Collection } from "./Collection.ts"
+import { FollowedCopy, type Row, type RowChange } from "./FollowedCopy.ts"
+
+/** The most entries or changes that one operation decodes. Between two such operations, new changes can arrive. */
+const decodedAtOnce = 1024
+
+/** The queue of changes has at least so many places. */
+const minQueuedChanges = 64
+
+/** How often a follower looks whether a restore has ended, in milliseconds. */
+const restoreRetryMillis = 500
+
+type StoredChange = Omit<RowChange<never, never>, "before" | "after"> & {
+  readonly before: Value | undefined
+  readonly after: Value | undefined
+}
+
+class Follower<K, V> {
+  readonly #base: Collection<V>
+  readonly #key: KeyOf<K>
+  readonly #span: KeySpan
+  readonly #engine: Engine
+
+  constructor(base: Collection<V>, key: KeyOf<K>, span: KeySpan, engine: Engine) {
+    this.#base = base
+    this.#key = key
+    this.#span = span
+    this.#engine = engine
+  }
+
+  /** Streams one snapshot and its changes. Ends at a gap in the changes. */
+  readonly untilGap: Stream.Stream<Followed<K, V>, StoreError, any> = Stream.unwrap(
+    Effect.gen({ self: this }, function* () {
+      const scanned = yield* scanToEnd(this.#engine.backend, this.#span, (entries, at) => this.#decode(entries, at))
+      if (scanned === undefined) return Stream.empty
+      const { changed, rows, version } = scanned
+      const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
+      const queue = yield* Stream.toQueue(this.#changesAfter(version), { capacity })
+      const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
+      const newRows = yield* this.#decode(written, version)
+      // Both lists are nearly or fully in order, which makes the sort fast.
+      const all = changed.size === 0 ? rows : [...rows.filter(({ at }) => !changed.has(at)), ...newRows].sort(byKey)
+      const copy = new FollowedCopy<K, V>()
+      const snapshot = copy.begin(all, version, yield* Clock.currentTimeMillis)
+      const changes = Stream.fromPull(Effect.succeed(this.#next(queue, copy)))
+      return Stream.concat(Stream.succeed(snapshot), changes)
+    })
+  )
+
+  #changesAfter(from: Version): Stream.Stream<StoredChange, StoreError> {
+    const { backend, clientId } = this.#engine
+    const { end, start } = this.#span
+    const changesOf = (change: Change): ReadonlyArray<StoredChange> => {
+      if (change._tag !== "Commit") return []
+      const { atMillis, changes, id: origin, version } = change
+      const isLocal = origin.client === clientId
+      return changes
+        .filter(({ key }) => key >= start && key < end)
+        .map(({ after, before, key }, index) => ({
+          at: key,
+          before: before?.value,
+          after: after?.value,
+          commit: { version, index, origin, isLocal, atMillis }
+        }))
+    }
+    return backend.changes({ from, ranges: [this.#span], values: true, progress: false }).pipe(
+      Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
+      Stream.map(changesOf),
+      Stream.flattenIterable
+    )
+  }
+
+  /** Returns the next elements: changes from the queue, and entries that have expired. Ends when the queue has ended. */
+  #next(queue: Queue.Dequeue<StoredChange, any>, copy: FollowedCopy<K, V>) {
+    type Elements = readonly [Followed<K, V>, ...Array<Followed<K, V>>]
+    const next: Effect.Effect<Elements, any, any> = Effect.gen({ self: this }, function* () {
+      const elements: Array<Followed<K, V>> = []
+      for (;;) {
+        const { nextExpiry } = copy
+        const hasChange =
+          nextExpiry === undefined ||
+          Queue.sizeUnsafe(queue) > 0 ||
+          (yield* Effect.raceFirst(Effect.as(Queue.peek(queue), true), Effect.as(sleepUntil(nextExpiry), false)))
+        const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodedAtOnce) : []
+        for (const change of hasChange ? yield* this.#decodeChanges(stored) : []) elements.push(...copy.apply(change))
+        // A change that waits in the queue may prolong an entry. So time passes only up to the last change that was handled.
+        const handledMillis = stored.at(-1)?.commit.atMillis ?? Infinity
+        elements.push(...copy.expire(Math.min(handledMillis, yield* Clock.currentTimeMillis), decodedAtOnce))
+        if (Arr.isArrayNonEmpty(elements)) return elements
+      }
+    })
+    return next
+  }
+
+  #rowOf(tx: TxView, at: Key, stored: Value, version: Version): Row<K, V> {
+    const base = this.#base
+    const expiry = expiryOf(stored)
+    // The process that wrote the entry may have ended. So this process removes the entry, too, if it has the right.
+    if (expiry !== undefined && base.expiring !== undefined) tx.scheduleEviction(base.expiring, expiry, "foreignWrite")
+    const key = tryRead(() => this.#key.decode(at, base.items.length))
+    const entry = Result.flatMap(key, (key) =>
+      Result.map(base.values.decodePastOrError(tx, stored, at, version), (value) => [key, value] as const)
+    )
+    return { at, expiry, key: Result.getOrUndefined(key), entry }
+  }
+
+  #decode(entries: ReadonlyArray<Entry>, version: Version): Effect.Effect<ReadonlyArray<Row<K, V>>, StoreError, any> {
+    const parts = Array.from({ length: Math.ceil(entries.length / decodedAtOnce) }, (_, i) =>
+      entries.slice(i * decodedAtOnce, (i + 1) * decodedAtOnce)
+    )
+    const decodePart = (part: ReadonlyArray<Entry>) =>
+      this.#base.operation("follow", (tx) =>
+        this.#base.values.convertAll(part, ({ cell, key }) => this.#rowOf(tx, key, cell.value, version))
+      )
+    return Effect.map(
+      Effect.forEach(parts, (part) => Effect.tap(decodePart(part), Effect.yieldNow)),
+      (rows) => rows.flat()
+    )
+  }
+
+  #decodeChanges(changes: ReadonlyArray<StoredChange>): Effect.Effect<ReadonlyArray<RowChange<K, V>>, StoreError, any> {
+    return this.#base.operation("follow", (tx) =>
+      this.#base.values.convertAll(changes, ({ after, at, before, commit }) => ({
+        at,
+        commit,
+        before: before && this.#rowOf(tx, at, before, commit.version),
+        after: after && this.#rowOf(tx, at, after, commit.version)
+      }))
+    )
+  }
+}
+
+const byKey = (a: { readonly at: Key }, b: { readonly at: Key }): number => (a.at < b.at ? -1 : 1)
+
+/**
+ * Streams a snapshot of the items of a map or set within bounds, and then their changes. After a gap in the changes,
+ * begins again with a new snapshot. If the store is being restored by then, waits for the end of the restore.
+ */
+export const follow = <K, V>(
+  base: Collection<V>,
+  key: KeyOf<K>,
+  bounds: Bounds<K> | undefined
+): Stream.Stream<Followed<K, V>, StoreError, any> =>
+  Stream.unwrap(
+    Effect.gen(function* () {
+      const { engine } = yield* storeIn(base.store)
+      // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
+      const { end, start } = yield* base.operation("follow", () => rangeOf(base.items, key, bounds))
+      const { untilGap } = new Follower(base, key, { start, end }, engine)
+      let isWaiting = false
+      const warn = (text: string) => Effect.logWarning(`follow of ${JSON.stringify(base.name)} ${text}`)
+      const afterGap = Effect.suspend(() => {
+        isWaiting = false
+        return warn(
+          "has missed changes, because it was too slow or the store has begun a new epoch. It reads a new snapshot"
+        )
+      })
+      const duringRestore = Effect.suspend(() => {
+        const warning = isWaiting ? Effect.void : warn("waits for a restore to end. Its copy is outdated until then")
+        isWaiting = true
+        return Effect.andThen(warning, Effect.sleep(restoreRetryMillis))
+      })
+      return Stream.concat(untilGap, Stream.fromEffectDrain(afterGap)).pipe(
+        Stream.catchIf(isRestoreNotComplete, () => Stream.fromEffectDrain(duringRestore)),
+        Stream.forever
+      )
+    })
+  )
