@@ -5,6 +5,7 @@ import { Context, Effect, Layer, Option, Queue, Schema, type Scope, Stream } fro
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import * as RedisBackend from "@weft/backends/RedisBackend"
 import { type Backend, DJobs, DMap, Store, Tx } from "@weft/domain"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
@@ -37,11 +38,9 @@ const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place) {
   // A server on TCP has an address with a port.
   address.port = String((proxy.address() as net.AddressInfo).port)
   const context = yield* Layer.build(Store.layer(layer(address.href)))
-  const { stats } = Context.get(context, Store).engine
-  return Object.assign(line, { stats, run: Effect.provideContext(context) })
+  const cache = Context.get(context, Store).engine.backend.readCache!
+  return Object.assign(line, { cache, run: Effect.provideContext(context) })
 })
-
-const count = (text: string, part: string): number => text.split(part).length - 1
 
 const flags = DMap.make("flags", { key: Schema.String, value: Schema.String })
 const foreign = DMap.make("foreign", { key: Schema.Int, value: Schema.String })
@@ -85,6 +84,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
       // Polls cost bytes for each second, however many commits it has.
       if (!isPolled) assert.isAtMost(reader.received.length / commits, 5)
       yield* step("2")
+      assert.notInclude(worker.received, "foreign")
       assert.notInclude(worker.received, "xxxxx")
 
       reader.cut()
@@ -92,6 +92,26 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
       yield* step("3")
       yield* writer.run(mails.add(2))
       assert.strictEqual(yield* Queue.take(ran), 2)
+    })
+  )
+
+  it.live("a process that reads and writes keeps its cache, and gets no keys of another collection", () =>
+    Effect.gen(function* () {
+      const shared = yield* place
+      const [writer, reader] = [yield* openProcess(shared), yield* openProcess(shared)]
+      const append = flags.modify("own", (text) => `${text}x`)
+      yield* reader.run(Effect.andThen(flags.set("own", "cached "), flags.get("shared")))
+      reader.received = ""
+      for (let round = 0; round < 4; round++) {
+        yield* writer.run(writeForeign(50))
+        yield* writer.run(flags.set("shared", `${round}`))
+        yield* reader.run(append)
+        // The response to that commit has told the cache of the other key.
+        assert.strictEqual(reader.cache.cell(encode(["flags", true, "shared"])), "unknown")
+        assert.deepStrictEqual(yield* reader.run(flags.get("shared")), Option.some(`${round}`))
+      }
+      assert.notInclude(reader.received, "foreign")
+      assert.notInclude(reader.received, "cached ")
     })
   )
 
@@ -105,7 +125,7 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
         yield* writer.run(Effect.andThen(flags.set("other", "unwanted"), flags.set("step", value)))
         assert.deepStrictEqual(yield* Queue.take(results), Option.some(value))
       }
-      assert.strictEqual(count(reader.received, "unwanted"), 0)
+      assert.notInclude(reader.received, "unwanted")
     })
   )
 }

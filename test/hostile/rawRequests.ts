@@ -192,7 +192,7 @@ export class RawRequests {
   next(): readonly [tag: string, payload: unknown] {
     const prng = this.#prng
     const earlier = () => this.#number(Math.max(0, this.#version - prng.below(30)))
-    const since = prng.chance(0.5) ? earlier() : undefined
+    const cache = prng.chance(0.5) ? { since: earlier(), channels: [""] } : undefined
     const ranges = () => this.#some(2, () => ({ ...this.#range(), limit: this.#number(20), reverse: prng.chance(0.3) }))
     const request = () => ({
       keys: this.#some(1, () => this.#key()),
@@ -201,9 +201,9 @@ export class RawRequests {
     })
     const roll = prng.unit()
     if (roll < 0.6)
-      return ["Store.commit", { requests: [this.#commit(), ...this.#some(1, () => this.#commit())], since }]
-    if (roll < 0.9) return ["Store.read", { request: request(), since }]
-    if (roll < 0.93) return ["Store.readInChunks", { request: request(), since, ticket: "1" }]
+      return ["Store.commit", { requests: [this.#commit(), ...this.#some(1, () => this.#commit())], cache }]
+    if (roll < 0.9) return ["Store.read", { request: request(), cache }]
+    if (roll < 0.93) return ["Store.readInChunks", { request: request(), cache, ticket: "1" }]
     return ["Store.changes", { request: { from: earlier(), ranges: ranges(), values: prng.chance(0.8) } }]
   }
 }

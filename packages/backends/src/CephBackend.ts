@@ -90,8 +90,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
         Effect.tryPromise({ try: () => store.raiseEpoch(above), catch: asStoreError })
       ),
     hasTurn: () => store.hasTurn,
-    recentKeys: (from, to) => store.localState.recent.recentKeys(from, to),
     readCache: {
+      recentKeys: (from, to) => store.localState.recent.recentKeys(from, to),
       version: () => store.cached,
       cell: (key) => (store.localState.has(key) ? store.localState.cell(key) : "unknown"),
       range: (range) => store.localState.range(range)

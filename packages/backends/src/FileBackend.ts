@@ -152,7 +152,6 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     outcome: (id) => outcome(writer.commit, id),
     raiseEpoch: (above) => raiseEpochAbove(writer, above),
     hasTurn: () => writer.hasTurn,
-    recentKeys: (from, to) => store.recent.recentKeys(from, to),
     readCache: store.readCache(writer)
   })
 })

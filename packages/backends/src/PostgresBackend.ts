@@ -193,7 +193,6 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     changes,
     outcome: (id) => (isSqlId(id) ? store.whileOpen(sqlOutcome({ store, server, label }, id)) : outcome(commit, id)),
     raiseEpoch: store.raiseEpoch,
-    recentKeys: cache.recentKeys,
     readCache: cache,
     external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })
   })

@@ -348,8 +348,8 @@ const backendOf = (
       ),
     outcome: (id) => outcome(commitBatch, id),
     raiseEpoch: (above) => raiseEpoch(node, above),
-    recentKeys: (from, to) => machine.machine.recent.recentKeys(from, to),
     readCache: {
+      recentKeys: (from, to) => machine.machine.recentKeys(from, to),
       version: () => (node.driver.ended ? -1 : machine.version),
       cell: (key) => machine.machine.cell(key),
       range: (range) => machine.machine.range(range)

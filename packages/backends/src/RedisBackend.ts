@@ -16,7 +16,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import { Backend, type Limits } from "@weft/domain/Backend"
-import { checkFormat, epochAfter, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
+import { type CacheRequest, checkFormat, epochAfter, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
@@ -34,9 +34,9 @@ import { commitScriptText } from "./internal/redis/luaCommit.ts"
 import type { Topology } from "./internal/redis/Primary.ts"
 import { readScriptText } from "./internal/redis/luaRead.ts"
 import type { Writer } from "./internal/shared/msgpack.ts"
-import { readRecentKeys, readReply, writeRead } from "./internal/redis/readCodec.ts"
+import { readCacheUpdate, readReply, writeRead } from "./internal/redis/readCodec.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
-import { CallFailed, Server } from "./internal/redis/Server.ts"
+import { CallFailed, type Payload, Server } from "./internal/redis/Server.ts"
 import { discover } from "./internal/redis/topology.ts"
 
 export interface Options extends Location {
@@ -127,7 +127,11 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, encodeBatch, storeLabel }, requests)
-  const batchedRead = yield* ReadBatcher.make({ cache, send: (given) => read(server, given), maxCalls: maxReadCalls })
+  const batchedRead = yield* ReadBatcher.make({
+    cache,
+    send: (given, asked) => read(server, given, asked),
+    maxCalls: maxReadCalls
+  })
   return Backend.of({
     capabilities: {
       name: "redis",
@@ -147,7 +151,6 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
       Effect.flatMap(epochAfter(above), () =>
         Effect.tryPromise({ try: (signal) => server.raiseEpoch(above, signal), catch: asStoreError })
       ),
-    recentKeys: cache.recentKeys,
     readCache: cache
   })
 })
@@ -247,14 +250,24 @@ const openingError =
 const asStoreError = (error: unknown): StoreError =>
   error instanceof CallFailed ? error.error : unavailable("The store is closed. Nothing was written.", { cause: error })
 
+const forCache =
+  (asked: CacheRequest, write: (to: Writer) => void): Payload =>
+  (to) => {
+    write(to)
+    return asked
+  }
+
 /** Reads in flight at once. Each call has a fixed cost in the server, which has one thread. */
 const maxReadCalls = 1
 
-const read = (server: Server, request: ReadRequest) =>
+const read = (server: Server, request: ReadRequest, asked: CacheRequest) =>
   Effect.tryPromise({
     try: async () => {
-      const response = await server.call(readScript, (to) => writeRead(to, request))
-      return { ...readReply(response), recentKeys: readRecentKeys(response.rest) }
+      const response = await server.call(
+        readScript,
+        forCache(asked, (to) => writeRead(to, request))
+      )
+      return { ...readReply(response), ...readCacheUpdate(response) }
     },
     catch: asStoreError
   })
@@ -283,11 +296,12 @@ const commitBatch = (
     const refused = requests.map((request, i) => MachineLimits.check(limits, request, i))
     return Effect.tryPromise({
       try: async (signal) => {
-        const response = await server.call(commitScript, encodeBatch(requests, refused), signal)
+        const asked = cache.ask()
+        const response = await server.call(commitScript, forCache(asked, encodeBatch(requests, refused)), signal)
         const { rest } = response
         const versionWatermark = rest.number()
         const replies = readReplies(rest, requests, refused, { limits, versionWatermark })
-        cache.addCommits(requests, replies, { version: response.version, recentKeys: readRecentKeys(rest) })
+        cache.addCommits(requests, replies, readCacheUpdate(response), asked)
         // The engine sends the batch again and asks for the outcomes of these ids.
         if (response.isResent && replies.some(({ _tag }) => _tag === "TooOld"))
           throw new CallFailed(true, outcomeForgotten(storeLabel))

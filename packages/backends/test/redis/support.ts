@@ -74,7 +74,8 @@ export const distrustsLost = Effect.fnUntraced(function* (
   lost: Version.Version
 ) {
   // One who knows nothing of the lost commit writes the same cell, perhaps at the same version.
-  yield* newcomer.set(key, "new")
+  // A follower of `client` may outlast its stream, notice the loss just now, and begin the epoch in the middle of this.
+  yield* Effect.repeat(newcomer.set(key, "new"), { while: ({ _tag }) => _tag === "TooOld", times: 1 })
   const read = { reads: [{ key, version: lost }] }
   const [stale] = yield* client.store.commit([client.request(lost, [{ _tag: "Delete", key }], read)])
   assert.strictEqual(stale!._tag, "TooOld")

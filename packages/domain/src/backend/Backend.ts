@@ -23,6 +23,7 @@ import type {
   RecentKeys,
   Reply
 } from "../core/commits/Commit.ts"
+import type { Channel } from "../core/keys/Channels.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Limits } from "../core/commits/Limits.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -103,6 +104,8 @@ export interface SyncLane {
   readonly watch: (listener: (record: CommitRecord) => void) => () => void
   /** Like `watch`, with only the keys. Optional. It makes commits cheaper while transactions wait. */
   readonly watchKeys?: ((listener: (version: Version, keys: ReadonlyArray<Key>) => void) => () => void) | undefined
+  /** As in `ReadCache`. */
+  readonly recentKeys?: ReadCache["recentKeys"]
   /** Like `watch`, for each new epoch. A store that has `raiseEpoch` needs it. */
   readonly watchEpoch?: ((listener: () => void) => () => void) | undefined
 }
@@ -125,6 +128,14 @@ export interface ReadCache {
    * attempt's reads are current, and need no further check.
    */
   readonly confirmations?: (() => number) | undefined
+  /**
+   * Returns the keys of each commit after `from`, up to `to`. Returns none unless the cache knows all these commits. With
+   * `channels`, the result may lack the keys of other channels. Optional. Without it, a result that was read here needs a
+   * second round trip in a busy store, and the clients of a server drop their caches at each commit.
+   */
+  readonly recentKeys?: ((from: Version, to: Version, channels?: ReadonlyArray<Channel>) => RecentKeys) | undefined
+  /** Only for a cache that hears of some channels. Whether `recentKeys` will know these after the next read. */
+  readonly willHear?: ((channels: ReadonlyArray<Channel>) => boolean) | undefined
 }
 
 /** Offered by a store in a database in which the application also runs transactions of its own. */
@@ -172,11 +183,6 @@ export class Backend extends Context.Service<
     readonly sync?: SyncLane | undefined
     readonly readCache?: ReadCache | undefined
     readonly external?: ExternalTransactions | undefined
-    /**
-     * Returns the keys of each commit after `from`, up to `to`, from the memory of this process. Returns none unless it has
-     * all of them. Optional. A server sends them to its clients, which otherwise drop their read caches at each commit.
-     */
-    readonly recentKeys?: ((from: Version, to: Version) => RecentKeys) | undefined
     /**
      * Whether it is this process's turn to write, for stores whose processes take turns. Optional. During its turn no
      * other process can cause a conflict, so the engine retries immediately.

@@ -37,7 +37,6 @@ export const of = (machine: Machine): Backend["Service"] => ({
       machine.raiseEpoch(version)
       streamsOf(machine).wakeAll()
     }),
-  recentKeys: (from, to) => machine.recent.recentKeys(from, to),
   sync: machine
 })
 

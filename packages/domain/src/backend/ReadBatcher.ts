@@ -15,17 +15,15 @@ import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { isUpkeepRead } from "../core/sessions/upkeep.ts"
 import { BatchThrottle } from "./BatchThrottle.ts"
-import type { CacheUpdate, ReadCache } from "./ReadCache.ts"
+import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
+import type { ReadCache } from "./ReadCache.ts"
 import { closedError, invalidInput } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
 
 export interface Options {
   readonly cache: ReadCache
-  /**
-   * Reads at the current version of the store, in one call. `since` is the version of the cache, or -1 if it has none. The
-   * response should have the keys of all commits after it.
-   */
-  readonly send: (request: ReadRequest, since: Version) => Effect.Effect<ReadReply & CacheUpdate, StoreError>
+  /** Reads at the current version of the store, in one call. The response should have the keys that the cache has `asked` for. */
+  readonly send: (request: ReadRequest, asked: CacheRequest) => Effect.Effect<ReadReply & CacheUpdate, StoreError>
   /** Calls that may be in flight at once. Further reads wait, and share the next call. */
   readonly maxCalls: number
   /** How long reads wait for the newest call to end, even below `maxCalls`, in milliseconds. Default: not at all. */
@@ -175,11 +173,11 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
   Effect.suspend(() => {
     if (reads.length === 0) return Effect.succeed(false)
     const { cache } = options
-    const since = cache.version()
     const joined = join(reads)
-    return Effect.flatMap(Effect.exit(options.send(joined, since)), (exit) => {
+    const asked = cache.ask(joined)
+    return Effect.flatMap(Effect.exit(options.send(joined, asked)), (exit) => {
       if (Exit.isSuccess(exit)) {
-        cache.addRead(joined, exit.value, since)
+        cache.addRead(joined, exit.value, asked)
         // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first
         // is delivered.
         split(reads, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))

@@ -2,9 +2,11 @@
  * Caches what a process has read from or written to a remote store, all as of one version. Transactions can then read
  * without a round trip.
  *
- * Each call to the store names the version of the cache. Its response has the keys of the commits since then, so a commit
- * of another process removes only the cells that it has changed. The cache sends nothing by itself: it falls behind
- * while the process is idle, and the engine validates what it reads here.
+ * Each call to the store names the version of the cache, and some channels (`CacheInterest.ts`). Its response has their keys
+ * of the commits since then, so a commit of another process removes only the cells that it has changed. What the cache has
+ * of other channels is unusable after any such commit. Responses may arrive in any order.
+ *
+ * The cache sends nothing by itself: it falls behind while the process is idle, and the engine validates what it reads here.
  */
 import type {
   Cell,
@@ -19,21 +21,14 @@ import type {
 } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { appendKey, resolveTakes } from "../core/commits/Writes.ts"
+import { type Channel, channelOf, everything, prefixOf } from "../core/keys/Channels.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
 import { CellCache } from "../core/machine/CellCache.ts"
 import { KeyLog } from "../core/machine/KeyLog.ts"
 import { fromCounter, toCounter, Value } from "../core/values/Value.ts"
 import type * as Backend from "./Backend.ts"
-
-/** What a response of the store says about its commits. */
-export interface CacheUpdate {
-  readonly version: Version
-  /**
-   * The keys of the last commits up to `version`. If they don't reach back to the version of the cache, it drops all cells.
-   * So a store that does not know them, or has begun a new epoch, returns none.
-   */
-  readonly recentKeys: RecentKeys
-}
+import { CacheInterest } from "./CacheInterest.ts"
+import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
 
 /** Maximum number of cached ranges. Each changed key is compared with all of them. */
 const maxRanges = 32
@@ -47,6 +42,14 @@ const outdated: Cell = { version: -1, value: new Value(new Uint8Array(3)) }
 /** The value of a key that has no cell. The version beside it is the one since which that is known. */
 const absent = new Value(new Uint8Array(3))
 
+/** A cell, and the version of the store at which the cache has got it. */
+interface CachedCell extends Cell {
+  readonly cell: Cell
+  readonly knownAt: Version
+}
+
+const noKeys: ReadonlyArray<Key> = []
+
 const rangeId = ({ end, limit, reverse, start }: Range): string =>
   `${reverse === true ? "-" : "+"}${limit ?? ""}:${start.length}:${start}${end}`
 
@@ -54,6 +57,7 @@ const rangeId = ({ end, limit, reverse, start }: Range): string =>
 interface CachedRange {
   readonly start: Key
   readonly end: Key
+  readonly channel: Channel
   readonly version: Version
   readonly entries: ReadonlyArray<Entry>
 }
@@ -61,15 +65,17 @@ interface CachedRange {
 const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Version): CachedRange => {
   const { end, limit, reverse, start } = range
   const last = entries.length === limit ? entries.at(-1)?.key : undefined
-  if (last === undefined) return { start, end, version, entries }
-  return reverse === true ? { start: last, end, version, entries } : { start, end: successor(last), version, entries }
+  const part =
+    last === undefined ? { start, end } : reverse === true ? { start: last, end } : { start, end: successor(last) }
+  return { ...part, channel: channelOf(part), version, entries }
 }
 
 const bytesOf = (entries: ReadonlyArray<Entry>): number =>
   entries.reduce((sum, { cell, key }) => sum + entryBytes + key.length + cell.value.size, 0)
 
 export class ReadCache implements Backend.ReadCache {
-  private readonly cells: CellCache
+  private readonly cells: CellCache<CachedCell>
+  private readonly interest = new CacheInterest()
   private readonly ranges = new Map<string, CachedRange>()
   /** Its version is that of the whole cache. */
   private readonly log: KeyLog
@@ -93,15 +99,30 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   range(range: Range): ReadonlyArray<Entry> | undefined {
-    return this.ranges.get(rangeId(range))?.entries
+    return this.currentRange(range)?.entries
   }
 
-  /** For `Backend.recentKeys`. */
-  readonly recentKeys = (from: Version, to: Version): RecentKeys => this.log.recentKeys(from, to)
+  /** Returns what the next call must tell the store. `reads` are those of that call. */
+  ask(reads?: ReadRequest): CacheRequest {
+    for (const key of reads?.keys ?? noKeys) this.interest.use(prefixOf(key))
+    for (const channel of reads?.ranges.map(channelOf) ?? noKeys) if (channel !== everything) this.interest.use(channel)
+    return { since: this.log.version, channels: this.interest.ask() }
+  }
 
-  /** The keys that have changed after version `from`, up to `to`. */
+  recentKeys(from: Version, to: Version, channels?: ReadonlyArray<Channel>): RecentKeys {
+    const { interest } = this
+    // Each channel earns its credit, also after one that lacks keys.
+    const known = channels?.map((channel) => interest.hasSince(channel, from)) ?? [interest.hasAllSince(from)]
+    return known.includes(false) ? [] : this.log.recentKeys(from, to)
+  }
+
+  willHear(channels: ReadonlyArray<Channel>): boolean {
+    return !channels.map((channel) => this.interest.willHear(channel)).includes(false)
+  }
+
+  /** All keys that have changed after version `from`, up to `to`. */
   changedKeys(from: Version, to: Version): ReadonlySet<Key> | "unknown" {
-    return this.log.changedKeys(from, to)
+    return this.interest.hasAllSince(from) ? this.log.changedKeys(from, to) : "unknown"
   }
 
   /**
@@ -118,24 +139,24 @@ export class ReadCache implements Backend.ReadCache {
     }
     const found: Array<ReadonlyArray<Entry>> = []
     for (const range of ranges) {
-      const cached = this.ranges.get(rangeId(range))
+      const cached = this.currentRange(range)
       if (cached === undefined || cached.version > at) return undefined
       found.push(cached.entries)
     }
     return { version: at, cells, ranges: found }
   }
 
-  /** Adds the response to a read, which was sent when the cache had version `since`. */
-  addRead({ keys, ranges }: ReadRequest, reply: ReadReply & CacheUpdate, since: Version): void {
+  /** Adds the response to a read, which was sent with `asked`. */
+  addRead({ keys, ranges }: ReadRequest, reply: ReadReply & CacheUpdate, asked: CacheRequest): void {
     const { version } = reply
     // The store has gone back, so it is another one, or has lost commits.
-    if (version < since) this.clear()
-    this.advance(reply)
+    if (version < asked.since) this.clear()
+    this.advance(reply, asked)
     // The response to a later call may have arrived first.
     const changed = this.log.changedKeys(version, this.log.version)
     if (changed === "unknown") return
     keys.forEach((key, i) => {
-      if (!changed.has(key)) this.put(key, reply.cells[i] ?? { version, value: absent })
+      if (!changed.has(key)) this.put(key, reply.cells[i] ?? { version, value: absent }, version)
     })
     if (changed.size > 0) return
     for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
@@ -147,14 +168,19 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   /** Adds the response to a batch of commits. The cache keeps the cells that they have written. */
-  addCommits(requests: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply>, update: CacheUpdate): void {
+  addCommits(
+    requests: ReadonlyArray<CommitRequest>,
+    replies: ReadonlyArray<Reply>,
+    update: CacheUpdate,
+    asked: CacheRequest
+  ): void {
     const own = new Map<Version, ReadonlyArray<Write>>()
     replies.forEach((reply, i) => {
       // A request that changes nothing has the version of the commit before it.
       if (reply._tag === "Committed" && !own.has(reply.version))
         own.set(reply.version, resolveTakes(requests[i]!.writes, reply.taken))
     })
-    this.advance(update, own)
+    this.advance(update, asked, own)
   }
 
   /** Drops everything. Call it when the next response may come from another store. */
@@ -166,24 +192,37 @@ export class ReadCache implements Backend.ReadCache {
     this.cells.clear()
     this.ranges.clear()
     this.log.restart(version)
+    this.interest.restart()
   }
 
-  private advance({ recentKeys, version }: CacheUpdate, own?: ReadonlyMap<Version, ReadonlyArray<Write>>): void {
+  private advance(
+    { recent, version }: CacheUpdate,
+    asked: CacheRequest,
+    own?: ReadonlyMap<Version, ReadonlyArray<Write>>
+  ): void {
     const { log } = this
-    const before = version - recentKeys.length
-    if (before > log.version) this.restart(before)
-    while (log.version < version) {
-      const keys = recentKeys[log.version - before]!
-      const writes = own?.get(log.version + 1)
-      const written = writes === undefined ? undefined : this.writtenBy(writes, log.version + 1)
-      for (const key of keys) {
+    const { commits, from, missedUpTo } = recent ?? { from: version, missedUpTo: version, commits: [] }
+    const before = log.version
+    if (from > before) this.restart(from)
+    const news = commits.filter((commit) => commit.version > log.version)
+    if (missedUpTo > before) {
+      const missed = news.filter((commit) => commit.version <= missedUpTo)
+      // A cache without a version has missed nothing.
+      this.interest.answered(asked.channels, before < 0 ? from : before, missedUpTo, missed)
+    }
+    for (const commit of news) {
+      while (log.version < commit.version - 1) log.push(noKeys)
+      const writes = own?.get(commit.version)
+      const written = writes === undefined ? undefined : this.writtenBy(writes, commit.version)
+      for (const key of commit.keys) {
         const cell = written?.get(key) ?? outdated
         // A key that was deleted unseen, such as that of a job, is hardly ever read again.
-        if (cell.value !== absent || this.cells.has(key)) this.put(key, cell)
+        if (cell.value !== absent || this.cells.has(key)) this.put(key, cell, commit.version)
       }
-      this.dropRanges(keys)
-      log.push(keys)
+      this.dropRanges(commit.keys)
+      log.push(commit.keys)
     }
+    while (log.version < version) log.push(noKeys)
   }
 
   private dropRanges(changed: ReadonlyArray<Key>): void {
@@ -200,7 +239,7 @@ export class ReadCache implements Backend.ReadCache {
       else if (write._tag === "Append") written.set(appendKey(write, version), { value: write.value, version })
       else if (write._tag === "Count") written.set(write.key, outdated)
       else if (write._tag === "Add") {
-        const { value } = written.get(write.key) ?? this.cells.get(write.key) ?? outdated
+        const { value } = written.get(write.key) ?? this.currentCell(write.key)
         const sum = value === absent ? 0 : toCounter(value)
         written.set(write.key, sum === undefined ? outdated : { value: fromCounter(sum + write.delta), version })
       }
@@ -210,14 +249,32 @@ export class ReadCache implements Backend.ReadCache {
     return written
   }
 
+  /** Returns `outdated` unless the cache has the cell of a key at its version. */
+  private currentCell(key: Key): Cell {
+    const { cell = outdated, knownAt = -1 } = this.cells.get(key) ?? {}
+    return cell !== outdated && this.interest.hasSince(prefixOf(key), knownAt) ? cell : outdated
+  }
+
+  private currentRange(range: Range): CachedRange | undefined {
+    const cached = this.ranges.get(rangeId(range))
+    if (cached === undefined) return undefined
+    const { channel, version } = cached
+    // A search for the next key often leaves its collection. That is no reason to hear all others.
+    const isKnown =
+      channel === everything ? this.interest.hasAllSince(version) : this.interest.hasSince(channel, version)
+    return isKnown ? cached : undefined
+  }
+
   private cellAt(key: Key, at: Version): Cell | "unknown" | undefined {
-    const cell = this.cells.get(key)
-    if (cell === undefined || cell === outdated || cell.version > at) return "unknown"
+    const cell = this.currentCell(key)
+    if (cell === outdated || cell.version > at) return "unknown"
     return cell.value === absent ? undefined : cell
   }
 
-  private put(key: Key, cell: Cell): void {
-    if (cell !== outdated && cell.value.size <= this.maxValueBytes) this.cells.set(key, cell)
-    else if (this.cells.has(key)) this.cells.set(key, outdated)
+  private put(key: Key, given: Cell, knownAt: Version): void {
+    const cell = given.value.size <= this.maxValueBytes ? given : outdated
+    if (cell !== outdated) this.interest.use(prefixOf(key))
+    else if (!this.cells.has(key)) return
+    this.cells.set(key, { version: cell.version, value: cell.value, cell, knownAt })
   }
 }

@@ -16,7 +16,7 @@ const callsIfFirstTakes = async (firstMillis: number): Promise<ReadonlyArray<str
       shareMillis: 50,
       send: ({ keys }) => {
         calls.push(`${Math.round(sim.elapsedMillis)} ms: ${keys.join("")}`)
-        const reply = { version: 1, cells: [], ranges: [], recentKeys: [] }
+        const reply = { version: 1, cells: [], ranges: [] }
         return Effect.delay(Effect.succeed(reply), keys.includes("a") ? firstMillis : 1)
       }
     })

@@ -1,7 +1,15 @@
-/** The memory of the read cache of remote stores. */
+/** The read cache of remote stores: its memory, and what it knows when responses have only some channels. */
 import { expect, it } from "vitest"
+import { cacheUpdateOf } from "../../src/backend/cacheUpdates.ts"
 import { ReadCache } from "../../src/backend/ReadCache.ts"
-import { Value } from "../../src/core/values/Value.ts"
+import type { Range, Write } from "../../src/core/commits/Commit.ts"
+import { prefixOf } from "../../src/core/keys/Channels.ts"
+import { prefixEnd } from "../../src/core/keys/Key.ts"
+import { encode } from "../../src/core/keys/KeyCodec.ts"
+import { Machine } from "../../src/core/machine/Machine.ts"
+import { read } from "../../src/core/machine/MachineReads.ts"
+import { chooseSeed, Prng } from "../../testing/Prng.ts"
+import { fromCounter, Value } from "../../src/core/values/Value.ts"
 
 const maxBytes = 256 * 1024
 const keys = Array.from({ length: 4000 }, (_, i) => `key ${i}`.padEnd(40))
@@ -14,8 +22,8 @@ it.each([10, 1000, maxBytes / 32, maxBytes])("values of %i bytes never take more
   keys.forEach((key, since) => {
     const version = since + 1
     const cell = { value, version }
-    const reply = { version, recentKeys: [[key]], cells: [cell], ranges: [[{ key, cell }]] }
-    cache.addRead({ keys: [key], ranges: [rangeAt(key)] }, reply, since)
+    const reply = { ...cacheUpdateOf([""], [[key]], version), cells: [cell], ranges: [[{ key, cell }]] }
+    cache.addRead({ keys: [key], ranges: [rangeAt(key)] }, reply, { since, channels: [""] })
   })
   // The newest first, because a lookup may evict older cells.
   const cells = keys.toReversed().filter((key) => cache.cell(key) !== "unknown")
@@ -25,4 +33,93 @@ it.each([10, 1000, maxBytes / 32, maxBytes])("values of %i bytes never take more
   expect(bytes).toBeLessThanOrEqual(maxBytes)
   expect(cells[0]).toBe(size < maxBytes ? keys.at(-1) : undefined)
   expect(logged.at(-1)).toBe(keys.at(-1))
+})
+
+const prefixes = [
+  ["users", true],
+  ["mails", true],
+  ["mails", null, "idle"],
+  [null, "lock", "tree"]
+].map(encode)
+const cellKeys = prefixes.flatMap((prefix) => [prefix + encode([1]), prefix + encode([2])])
+const cellRanges: ReadonlyArray<Range> = [...prefixes, encode(["mails"])].map((start) => ({
+  start,
+  end: prefixEnd(start)
+}))
+
+/** One process with a cache and several calls in flight, beside others. Returns how often each case was checked. */
+const history = (random: Prng, checked: { cells: number; logs: number; filtered: number }): void => {
+  const [store, cache] = [new Machine({}), new ReadCache()]
+  const responses: Array<() => void> = []
+  let sequence = 0
+  const requestOf = (writes: ReadonlyArray<Write>) => ({
+    id: { client: "one", sequence: sequence++ },
+    resolvedBelow: 0,
+    base: store.version,
+    atMillis: 0,
+    reads: [],
+    ranges: [],
+    writes
+  })
+  const write = (): Write => {
+    const key = random.pick(cellKeys)
+    return random.pick<Write>([
+      { _tag: "Delete", key },
+      { _tag: "Add", key, delta: 1 },
+      { _tag: "Set", key, value: fromCounter(sequence) }
+    ])
+  }
+  const call = () => {
+    const reads = { keys: [random.pick(cellKeys)], ranges: [random.pick(cellRanges)].slice(random.below(2)) }
+    const requests = random.chance(0.5) ? [] : [requestOf([write(), write()])]
+    const asked = cache.ask(requests.length === 0 ? reads : undefined)
+    const before = store.version
+    const replies = requests.length === 0 ? [] : store.commit(requests)
+    const all = asked.since < 0 ? [] : store.recent.recentKeys(asked.since, store.version)
+    const reply = { ...read(store, reads), ...cacheUpdateOf(asked.channels, all, store.version, before) }
+    if (!asked.channels.includes("")) checked.filtered++
+    responses.push(() =>
+      requests.length === 0 ? cache.addRead(reads, reply, asked) : cache.addCommits(requests, replies, reply, asked)
+    )
+  }
+  const lookUp = () => {
+    const [at, key, range] = [cache.version(), random.pick(cellKeys), random.pick(cellRanges)]
+    if (at < 0) return
+    const truth = read(store, { keys: [key], ranges: [range], at })
+    const kind = random.below(4)
+    if (kind < 2) {
+      const [found, expected] =
+        kind === 0 ? [cache.cell(key), truth.cells[0]] : [cache.range(range) ?? "unknown", truth.ranges[0]]
+      if (found === "unknown") return
+      expect(found).toEqual(expected)
+      checked.cells++
+      return
+    }
+    const from = at - random.between(1, 6)
+    const hasKey = (commits: ReadonlyArray<ReadonlyArray<string>>) => commits.map((each) => each.includes(key))
+    const logged = cache.recentKeys(from, at, [prefixOf(key)])
+    const changed = cache.changedKeys(from, at)
+    if (changed !== "unknown") expect(changed).toEqual(new Set(store.recent.recentKeys(from, at).flat()))
+    if (logged.length === 0) return
+    expect(hasKey(logged)).toEqual(hasKey(store.recent.recentKeys(from, at)))
+    checked.logs++
+  }
+  // Many keys on one channel use up its credit.
+  const flood = (prefix: string) =>
+    Array.from({ length: 200 }, (_, i): Write => ({ _tag: "Add", key: prefix + encode([9, i]), delta: 1 }))
+  for (let step = 0; step < 150; step++) {
+    const roll = random.below(20)
+    if (roll < 1) store.commit([requestOf(flood(random.pick(prefixes)))])
+    else if (roll < 5) store.commit([requestOf([write()])])
+    else if (roll < 11) call()
+    else if (roll < 18) responses.splice(random.below(Math.min(responses.length, 2) || 1), 1)[0]?.()
+    else lookUp()
+  }
+}
+
+it("whatever channels its responses have, and in whatever order they come, the cache shows only its version", () => {
+  const random = new Prng(chooseSeed())
+  const checked = { cells: 0, logs: 0, filtered: 0 }
+  for (let i = 0; i < 40; i++) history(random, checked)
+  for (const count of Object.values(checked)) expect(count).toBeGreaterThan(20)
 })

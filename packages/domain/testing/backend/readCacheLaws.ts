@@ -134,7 +134,8 @@ export const readCacheLaws: ReadonlyArray<Law> = [
   },
   {
     name: "recentKeys lists the keys of each commit between two versions, and none beyond the store",
-    skip: (_, { store }) => (store.recentKeys === undefined ? "the store has no recentKeys" : undefined),
+    skip: (_, { store }) =>
+      (store.readCache ?? store.sync)?.recentKeys === undefined ? "the store has no recentKeys" : undefined,
     run: ({ store }) =>
       Effect.gen(function* () {
         const client = new Client(store, "one")
@@ -143,9 +144,10 @@ export const readCacheLaws: ReadonlyArray<Law> = [
         const to = yield* client.write(deleteRange("a", "b"))
         // A follower can get the leader's reply before it has applied the commit. A read waits for that.
         assert.equal(yield* versionOf(store), to)
-        assert.deepEqual(store.recentKeys!(from, to), [["b"], ["a"]])
-        assert.deepEqual(store.recentKeys!(from, to - 1), [["b"]])
-        assert.deepEqual(store.recentKeys!(from, to + 1), [])
+        const source = (store.readCache ?? store.sync)!
+        assert.deepEqual(source.recentKeys!(from, to), [["b"], ["a"]])
+        assert.deepEqual(source.recentKeys!(from, to - 1), [["b"]])
+        assert.deepEqual(source.recentKeys!(from, to + 1), [])
       })
   },
   {

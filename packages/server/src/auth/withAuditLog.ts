@@ -21,6 +21,7 @@ import { Description } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { audit, type Commit } from "./Rights.ts"
+import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
 
 const { base } = Description.of(audit)!
 
@@ -36,7 +37,7 @@ export const withAuditLog = (
   backend: Backend["Service"],
   user: string | undefined,
   schemaNumber: number
-): Backend["Service"] => {
+): ServedStore => {
   const recorded = (request: CommitRequest, nowMillis: number): CommitRequest => {
     const collections = namesOf(request.writes)
     // A store refuses writes without an id.
@@ -62,7 +63,7 @@ export const withAuditLog = (
       Effect.flatMap(Clock.currentTimeMillis, (now) => backend.commit(requests.map((each) => recorded(each, now)))),
     changes: (request) => backend.changes(request),
     raiseEpoch: backend.raiseEpoch,
-    recentKeys: backend.recentKeys,
+    recentKeys: recentKeysOf(backend),
     outcome: (id) => backend.outcome(id)
   }
 }

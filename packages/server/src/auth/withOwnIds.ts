@@ -8,9 +8,10 @@ import { createHash } from "node:crypto"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitId } from "@weft/domain/core/commits/Commit"
+import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
 
 /** Returns the store with client ids of its own for `user`. The user does not notice it. */
-export const withOwnIds = (backend: Backend["Service"], user: string): Backend["Service"] => {
+export const withOwnIds = (backend: Backend["Service"], user: string): ServedStore => {
   // All servers of a store must use the same, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)
   const toStored = (id: CommitId): CommitId => ({ ...id, client: prefix + id.client })
@@ -23,7 +24,7 @@ export const withOwnIds = (backend: Backend["Service"], user: string): Backend["
     read: (request) => backend.read(request),
     commit: (requests) => backend.commit(requests.map((each) => ({ ...each, id: each.id && toStored(each.id) }))),
     changes: (request) => Stream.map(backend.changes(request), toGiven),
-    recentKeys: backend.recentKeys,
+    recentKeys: recentKeysOf(backend),
     outcome: (id) => backend.outcome(toStored(id))
   }
 }

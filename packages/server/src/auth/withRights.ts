@@ -13,6 +13,7 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { Change, ChangesRequest, CommitRequest, RecentKeys, Reply } from "@weft/domain/core/commits/Commit"
+import { type Channel, prefixOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
@@ -26,6 +27,7 @@ import { partsWithin } from "./keyRanges.ts"
 import { noRights } from "./needs.ts"
 import { checkOwnCells, sessionsOf, type Stored, tooManySessions, type Verdict } from "./ownCells.ts"
 import { rights } from "./Rights.ts"
+import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
 
 /** The rights of a user at a version. 0: they have never been set. */
 interface KnownRights {
@@ -38,7 +40,7 @@ interface KnownRights {
 const unknownRights = (user: string): KnownRights => ({ version: -1, access: new Access(user, noRights), sameUpTo: -1 })
 
 /** Returns the store as `user` may use it. `store` is the same one, and contains the collection of rights. */
-export const withRights = (backend: Backend["Service"], store: Store.Shape, user: string): Backend["Service"] => {
+export const withRights = (backend: Backend["Service"], store: Store.Shape, user: string): ServedStore => {
   /** The key of the user's rights in the store. */
   const rightsKey = encode([rights.name, true, user])
   let known = unknownRights(user)
@@ -110,7 +112,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
     read,
     commit,
     changes: readableChanges(backend, user, rightsKey, latest),
-    recentKeys: (from, to) => readableKeys(backend, rightsKey, known, from, to),
+    recentKeys: (from, to, channels) => readableKeys(backend, rightsKey, known, from, to, channels),
     outcome: (id) => backend.outcome(id)
   }
 }
@@ -153,13 +155,14 @@ const readableKeys = (
   rightsKey: Key,
   known: KnownRights,
   from: Version,
-  to: Version
+  to: Version,
+  channels: ReadonlyArray<Channel> | undefined
 ): RecentKeys => {
   const { access, sameUpTo, version } = known
   if (version < 0 || version > from) return []
   // The client names `from`, so the rights may have changed before it.
   const first = Math.min(from, sameUpTo)
-  const commits = backend.recentKeys?.(first, to) ?? []
+  const commits = recentKeysOf(backend)(first, to, channels && [...channels, prefixOf(rightsKey)])
   if (commits.length === 0 || commits.some((keys) => keys.includes(rightsKey))) return []
   known.sameUpTo = Math.max(sameUpTo, to)
   return commits.slice(from - first).map((keys) => keys.filter((key) => access.mayRead(key)))

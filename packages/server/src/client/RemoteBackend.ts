@@ -21,7 +21,7 @@ import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
-import { checkFormat, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
+import { type CacheRequest, checkFormat, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
@@ -128,8 +128,8 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       })
     })
 
-  const send = (request: ReadRequest, since: number) =>
-    orProtocolError("Store.read", ask(seen.refuseOlder(sendRead(request, since))))
+  const send = (request: ReadRequest, asked: CacheRequest) =>
+    orProtocolError("Store.read", ask(seen.refuseOlder(sendRead(request, asked))))
 
   const open = (request: ChangesRequest) =>
     Stream.map(client("Store.changes", { request }, { headers }), (change) => changeCodec.decode<Change>(change))
@@ -142,7 +142,6 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
-    recentKeys: cache.recentKeys,
     commit,
     changes,
     raiseEpoch: (above) => orProtocolError("Store.raiseEpoch", ask(client("Store.raiseEpoch", { above }, { headers }))),
@@ -165,17 +164,17 @@ const callsOf = (
   cache: ReadCache,
   headers: Options["headers"]
 ) => ({
-  sendRead: (request: ReadRequest, since: number) =>
-    Effect.flatMap(client("Store.read", { request, since }, { headers }), (response) => {
+  sendRead: (request: ReadRequest, asked: CacheRequest) =>
+    Effect.flatMap(client("Store.read", { request, cache: asked }, { headers }), (response) => {
       if (typeof response !== "string") return Effect.succeed(readCodec.decode<ReadResponse>(response))
-      const sent = client("Store.readInChunks", { request, since, ticket: response }, { headers })
+      const sent = client("Store.readInChunks", { request, cache: asked, ticket: response }, { headers })
       return Effect.map(Stream.runCollect(sent), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
     }),
   sendCommits: (requests: ReadonlyArray<CommitRequest>) => {
-    const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), since: cache.version() }
+    const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), cache: cache.ask() }
     return Effect.map(client("Store.commit", payload, { headers }), (response): ReadonlyArray<Reply> => {
       const replies = response.replies.map(replyCodec.decode<Reply>)
-      cache.addCommits(requests, replies, response)
+      cache.addCommits(requests, replies, response, payload.cache)
       return replies
     })
   }

@@ -13,6 +13,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import type { Reason, StoreError } from "@weft/domain/StoreError"
 import { occasionally } from "../serve/throttledLog.ts"
+import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
 
 const millisBoundaries = Metric.exponentialBoundaries({ start: 0.125, factor: 2, count: 18 })
 
@@ -55,7 +56,7 @@ export const lastRefusal = Metric.gauge("weft_server_last_refusal_seconds", {
 const maxConflictKeys = 256
 
 /** Returns the same store, with metrics. */
-export const withMetrics = (backend: Backend["Service"]): Backend["Service"] => {
+export const withMetrics = (backend: Backend["Service"]): ServedStore => {
   const conflictsByKey = new Map<Key, Metric.Counter<number>>()
   const otherConflicts = Metric.withAttributes(conflicts, { key: "other" })
   const conflictsOf = ({ keys, ranges }: Conflict): Metric.Counter<number> => {
@@ -108,7 +109,7 @@ export const withMetrics = (backend: Backend["Service"]): Backend["Service"] => 
       ),
     changes: (request) => backend.changes(request),
     raiseEpoch: backend.raiseEpoch,
-    recentKeys: backend.recentKeys,
+    recentKeys: recentKeysOf(backend),
     outcome: (id) => backend.outcome(id)
   }
 }

@@ -58,9 +58,18 @@ const Read = wire<ReadRequest>(
   })
 )
 
-/** The version of the client's read cache. With it, the response has the keys of the commits since then. */
-const since = Schema.optional(Version)
-const cacheUpdate = { version: Version, recentKeys: Schema.Array(Schema.Array(Key)) }
+/** What the client's read cache needs. With it, the response has these keys of the commits since its version. */
+const cache = Schema.optional(Schema.Struct({ since: Version, channels: Schema.Array(Key) }))
+const cacheUpdate = {
+  version: Version,
+  recent: Schema.optional(
+    Schema.Struct({
+      from: Version,
+      missedUpTo: Version,
+      commits: Schema.Array(Schema.Struct({ version: Version, keys: Schema.Array(Key) }))
+    })
+  )
+}
 
 const readResponse = {
   ...cacheUpdate,
@@ -205,18 +214,18 @@ export class StoreRpcs extends RpcGroup.make(
   }),
   // If the response would be longer than one chunk, it is a ticket for `readInChunks`.
   Rpc.make("Store.read", {
-    payload: validatedOnce({ request: Read, since }),
+    payload: validatedOnce({ request: Read, cache }),
     success: wire<OnWire<ReadResponse> | string>(Schema.Union([Schema.Struct(readResponse), Schema.String])),
     error: StoreError
   }),
   Rpc.make("Store.readInChunks", {
-    payload: { request: Read, since, ticket: Schema.String },
+    payload: { request: Read, cache, ticket: Schema.String },
     success: wire<OnWire<ReadChunk>>(Schema.Struct({ ...readResponse, firstRange: Schema.Number })),
     error: StoreError,
     stream: true
   }),
   Rpc.make("Store.commit", {
-    payload: validatedOnce({ requests: Schema.Array(CommitRequestWire), since }),
+    payload: validatedOnce({ requests: Schema.Array(CommitRequestWire), cache }),
     success: Schema.Struct({ ...cacheUpdate, replies: Schema.Array(CommitReply) }),
     error: StoreError
   }),

@@ -17,7 +17,7 @@ export const inChunks = (operation: string): string => `inChunks:${operation}`
 
 export type ReadResponse = ReadReply & CacheUpdate
 
-/** The next cells and entries of a response. Only the last chunk has `changed` and `recentKeys`. */
+/** The next cells and entries of a response. Only the last chunk has `changed` and `recent`. */
 export interface ReadChunk extends ReadResponse {
   /** The index of the range to which the first of `ranges` belongs. */
   readonly firstRange: number
@@ -34,7 +34,7 @@ export function* chunksOf(response: ReadResponse): Generator<ReadChunk> {
   const { version } = response
   const begin = (firstRange: number, ranges: Array<Array<Entry>>) => {
     const cells: Array<Cell | undefined> = []
-    return { version, recentKeys: [], firstRange, cells, ranges }
+    return { version, firstRange, cells, ranges }
   }
   let chunk = begin(0, [])
   let bytes = 0
@@ -59,7 +59,7 @@ export function* chunksOf(response: ReadResponse): Generator<ReadChunk> {
       bytes += sizeOf(entry.key, entry.cell)
     }
   }
-  yield { ...response, ...chunk, recentKeys: response.recentKeys }
+  yield { ...response, ...chunk }
 }
 
 /** Returns the response whose chunks these are. There is at least one. */

@@ -7,9 +7,10 @@ import type { Headers } from "effect/http/Headers"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend } from "@weft/domain/Backend"
-import type { CommitRequest, ReadRequest, RecentKeys } from "@weft/domain/core/commits/Commit"
+import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
+import type { CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { contendedOn, type ContendedTransaction } from "@weft/domain/internal"
+import { cacheUpdateOf, contendedOn, type ContendedTransaction } from "@weft/domain/internal"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
@@ -22,6 +23,7 @@ import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
 import { share } from "./idempotency.ts"
+import { recentKeysOf } from "./ServedStore.ts"
 
 /** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
 export const ConnectionStore = Context.Reference<Backend["Service"] | undefined>("@weft/server/ConnectionStore", {
@@ -51,23 +53,23 @@ export const layerHandlers: Layer.Layer<
           ConnectionStore,
           (protocol, own) => ({ ...(own ?? shared).capabilities, protocol })
         ),
-      "Store.read": ({ request, since }, call) =>
+      "Store.read": ({ request, cache }, call) =>
         withoutDefects(
           "Store.read",
-          Effect.flatMap(storeFor(call, isRead(request)), (own) =>
+          Effect.flatMap(storeFor(call, isRead(request) && hasKeysAsChannels(cache)), (own) =>
             answerWhenRead(
-              Effect.map(read(own, request, since), (whole) =>
+              Effect.map(read(own, request, cache), (whole) =>
                 fitsOneChunk(whole) ? readCodec.encode(whole) : held.hold(call.client, whole)
               )
             )
           )
         ),
-      "Store.readInChunks": ({ request, since, ticket }, call) =>
+      "Store.readInChunks": ({ request, cache, ticket }, call) =>
         streamWithoutDefects(
           "Store.readInChunks",
-          Effect.flatMap(storeFor(call, isRead(request)), (own) => {
+          Effect.flatMap(storeFor(call, isRead(request) && hasKeysAsChannels(cache)), (own) => {
             const whole = held.take(call.client, ticket)
-            return whole === undefined ? read(own, request, since) : Effect.succeed(whole)
+            return whole === undefined ? read(own, request, cache) : Effect.succeed(whole)
           }).pipe(
             Effect.map((whole) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
             Stream.unwrap,
@@ -75,11 +77,13 @@ export const layerHandlers: Layer.Layer<
             partsWhenRead
           )
         ),
-      "Store.commit": ({ requests: sent, since }, call) => {
+      "Store.commit": ({ requests: sent, cache }, call) => {
         const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
         return withoutDefects(
           "Store.commit",
-          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) => commit(own, requests, since)),
+          Effect.flatMap(storeFor(call, requests.every(isCommit) && hasKeysAsChannels(cache)), (own) =>
+            commit(own, requests, cache)
+          ),
           requests.find(({ id }) => id !== undefined)?.id
         )
       },
@@ -112,25 +116,45 @@ const signed = (transaction: ContendedTransaction, store: Backend["Service"] | u
   return user === undefined ? transaction : { ...transaction, label: `${user}: ${transaction.label}` }
 }
 
-/** What a client needs to bring its read cache from version `since` to `version`. */
-const recentKeysOf = (store: Backend["Service"], since: Version | undefined, version: Version): RecentKeys =>
-  since !== undefined && isVersion(since) && since < version ? (store.recentKeys?.(since, version) ?? []) : []
+/** What a client needs to bring its read cache to `version`. Its own commits come after `missedUpTo`. */
+const updateOf = (
+  store: Backend["Service"],
+  cache: CacheRequest | undefined,
+  version: Version,
+  missedUpTo = version
+): CacheUpdate => {
+  if (cache === undefined || !isVersion(cache.since) || cache.since >= version) return { version }
+  const recentKeys = recentKeysOf(store)
+  const commits = recentKeys(cache.since, version, cache.channels)
+  // The cache of this server may itself have heard only some channels of the last commits.
+  const hasAllKeys = missedUpTo < version && recentKeys(Math.max(missedUpTo, cache.since), version).length > 0
+  return cacheUpdateOf(cache.channels, commits, version, hasAllKeys ? missedUpTo : version)
+}
+
+const hasKeysAsChannels = (cache: CacheRequest | undefined): boolean =>
+  cache === undefined || isRead({ keys: cache.channels, ranges: [] })
 
 const read = (
   store: Backend["Service"],
   request: ReadRequest,
-  since: Version | undefined
+  cache: CacheRequest | undefined
 ): Effect.Effect<ReadResponse, StoreError> =>
-  Effect.map(store.read(request), (reply) => ({ ...reply, recentKeys: recentKeysOf(store, since, reply.version) }))
+  Effect.map(store.read(request), (reply) => ({ ...reply, ...updateOf(store, cache, reply.version) }))
 
-const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest>, since: Version | undefined) =>
+const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined) =>
   Effect.map(store.commit(requests), (replies) => {
     const version = replies.reduce(
       (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
       -1
     )
     const sent = repliesInOneMessage(replies).map((reply) => replyCodec.encode(reply))
-    return { replies: sent, version, recentKeys: recentKeysOf(store, since, version) }
+    // A request that writes nothing has the version of an earlier commit, which may be another client's.
+    const missedUpTo = replies.reduce(
+      (last, reply, i) =>
+        reply._tag === "Committed" && requests[i]!.writes.length > 0 ? Math.min(last, reply.version - 1) : last,
+      version
+    )
+    return { replies: sent, ...updateOf(store, cache, version, missedUpTo) }
   })
 
 const malformed = invalidInput(

@@ -246,7 +246,7 @@ describe("the raw store", () => {
       const limited = withLimits(slowed, { workload, user, maxSubscriptions: 16 })
       const read = yield* ReadBatcher.make({
         cache: new ReadCache(),
-        send: (request) => Effect.map(limited.read(request), (reply) => ({ ...reply, recentKeys: [] })),
+        send: (request) => limited.read(request),
         maxCalls: 4,
         maxQueueMillis: limited.capabilities.maxQueueMillis
       })

@@ -118,7 +118,8 @@ export class FileStore implements Apply.View {
         if (found !== undefined) confirmations++
         return found
       },
-      confirmations: () => confirmations
+      confirmations: () => confirmations,
+      recentKeys: (from, to) => this.recent.recentKeys(from, to)
     }
   }
 

@@ -11,6 +11,7 @@ import type { ReadCache } from "@weft/domain/BackendKit"
 import type { CommitRequest, Range, ReadReply, Reply } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { sourceOf } from "@weft/domain/core/commits/Writes"
+import { channelOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 
 /** The server compares each front of a call with all keys that the process has missed. */
@@ -35,7 +36,7 @@ export class Fronts {
     const front = this.fronts.get(start)
     if (front === undefined) return start
     if (front.version === cached) return front.key
-    const commits = this.cache.recentKeys(front.version, cached)
+    const commits = this.cache.recentKeys(front.version, cached, [channelOf({ start, end: front.key })])
     if (commits.length === 0) return start
     for (const keys of commits) for (const key of keys) if (key < front.key && key >= start) front.key = key
     front.version = cached

@@ -1,6 +1,6 @@
 /** The calls of one store to the SQL functions of its schema, and what the process learns from their responses. */
 import * as Effect from "effect/Effect"
-import { type CacheUpdate, epochAfter, ReadCache } from "@weft/domain/BackendKit"
+import { type CacheRequest, type CacheUpdate, epochAfter, ReadCache } from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
@@ -8,7 +8,7 @@ import { channelsOf } from "@weft/domain/core/keys/Channels"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Interest, LogPage } from "../shared/ChangeReader.ts"
-import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
+import { arrayText, bytesOf, cellOf, keyOf, commitKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import type { Backoff } from "./fastPath/Backoff.ts"
 import { changeParameters, type Changes, changesOf, type Knowledge, repliesOf } from "./fastPath/Changes.ts"
@@ -143,12 +143,12 @@ export class PostgresStore {
   encodeWithSql(request: Commit.CommitRequest): EncodedBatch {
     const { seen } = this
     const changes = this.changesOf([request], this.knownClient.withSql)
-    const { accept, params } = this.encode([request], seen)
+    const { accept, asked, params } = this.encode([request], seen)
     return {
       params: [...params, ...(changes?.params ?? changeParameters.map(() => null))],
       accept: (row) => {
         this.knownClient.withSql = request.id?.client
-        if (row.replies === null) return this.acceptChanges([request], changes!, row, seen)
+        if (row.replies === null) return this.acceptChanges([request], changes!, row, seen, asked)
         if (changes !== undefined) this.fastPath.failed()
         return accept(row)
       }
@@ -170,19 +170,25 @@ export class PostgresStore {
   }
 
   /** The first arguments of each function that commits. */
-  private commitParams(seen: Version): ReadonlyArray<unknown> {
-    return [this.namespace, String(seen), String(this.cache.version()), this.settings]
+  private commitParams(seen: Version, asked: CacheRequest): ReadonlyArray<unknown> {
+    return [this.namespace, String(seen), ...cacheParams(asked), this.settings]
   }
 
-  private encode(requests: ReadonlyArray<Commit.CommitRequest>, seen: Version): EncodedBatch {
+  private encode(
+    requests: ReadonlyArray<Commit.CommitRequest>,
+    seen: Version
+  ): EncodedBatch & { readonly asked: CacheRequest } {
     const { limits } = this.options
     const refused = requests.map((request, i) => Limits.check(limits, request, i))
     const batch = encodeBatch(requests, refused, this.knowledge.frontOf)
+    const asked = this.cache.ask()
     return {
-      params: [...this.commitParams(seen), ...batch],
+      asked,
+      params: [...this.commitParams(seen, asked), ...batch],
       accept: (row) => {
         const replies = decodeReplies(row, requests, refused, limits)
-        this.learn(requests, replies, row, recentKeysOf(row.change_keys, row.change_versions), seen)
+        const own = commitKeysOf(row.change_keys, row.change_versions).map(({ keys }) => keys)
+        this.learn(requests, replies, row, own, seen, asked)
         return replies
       }
     }
@@ -191,19 +197,26 @@ export class PostgresStore {
   /** The fast path. */
   private sendChanges(requests: ReadonlyArray<Commit.CommitRequest>, changes: Changes): Replies {
     const { seen } = this
-    const call = this.statement("commit_changes", [...this.commitParams(seen), ...changes.params])
+    const asked = this.cache.ask()
+    const call = this.statement("commit_changes", [...this.commitParams(seen, asked), ...changes.params])
     return Effect.flatMap(this.send<Update>(requests, call, false), ({ isResent, rows }) => {
       const row = rows[0]!
-      if (row.store_version !== null) return Effect.succeed(this.acceptChanges(requests, changes, row, seen))
+      if (row.store_version !== null) return Effect.succeed(this.acceptChanges(requests, changes, row, seen, asked))
       this.fastPath.failed()
       return this.sendRequests(requests, seen, isResent)
     })
   }
 
-  private acceptChanges(requests: ReadonlyArray<Commit.CommitRequest>, changes: Changes, row: Update, seen: Version) {
+  private acceptChanges(
+    requests: ReadonlyArray<Commit.CommitRequest>,
+    changes: Changes,
+    row: Update,
+    seen: Version,
+    asked: CacheRequest
+  ) {
     this.fastPath.succeeded()
     const replies = repliesOf(requests, row.store_version)
-    this.learn(requests, replies, row, changes.keys, seen)
+    this.learn(requests, replies, row, changes.keys, seen, asked)
     return replies
   }
 
@@ -247,14 +260,14 @@ export class PostgresStore {
     replies: ReadonlyArray<Commit.Reply>,
     row: Update,
     own: Commit.RecentKeys,
-    seen: Version
+    seen: Version,
+    asked: CacheRequest
   ): void {
     const { store_version: version } = row
-    const recentKeys = [...recentKeysOf(row.missed_keys, row.missed_versions), ...own]
     // A request with a known id is answered with the version of its first copy, which may have had other writes.
     const isNew = replies.map((reply) => reply._tag === "Committed" && reply.version > version - own.length)
     const ifNew = (_: unknown, i: number) => isNew[i]
-    this.cache.addCommits(requests.filter(ifNew), replies.filter(ifNew), { version, recentKeys })
+    this.cache.addCommits(requests.filter(ifNew), replies.filter(ifNew), updateOf(row, asked, own), asked)
     this.fronts.addCommits(requests, replies)
     const { announce } = this.options
     if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")
@@ -265,17 +278,23 @@ export class PostgresStore {
   /** For `ReadBatcher`. */
   readonly read = (
     { keys, ranges }: Commit.ReadRequest,
-    since: Version
+    asked: CacheRequest
   ): Effect.Effect<Commit.ReadReply & CacheUpdate, StoreError> => {
     // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
     const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
     const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
     const bounds = [
       ranges.map(({ start }) => bytesOf(start)),
-      ranges.map(({ start }) => bytesOf(this.fronts.at(start, since))),
+      ranges.map(({ start }) => bytesOf(this.fronts.at(start, asked.since))),
       ranges.map(({ end }) => bytesOf(end))
     ]
-    const params = [String(since), keys.map(bytesOf), knownVersions, ...bounds, arrayText(ranges.map(signedLimit))]
+    const params = [
+      ...cacheParams(asked),
+      keys.map(bytesOf),
+      knownVersions,
+      ...bounds,
+      arrayText(ranges.map(signedLimit))
+    ]
     return Effect.map(this.call<CellsRow>("read_cells", params), ([first]) => {
       const row = first!
       const cells: Array<Commit.Cell | undefined> = keys.map(() => undefined)
@@ -287,7 +306,7 @@ export class PostgresStore {
       })
       const { store_version: version } = row
       this.see(version)
-      const reply = { version, cells, ranges: found, recentKeys: recentKeysOf(row.missed_keys, row.missed_versions) }
+      const reply = { ...updateOf(row, asked, []), cells, ranges: found }
       this.fronts.addRead(ranges, reply)
       return reply
     })
@@ -330,6 +349,21 @@ export class PostgresStore {
 
   private toError(failure: CallFailed): StoreError {
     return toStoreError(this.options.label, failure)
+  }
+}
+
+const cacheParams = ({ channels, since }: CacheRequest) => [String(since), channels.map(bytesOf)]
+
+/** `own` has the keys of the commits that the call has made. */
+const updateOf = (row: Update, { since }: CacheRequest, own: Commit.RecentKeys): CacheUpdate => {
+  const missedUpTo = row.store_version - own.length
+  const commits = [
+    ...commitKeysOf(row.missed_keys, row.missed_versions),
+    ...own.map((keys, i) => ({ version: missedUpTo + 1 + i, keys }))
+  ]
+  return {
+    version: row.store_version,
+    recent: { from: row.missed_keys === null ? missedUpTo : since, missedUpTo, commits }
   }
 }
 

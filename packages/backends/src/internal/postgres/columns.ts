@@ -1,5 +1,5 @@
 /** Converts keys, values and lists to what the driver sends, and back from what it returns. Pure. */
-import type { Cell, RecentKeys } from "@weft/domain/core/commits/Commit"
+import type { Cell, CommitKeys } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { Value } from "@weft/domain/core/values/Value"
 import { asBuffer } from "../shared/bytes.ts"
@@ -18,14 +18,14 @@ export const cellOf = (bytes: Uint8Array | null, version: number): Cell | undefi
 export const arrayText = (numbers: ReadonlyArray<number>): string => `{${numbers.join(",")}}`
 
 /** Groups changed keys by their commits. The versions rise. */
-export const recentKeysOf = (
+export const commitKeysOf = (
   keys: ReadonlyArray<Uint8Array> | null,
   versions: ReadonlyArray<number> | null
-): RecentKeys => {
-  const commits: Array<Array<Key>> = []
+): ReadonlyArray<CommitKeys> => {
+  const commits: Array<{ readonly version: number; readonly keys: Array<Key> }> = []
   keys?.forEach((key, i) => {
-    if (versions![i] === versions![i - 1]) commits.at(-1)!.push(keyOf(key))
-    else commits.push([keyOf(key)])
+    if (versions![i] === versions![i - 1]) commits.at(-1)!.keys.push(keyOf(key))
+    else commits.push({ version: versions![i]!, keys: [keyOf(key)] })
   })
   return commits
 }

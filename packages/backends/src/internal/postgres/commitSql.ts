@@ -293,12 +293,13 @@ const forgetClients = (schema: string): string => `
 export const commitSql = (schema: string): string => `
 -- Validates and applies a batch of requests. The rules have the numbers that docs/internals/CONTRACT.md gives them.
 create or replace function ${schema}.commit_batch(
-  namespace text, seen bigint, cached bigint, settings bigint[], keys bytea[], blobs bytea[], program bigint[], times float8[],
+  namespace text, seen bigint, cached bigint, cached_channels bytea[], settings bigint[], keys bytea[], blobs bytea[], program bigint[], times float8[],
   out store_version float8, out lowest_base float8, out replies float8[],
   out missed_keys bytea[], out missed_versions float8[], out change_keys bytea[], out change_versions float8[],
   out taken_requests int[], out taken_writes int[], out taken_keys bytea[], out taken_values bytea[]
 ) language plpgsql ${commitSettings} as $$
-declare${variables(schema)}${writeVariables}
+declare
+  all_missed_keys bytea[];${variables(schema)}${writeVariables}
 begin
   replies := '{}';
   ${loadMissedKeys(schema)}

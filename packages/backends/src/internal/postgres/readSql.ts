@@ -14,17 +14,29 @@ const maxMissedKeys = 8192
 /** A page of the log ends with the row that reaches one of these limits. Only rows with wanted keys count. */
 const maxPage = { commits: 1024, bytes: 1024 * 1024 }
 
+/** Whether a key is on one of some channels, as in `Channels.ts`. It may be true for a few more keys. */
+const isOn = (key: string, channels: string): string => {
+  const first = `position('\\x00'::bytea in ${key})`
+  return `(''::bytea = any (${channels}) or substring(${key} for ${first}) = any (${channels})
+        or substring(${key} for ${first} + position('\\x00'::bytea in substring(${key} from ${first} + 1))) = any (${channels})
+        or substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${channels}))`
+}
+
 /**
- * Sets `missed_keys` and `missed_versions` to the changes after the version `cached`, for a read cache. They stay null if
- * there are none, or if they are forgotten or too many.
+ * Sets `all_missed_keys` to the changes after the version `cached`. `missed_keys` and `missed_versions` get those that the
+ * read cache has asked for. All stay null if there are no changes, or if they are forgotten or too many.
  */
 export const loadMissedKeys = (schema: string): string => `
   if cached < head.version and cached >= greatest(head.log_start, head.version - ${maxRecentCommits}) then
-    select array_agg(m.key), array_agg(m.version) into missed_keys, missed_versions
+    select array_agg(m.key), coalesce(array_agg(m.key) filter (where m.is_asked), '{}'), array_agg(m.version) filter (where m.is_asked)
+    into all_missed_keys, missed_keys, missed_versions
     from (
-      select unnest(l.keys) as key, unnest(l.versions) as version from ${schema}.log l
-      where l.store = head.id and l.version > cached order by l.version limit ${maxMissedKeys + 1}
-    ) m having count(*) <= ${maxMissedKeys};
+      select u.key, u.version, ${isOn("u.key", "cached_channels")} as is_asked
+      from (
+        select unnest(l.keys) as key, unnest(l.versions) as version from ${schema}.log l
+        where l.store = head.id and l.version > cached order by l.version limit ${maxMissedKeys + 1}
+      ) u
+    ) m having count(*) between 1 and ${maxMissedKeys};
   end if;`
 
 /**
@@ -32,8 +44,8 @@ export const loadMissedKeys = (schema: string): string => `
  * so it needs the missed keys.
  */
 export const firstPossibleKey = (start: string, front: string): string => `case
-        when ${front} > ${start} and missed_keys is not null
-          then least(${front}, (select k from unnest(missed_keys) k where k >= ${start} order by k limit 1))
+        when ${front} > ${start} and all_missed_keys is not null
+          then least(${front}, (select k from unnest(all_missed_keys) k where k >= ${start} order by k limit 1))
         when cached = head.version then ${front}
         else ${start} end`
 
@@ -41,12 +53,13 @@ const readCells = (schema: string): string => `
 -- Reads keys and ranges. A negative limit reads its range from the end. The "found" arrays have an element for each
 -- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
 create or replace function ${schema}.read_cells(
-  namespace text, seen bigint, cached bigint, wanted bytea[], known_versions bigint[],
+  namespace text, seen bigint, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
   starts bytea[], fronts bytea[], ends bytea[], limits bigint[],
   out store_version float8, out missed_keys bytea[], out missed_versions float8[],
   out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
 ) language plpgsql stable ${readSettings} as $$
 declare
+  all_missed_keys bytea[];
   head ${schema}.heads;
 begin
   select * into head from ${schema}.heads where name = namespace;
@@ -77,14 +90,6 @@ begin
   end if;
 end $$;
 `
-
-/** Whether a key is on one of some channels, as in `Channels.ts`. It may be true for a few more keys. */
-const isOn = (key: string, channels: string): string => {
-  const first = `position('\\x00'::bytea in ${key})`
-  return `(''::bytea = any (${channels}) or substring(${key} for ${first}) = any (${channels})
-        or substring(${key} for ${first} + position('\\x00'::bytea in substring(${key} from ${first} + 1))) = any (${channels})
-        or substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${channels}))`
-}
 
 const readLog = (schema: string): string => `
 -- Returns one page of the log after a version: the keys on some channels, and the values on those of them that are also in

@@ -8,7 +8,7 @@
  */
 import { randomBytes } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
-import type { ReadCache } from "@weft/domain/BackendKit"
+import type { CacheRequest, ReadCache } from "@weft/domain/BackendKit"
 import { nextEpoch, type Version } from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Connection, Script } from "./Connection.ts"
@@ -23,7 +23,7 @@ export interface Options {
   readonly failoverMillis: number
   /** How long a call is retried before it fails, in milliseconds. */
   readonly patienceMillis: number
-  /** Each call names its version. A new history clears it. */
+  /** A new history clears it. */
   readonly cache: ReadCache
 }
 
@@ -33,6 +33,11 @@ const settleMillis = 2000
 /** Backoff between retries, in milliseconds. */
 const minRetryMillis = 20
 const maxRetryMillis = 200
+
+/** Writes the payload of a call. Returns what the response must have for the read cache, if anything. */
+export type Payload = (to: Writer) => CacheRequest | void
+
+const noCache: CacheRequest = { since: -1, channels: [] }
 
 /** A call without a response. */
 export class CallFailed extends Error {
@@ -66,9 +71,9 @@ export class Server {
   private readonly connection: Connection
   private readonly options: Options
   /** A call that creates the store, or begins a new history. The script that reads cannot do that. */
-  private readonly openCall: readonly [Script, (to: Writer) => void]
+  private readonly openCall: readonly [Script, Payload]
   /** A call that reads only the server's clock and the state of the store. */
-  private readonly statusCall: readonly [Script, (to: Writer) => void]
+  private readonly statusCall: readonly [Script, Payload]
   /** `master_replid` of the server that answered last, its clock at that time, and ours. */
   private id = ""
   private clockMillis = 0
@@ -84,8 +89,8 @@ export class Server {
   constructor(
     connection: Connection,
     options: Options,
-    openCall: readonly [Script, (to: Writer) => void],
-    statusCall: readonly [Script, (to: Writer) => void]
+    openCall: readonly [Script, Payload],
+    statusCall: readonly [Script, Payload]
   ) {
     this.connection = connection
     this.options = options
@@ -94,7 +99,7 @@ export class Server {
   }
 
   /** Runs a script until it is answered. Rejects with `CallFailed`, or with the signal's reason. */
-  async call(script: Script, write: (to: Writer) => void, signal?: AbortSignal): Promise<ScriptResponse> {
+  async call(script: Script, write: Payload, signal?: AbortSignal): Promise<ScriptResponse> {
     const until = performance.now() + this.options.patienceMillis
     let mayHaveRun = false
     let backoff = minRetryMillis
@@ -149,7 +154,7 @@ export class Server {
   /** Sends a call once. `undefined`: it did not run, and can be sent again now. */
   private async send(
     script: Script,
-    write: (to: Writer) => void,
+    write: Payload,
     signal: AbortSignal | undefined
   ): Promise<ScriptResponse | undefined> {
     const server = this.id
@@ -162,11 +167,7 @@ export class Server {
     return undefined
   }
 
-  private async ask(
-    script: Script,
-    write: (to: Writer) => void,
-    deadline: number
-  ): Promise<readonly [code: number, rest: Reader]> {
+  private async ask(script: Script, write: Payload, deadline: number): Promise<readonly [code: number, rest: Reader]> {
     try {
       return await this.askOnce(script, write, deadline, false)
     } catch (error) {
@@ -178,15 +179,17 @@ export class Server {
 
   private async askOnce(
     script: Script,
-    write: (to: Writer) => void,
+    write: Payload,
     deadline: number,
     isFull: boolean
   ): Promise<readonly [code: number, rest: Reader]> {
-    const to = new Writer().array(8)
+    const to = new Writer().array(9)
     to.number(deadline).text(this.id).text(this.history).number(this.highestVersion)
     to.text(`${this.clientName}${this.callCount++}`)
-    write(to)
-    to.number(this.options.cache.version()).number(isFull ? 1 : 0)
+    const { channels, since } = write(to) ?? noCache
+    to.number(since).array(channels.length)
+    for (const channel of channels) to.text(channel)
+    to.number(isFull ? 1 : 0)
     const reply = new Reader(await this.run(script, to.finish()))
     reply.array()
     const code = reply.number()

@@ -12,7 +12,7 @@
  *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
  *   - `newHistory`: the name to use if this call begins a history
  *   - `payload`: what to read or to commit
- *   - `cacheVersion`: the version of the client's read cache
+ *   - `cacheVersion`, `cacheChannels`: the version of the client's read cache, and what the keys begin with that it needs
  *   - `isFull`: 1 if the server has just refused this call for lack of memory
  *
  * A response begins with its status, the server's time and its `master_replid`. The status is `done`, or `late` if the
@@ -95,18 +95,42 @@ local currentCells, cellsBefore = {}, {}
 const maxMissedBytes = 256 * 1024
 
 /**
- * Sets `missed` to the entries of TOUCHED that the client's read cache has not seen, up to the version `last`. `missed` is
- * empty if these entries are forgotten or too many. Needs the local `kept`.
+ * Sets `missed` to what the client's read cache needs of the commits up to the version `last`: { from, last }, and then
+ * entries of TOUCHED after `from`. That is `last` itself if they are forgotten or too many. Needs the local `kept`.
  */
 export const missedLua = (last: string): string => String.raw`
-local missed = ''
+local missed = mpack({ ${last}, ${last} })
 if ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= max(kept, ${last} - ${maxRecentCommits}) then
-  local entries, size = call('XRANGE', TOUCHED, format('%.0f', ${argument.cacheVersion} + 1), '+'), 0
-  for j = 1, #entries do
-    entries[j] = entries[j][2][2]
-    size = size + #entries[j]
+  local entries = call('XRANGE', TOUCHED, format('%.0f', ${argument.cacheVersion} + 1), '+')
+  local channels, wanted, size = ${argument.cacheChannels}, {}, 0
+  -- Decoding is slow. So searches in the encoded entries first rule out most channels, and then most entries.
+  local function has(text, isAtStart)
+    for j = 1, #channels do
+      local at = find(text, channels[j], 1, true)
+      if at == 1 or (at and not isAtStart) then return true end
+    end
   end
-  if size <= ${maxMissedBytes} then missed = table.concat(entries) end
+  for j = 1, #entries do entries[j] = entries[j][2][2] end
+  if #entries > 1 and channels[1] ~= '' then
+    local all, present = table.concat(entries), {}
+    for j = 1, #channels do if find(all, channels[j], 1, true) then present[#present + 1] = channels[j] end end
+    channels = present
+  end
+  for j = 1, #channels > 0 and #entries or 0 do
+    if has(entries[j]) then wanted[#wanted + 1], size = entries[j], size + #entries[j] end
+  end
+  if #entries > 0 and size <= ${maxMissedBytes} then
+    for j = 1, channels[1] ~= '' and #wanted or 0 do
+      local parts = {}
+      for _, commit in ipairs(munpack(wanted[j])) do
+        local part = { commit[1] }
+        for t = 2, #commit do if has(commit[t], true) then part[#part + 1] = commit[t] end end
+        if #part > 1 then parts[#parts + 1] = part end
+      end
+      wanted[j] = #parts > 0 and mpack(parts) or ''
+    end
+    missed = mpack({ ${argument.cacheVersion}, ${last} }) .. table.concat(wanted)
+  end
 end
 `
 

@@ -1,4 +1,5 @@
 /** Encodes reads of cells and of the log for the Lua scripts that run them in Redis, and decodes the responses. */
+import type { CacheUpdate } from "@weft/domain/BackendKit"
 import type {
   Cell,
   CommitRecord,
@@ -6,7 +7,7 @@ import type {
   KeyChange,
   ReadReply,
   ReadRequest,
-  RecentKeys
+  CommitKeys
 } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -39,19 +40,20 @@ export const readReply = ({ rest: from, version }: ScriptResponse): ReadReply =>
   return { version, cells, ranges }
 }
 
-/** Reads the end of a response: batches of commits, each commit as its version and its keys. */
-export const readRecentKeys = (from: Reader): RecentKeys => {
-  const commits: Array<ReadonlyArray<Key>> = []
-  while (!from.isAtEnd) {
-    for (let left = from.array(); left > 0; left--) {
-      const keys: Array<Key> = []
-      const count = from.array() - 1
-      from.number()
-      while (keys.length < count) keys.push(from.text())
-      commits.push(keys)
+/** Reads the end of a response: the versions that the cache has missed, and batches of commits with their keys. */
+export const readCacheUpdate = ({ rest, version }: ScriptResponse): CacheUpdate => {
+  rest.array()
+  const [from, missedUpTo] = [rest.number(), rest.number()]
+  const commits: Array<CommitKeys> = []
+  while (!rest.isAtEnd) {
+    for (let left = rest.array(); left > 0; left--) {
+      const length = rest.array() - 1
+      const commit = { version: rest.number(), keys: new Array<Key>() }
+      while (commit.keys.length < length) commit.keys.push(rest.text())
+      commits.push(commit)
     }
   }
-  return commits
+  return { version, recent: { from, missedUpTo, commits } }
 }
 
 export const writeLogRequest =

@@ -13,7 +13,7 @@ const fieldsOf = <const Name extends string>(
 /** The argument of both scripts, as `Server.ts` writes it. `luaOpen.ts` explains the fields. */
 export const argument = fieldsOf(
   (i) => `ARGUMENT[${i + 1}]`,
-  ["deadline", "server", "history", "seenVersion", "newHistory", "payload", "cacheVersion", "isFull"]
+  ["deadline", "server", "history", "seenVersion", "newHistory", "payload", "cacheVersion", "cacheChannels", "isFull"]
 )
 
 /** The state of a store, as `luaWrite.ts` writes it to the key `meta`. `luaOpen.ts` explains the fields. */

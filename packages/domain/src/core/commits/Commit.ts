@@ -51,6 +51,12 @@ export interface ReadReply {
 /** The keys that each of some consecutive commits has changed, the oldest commit first. */
 export type RecentKeys = ReadonlyArray<ReadonlyArray<Key>>
 
+/** Keys that one commit has changed. */
+export interface CommitKeys {
+  readonly version: Version
+  readonly keys: ReadonlyArray<Key>
+}
+
 /** Identifies one commit. `sequence` rises for each client. A request that is sent again keeps its id. */
 export interface CommitId {
   /** Identifies one engine in one run of a process: 22 random latin1 characters. */
@@ -295,7 +301,6 @@ export interface Gap {
 
 export type Change = CommitRecord | Progress | Gap
 
-/** Options of a change stream. */
 /** Keys from `start` (included) to `end` (excluded). With `suffix`, only those of them that end with it. */
 export interface FollowedRange {
   readonly start: Key
@@ -303,6 +308,7 @@ export interface FollowedRange {
   readonly suffix?: Key | undefined
 }
 
+/** Options of a change stream. */
 export interface ChangesRequest {
   /** Starts after this version. */
   readonly from: Version

@@ -13,7 +13,7 @@
  *
  * The Lua scripts of Redis and the SQL of PostgreSQL have copies of `channelsOf`. The laws of changes compare them.
  */
-import type { FollowedRange } from "../commits/Commit.ts"
+import type { FollowedRange, ReadRequest } from "../commits/Commit.ts"
 import { type Key, prefixEnd } from "./Key.ts"
 import { typeBytes } from "./KeyCodec.ts"
 import { signalOf } from "./Signals.ts"
@@ -51,6 +51,13 @@ export const channelsOf = (key: Key): ReadonlyArray<Channel> => {
 /** Returns the narrowest channel that has all keys of a range. */
 export const channelOf = ({ end, start, suffix = "" }: FollowedRange): Channel =>
   signalOf(suffix) ?? prefixesOf(start).findLast((prefix) => end <= prefixEnd(prefix)) ?? everything
+
+/** Returns channels that together have some keys and ranges. */
+export const channelsOfReads = ({ keys, ranges }: ReadRequest): ReadonlyArray<Channel> => {
+  const channels = new Set(ranges.map(channelOf))
+  for (const key of keys) channels.add(prefixOf(key))
+  return [...channels]
+}
 
 /** Whether a stream that follows a range wants a key. */
 export const isFollowed = ({ end, start, suffix }: FollowedRange, key: Key): boolean =>

@@ -10,9 +10,9 @@ import type { Key } from "../keys/Key.ts"
 /** Estimated memory of an entry besides its key and value, in bytes. */
 const entryBytes = 200
 
-export class CellCache {
-  private young = new Map<Key, Cell | undefined>()
-  private old = new Map<Key, Cell | undefined>()
+export class CellCache<C extends Cell = Cell> {
+  private young = new Map<Key, C | undefined>()
+  private old = new Map<Key, C | undefined>()
   private youngBytes = 0
   private readonly generationBytes: number
 
@@ -24,7 +24,7 @@ export class CellCache {
     return this.young.has(key) || this.old.has(key)
   }
 
-  get(key: Key): Cell | undefined {
+  get(key: Key): C | undefined {
     const young = this.young.get(key)
     if (young !== undefined || this.young.has(key)) return young
     if (!this.old.has(key)) return undefined
@@ -33,7 +33,7 @@ export class CellCache {
     return cell
   }
 
-  set(key: Key, cell: Cell | undefined): void {
+  set(key: Key, cell: C | undefined): void {
     if (this.youngBytes > this.generationBytes) {
       this.old = this.young
       this.young = new Map()

@@ -213,6 +213,10 @@ export class Machine implements Apply.View {
     return this.recent.changes(version)
   }
 
+  recentKeys(from: Version.Version, to: Version.Version): ReadonlyArray<ReadonlyArray<Key>> {
+    return this.recent.recentKeys(from, to)
+  }
+
   /** Lists the keys that were changed after `since`, if they are still known (`RecentCommits.changedKeys`). */
   changedKeys(since: Version.Version): ReadonlyArray<Key> | "unknown" {
     return this.recent.changedKeys(since)

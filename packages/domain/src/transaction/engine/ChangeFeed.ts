@@ -236,7 +236,9 @@ export class ChangeFeed {
         hasGap = true
       }
     }
-    this.engine.changedVersion = Math.max(this.engine.changedVersion, this.position)
+    // A `Progress` says that nothing of interest has changed, which is no reason to distrust the read cache.
+    if (changes.some(({ _tag }) => _tag !== "Progress"))
+      this.engine.changedVersion = Math.max(this.engine.changedVersion, this.position)
     return hasGap ? this.recheckWaiters() : Effect.void
   }
 

@@ -23,8 +23,8 @@ const checkMissed = (schema: string): string => `
       return;
     end if;${loadMissedKeys(schema)}
     for range_at in ${lastCounter} + 1 .. cardinality(assumed_keys) by 2 loop
-      if missed_keys is null
-        or exists (select from unnest(missed_keys) k where k >= assumed_keys[range_at] and k < assumed_keys[range_at + 1])
+      if all_missed_keys is null
+        or exists (select from unnest(all_missed_keys) k where k >= assumed_keys[range_at] and k < assumed_keys[range_at + 1])
       then
         return;
       end if;
@@ -115,11 +115,12 @@ export const changesSql = (schema: string): string => `
 -- Stores changes that a process has worked out at the version "cached", if what it has assumed still holds. Otherwise it
 -- returns no version, and the process calls commit_batch. The "change", "old" and "new" arrays are those of the log.
 create or replace function ${schema}.commit_changes(
-  namespace text, seen bigint, cached bigint, settings bigint[],
+  namespace text, seen bigint, cached bigint, cached_channels bytea[], settings bigint[],
   ${changeParameters.map(([name, type]) => `${name} ${type}`).join(",\n  ")},
   out store_version float8, out missed_keys bytea[], out missed_versions float8[]
 ) language plpgsql ${commitSettings} as $$
 declare
+  all_missed_keys bytea[];
   head ${schema}.heads := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
   current_version bigint;
   commit_clients bytea[];

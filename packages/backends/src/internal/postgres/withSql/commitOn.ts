@@ -77,11 +77,14 @@ const explain = Effect.fnUntraced(function* (
   const { label, limits, store } = options
   const { code, detail, message }: { code?: string; detail?: string; message?: string } = Object(error.reason.cause)
   // An epoch that the transaction has begun was rolled back with it. This read begins it for good.
-  const tooOld = Effect.map(store.read({ keys: [], ranges: [] }, -1), ({ version }): Reply => ({
-    _tag: "TooOld",
-    version,
-    versionWatermark: 0
-  }))
+  const tooOld = Effect.map(
+    store.read({ keys: [], ranges: [] }, { since: -1, channels: [] }),
+    ({ version }): Reply => ({
+      _tag: "TooOld",
+      version,
+      versionWatermark: 0
+    })
+  )
   if (code === withSqlStates.notAccepted) {
     const { keys, ...rest }: NotAccepted = JSON.parse(detail!)
     const taken = { taken_requests: null, taken_writes: null, taken_values: null }

@@ -20,7 +20,7 @@ export const commitWithSql = (schema: string): string => `
 -- same message, so the lock of the store is never held while the server waits for a client.
 -- The "fast" arguments are those of commit_changes, or null. If that commits the request, the result has no replies.
 create or replace function ${schema}.commit_with_sql(
-  namespace text, seen bigint, cached bigint, settings bigint[], keys bytea[], blobs bytea[], program bigint[], times float8[],
+  namespace text, seen bigint, cached bigint, cached_channels bytea[], settings bigint[], keys bytea[], blobs bytea[], program bigint[], times float8[],
   ${changeParameters.map(([name, type]) => `fast_${name} ${type}`).join(",\n  ")},
   database_id text,
   out store_version float8, out lowest_base float8, out replies float8[],
@@ -35,7 +35,7 @@ begin
   set constraints all immediate;
   if fast_client_name is not null then
     select * into store_version, missed_keys, missed_versions from ${schema}.commit_changes(
-      namespace, seen, cached, settings, ${changeParameters.map(([name]) => `fast_${name}`).join(", ")}
+      namespace, seen, cached, cached_channels, settings, ${changeParameters.map(([name]) => `fast_${name}`).join(", ")}
     );
     if store_version is not null then
       return;
@@ -43,7 +43,7 @@ begin
   end if;
   select * into store_version, lowest_base, replies, missed_keys, missed_versions, change_keys, change_versions,
     taken_requests, taken_writes, taken_keys, taken_values
-  from ${schema}.commit_batch(namespace, seen, cached, settings, keys, blobs, program, times);
+  from ${schema}.commit_batch(namespace, seen, cached, cached_channels, settings, keys, blobs, program, times);
   if replies[1] <> ${replyKinds.committed} then
     raise 'The store of Weft has not accepted this transaction, usually because of a conflict' using
       errcode = '${withSqlStates.notAccepted}',

@@ -11,9 +11,10 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { ReadReply } from "../../../backend/Backend.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
-import type { Range } from "../../../core/commits/Commit.ts"
+import type { Range, RecentKeys } from "../../../core/commits/Commit.ts"
 import type { Journal } from "../../../core/commits/Journal.ts"
 import type { Version } from "../../../core/commits/Version.ts"
+import { type Channel, channelsOfReads } from "../../../core/keys/Channels.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { typeBytes } from "../../../core/keys/KeyCodec.ts"
 import { type AttemptState, changedReads } from "../AttemptState.ts"
@@ -184,16 +185,32 @@ export class Fetcher {
       this.groupCommit.noticeVersion(reply.version)
       // The body has ended while this fiber waited, so the reply is of no use.
       if (!attempt.active || snapshot.version !== version) return Effect.void
-      if (reply.changed === undefined || reply.changed === "unknown") {
-        if (at !== undefined && reply.version !== at) return Effect.asVoid(this.check(attempt, wanted))
-      }
+      const changed =
+        at === undefined || reply.version === at ? [] : this.changedSince(attempt, { keys, ranges }, reply)
+      if (changed === "unknown") return Effect.asVoid(this.check(attempt, wanted))
       fetched.expected = noReads
       if (at === undefined) snapshot.moveToStored(reply.version, position)
-      else if (reply.version !== at) this.followChanges(attempt, { keys, ranges }, reply, position)
+      else if (reply.version !== at) this.followChanges(attempt, { keys, ranges }, reply, changed, position)
       this.leaveOldEpoch(attempt, reply.version)
       this.keep(attempt, wanted, ahead, reply, noReads, position)
       return Effect.void
     })
+  }
+
+  /**
+   * Returns the keys that have changed between the snapshot and a newer reply. A read cache may know only some channels.
+   * That is enough if they have all that the attempt has read or fetched.
+   */
+  private changedSince(attempt: AttemptState, request: Reads, reply: ReadReply): ReadonlyArray<Key> | "unknown" {
+    if (typeof reply.changed === "object") return reply.changed
+    const { fetched, version } = attempt.snapshot
+    const channels = channelsOfReads(concat(concat(readSetOf(attempt), fetched.all), request))
+    const commits = this.recentKeys(version, reply.version, channels)
+    return commits.length === 0 ? "unknown" : [...new Set(commits.flat())]
+  }
+
+  private recentKeys(from: Version, to: Version, channels: ReadonlyArray<Channel>): RecentKeys {
+    return to > from ? (this.engine.backend.readCache?.recentKeys?.(from, to, channels) ?? []) : []
   }
 
   /**
@@ -203,9 +220,14 @@ export class Fetcher {
    * - Otherwise, if the reply contains no changed key, it is valid at the old version, too. The snapshot stays.
    * - Otherwise the snapshot must move. If the read set has a changed key, the attempt is stale instead.
    */
-  private followChanges(attempt: AttemptState, request: Reads, reply: ReadReply, position: number): void {
+  private followChanges(
+    attempt: AttemptState,
+    request: Reads,
+    reply: ReadReply,
+    changed: ReadonlyArray<Key>,
+    position: number
+  ): void {
     const { snapshot } = attempt
-    const changed = reply.changed as ReadonlyArray<Key>
     const read = attempt.readsAmong(changed)
     const losesData = read !== undefined || sizeOf(snapshot.fetched.among(changed)) > 0
     if (losesData && !isAffected(request, reply, changed)) return
@@ -317,12 +339,15 @@ export class Fetcher {
    */
   checkCached(attempt: AttemptState): Effect.Effect<void, StoreError> {
     const { backend } = this.engine
+    // The version alone would not tell whether the reads have changed.
+    if (backend.readCache?.willHear?.(channelsOfReads(readSetOf(attempt))) === false)
+      return Effect.asVoid(this.check(attempt))
     return Effect.flatMap(backend.read(noReads), ({ version }) => {
       const before = attempt.version
       if (version !== before) {
         // In a busy store the version has nearly always moved. If this process knows the keys of the commits in
         // between, it compares them with the read set. Otherwise it needs a second round trip to read everything again.
-        const commits = version > before ? (backend.recentKeys?.(before, version) ?? []) : []
+        const commits = this.recentKeys(before, version, channelsOfReads(readSetOf(attempt)))
         if (commits.length === 0) return Effect.asVoid(this.check(attempt))
         this.groupCommit.noticeVersion(version)
         const read = attempt.readsAmong(commits.flat())
@@ -346,7 +371,7 @@ export class Fetcher {
       const { journal, snapshot } = attempt
       const entries = journal.reads()
       const reads = journal.ranges?.slice() ?? []
-      const readSet = { keys: entries.map(({ key }) => key), ranges: reads.map(({ end, start }) => ({ start, end })) }
+      const readSet = readSetOf(attempt)
       // Moving the snapshot drops all that was fetched. If the body is still running, it may need that data, so the
       // request fetches it again.
       const ahead = sizeOf(wanted) === 0 ? noReads : this.ahead(attempt, snapshot.fetched.all, wanted)
@@ -381,6 +406,11 @@ export class Fetcher {
     })
   }
 }
+
+const readSetOf = ({ journal }: AttemptState): Reads => ({
+  keys: journal.reads().map(({ key }) => key),
+  ranges: journal.ranges?.map(({ end, start }) => ({ start, end })) ?? []
+})
 
 const loadName = ({ end, reverse, start }: Range): string => rangeName({ start, end, reverse })
 

@@ -1,9 +1,12 @@
 /** Processes that share a store over a simulated network. */
 import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
 import { Backend } from "../../../../src/backend/Backend.ts"
+import { type CacheRequest, cacheUpdateOf } from "../../../../src/backend/cacheUpdates.ts"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import { ReadCache } from "../../../../src/backend/ReadCache.ts"
 import * as ReadBatcher from "../../../../src/backend/ReadBatcher.ts"
+import { Value } from "../../../../src/core/values/Value.ts"
 import * as FarStore from "../../../../testing/FarStore.ts"
 
 export interface Link {
@@ -13,6 +16,15 @@ export interface Link {
   readonly millis?: () => number
 }
 
+/** About the size of a message without the names of its fields. */
+const bytesOf = (part: unknown): number => {
+  if (typeof part === "string" || part instanceof Uint8Array) return part.length
+  if (part instanceof Value) return part.size
+  return typeof part === "object" && part !== null
+    ? Object.values(part).reduce((sum, each) => sum + bytesOf(each), 1)
+    : 8
+}
+
 /** Makes a store. The result opens a process. */
 export const farStore = () => {
   const server = MemoryBackend.make()
@@ -20,28 +32,39 @@ export const farStore = () => {
     const travel = Effect.suspend(() => Effect.sleep(millis()))
     const route = { there: travel, back: travel }
     const far = <A, E>(call: Effect.Effect<A, E>) => FarStore.send(() => call, route)
-    const plain = Backend.of({ ...FarStore.delayed(server, route), recentKeys: undefined })
+    const plain = FarStore.delayed(server, route)
     const cache = new ReadCache()
-    const withKeys = <A extends { readonly version: number }>(reply: A, since: number) => ({
-      ...reply,
-      recentKeys: since < 0 ? [] : server.recentKeys!(since, reply.version)
-    })
+    /** Of a process with a cache: its calls, and about how many bytes it has received in responses and streams. */
+    const counts = { calls: 0, bytes: 0 }
+    const received = <A>(message: A): A => ((counts.bytes += bytesOf(message)), message)
+    const updateTo = (version: number, { channels, since }: CacheRequest, missedUpTo?: number) => {
+      counts.calls++
+      return cacheUpdateOf(channels, since < 0 ? [] : server.sync!.recentKeys!(since, version), version, missedUpTo)
+    }
     const cached = Backend.of({
       ...plain,
+      changes: (request) => Stream.map(server.changes(request), received),
       readCache: cache,
-      recentKeys: cache.recentKeys,
       read: yield* ReadBatcher.make({
         cache,
         maxCalls: 4,
-        send: (request, since) => far(Effect.map(server.read(request), (reply) => withKeys(reply, since)))
+        send: (request, asked) =>
+          far(Effect.map(server.read(request), (reply) => received({ ...reply, ...updateTo(reply.version, asked) })))
       }),
       commit: Effect.fnUntraced(function* (requests) {
-        const since = cache.version()
-        const [replies, now] = yield* far(Effect.zip(server.commit(requests), server.read({ keys: [], ranges: [] })))
-        cache.addCommits(requests, replies, withKeys(now, since))
+        const asked = cache.ask()
+        const { replies, update } = yield* far(
+          Effect.sync(() => {
+            const sync = server.sync!
+            const before = sync.version
+            const replies = sync.commit(requests)
+            return received({ replies, update: updateTo(sync.version, asked, before) })
+          })
+        )
+        cache.addCommits(requests, replies, update, asked)
         return replies
       })
     })
-    return yield* FarStore.openProcess(hasCache ? cached : plain)
+    return { ...(yield* FarStore.openProcess(hasCache ? cached : plain)), counts }
   })
 }
