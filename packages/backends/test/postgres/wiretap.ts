@@ -21,7 +21,7 @@ export class Wiretap {
     socket.once("close", () => this.openConnections--)
     const write = socket.write.bind(socket)
     socket.write = (bytes: Uint8Array) => {
-      const name = /(\w+)\(\$1/.exec(Buffer.from(bytes.subarray(0, 200)).toString("latin1"))?.[1]
+      const name = /pg_notify|\w+(?=\(\$1)/.exec(Buffer.from(bytes.subarray(0, 200)).toString("latin1"))?.[0]
       if (name !== undefined) this.calls.push(name)
       return write(bytes)
     }

@@ -81,9 +81,7 @@ export const layerHandlers: Layer.Layer<
         const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
         return withoutDefects(
           "Store.commit",
-          Effect.flatMap(storeFor(call, requests.every(isCommit) && hasKeysAsChannels(cache)), (own) =>
-            commit(own, requests, cache)
-          ),
+          Effect.flatMap(storeFor(call, areCommits(requests, cache)), (own) => commit(own, requests, cache)),
           requests.find(({ id }) => id !== undefined)?.id
         )
       },
@@ -133,6 +131,9 @@ const updateOf = (
 
 const hasKeysAsChannels = (cache: CacheRequest | undefined): boolean =>
   cache === undefined || isRead({ keys: cache.channels, ranges: [] })
+
+const areCommits = (requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined): boolean =>
+  requests.every(isCommit) && hasKeysAsChannels(cache)
 
 const read = (
   store: Backend["Service"],
