@@ -1,6 +1,8 @@
 /** What only Weft's own packages need. These names can change in any version. */
 export * as Description from "./collections/base/Description.ts"
 export * as JsonCodec from "./schema/json/JsonCodec.ts"
+export { tryRead } from "./schema/CollectionValues.ts"
+export { newerReads } from "./schema/newerValues.ts"
 export { toJsonBy } from "./schema/json/toJson.ts"
 export { DocNode } from "./collections/doc/DocNode.ts"
 export { cronOf, storedCron, StoredCron } from "./jobs/stored/StoredCron.ts"

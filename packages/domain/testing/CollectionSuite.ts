@@ -41,6 +41,8 @@ import { groupLaws } from "./jobs/groupLaws.ts"
 import { jobRunLaws } from "./jobs/jobRunLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
+import { lossLaws } from "./collections/lossLaws.ts"
+import { unreadableLaws } from "./collections/unreadableLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
 import { timeLaws } from "./collections/timeLaws.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
@@ -127,6 +129,8 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...jobLaws,
       ...migrationLaws,
       ...newFieldLaws,
+      ...lossLaws,
+      ...unreadableLaws,
       ...jobRunLaws,
       ...cancelLaws,
       ...pauseLaws,

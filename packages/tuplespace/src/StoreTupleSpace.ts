@@ -60,8 +60,8 @@ export interface StoreDefinition<TS extends Schema.Constraint, Ps extends Predic
   readonly store?: StoreKey<Id> | undefined
   /**
    * Convert the tuples of an old Schema. Indexes find a tuple by its stored fields, so only `Migrations.migrate` runs
-   * them. Until it has, operations fail with `SchemaMismatch`. Takes skip the tuples that an old process adds later,
-   * until it runs again. It can't rewrite a leased tuple whose indexed fields would change: call it again when the
+   * them. Until it has, operations fail with `SchemaMismatch`. A take that meets a tuple that an old process has
+   * added later fails with `Undecodable`, until it runs again. It can't rewrite a leased tuple whose indexed fields would change: call it again when the
    * lease has ended.
    */
   readonly migrations?: ReadonlyArray<Migration<any, TS["Type"]>> | undefined
@@ -134,7 +134,13 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
         migrations: definition.migrations?.map((migration) => ({ ...migration, from: byLength(migration.from) })),
         migrates: "onRewrite"
       },
-      { prepareRewrite: (tx, items) => prepareRewrite(this.cells, tx, items) }
+      {
+        prepareRewrite: (tx, items) => prepareRewrite(this.cells, tx, items),
+        removal: () => ({
+          prefixes: [this.cells.keys.tuples, this.cells.keys.dead],
+          remove: (tx, items) => this.cells.removeUnread(tx, items)
+        })
+      }
     )
     this.limits = limitsOf(definition)
     this.cells = new SpaceCells(this.base, this.limits.maxReturns, definition.maxTuples)
@@ -300,7 +306,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     const started = Effect.map(this.prepare(template), ({ compiled }) => {
       const stampOf = (key: Key) => decodePart(key, this.cells.keys.tuples.length).part as Stamp
       const decode = (tx: TxView, value: Found<T>["value"], key: Key) => ({
-        tuple: this.base.values.decode(tx, value, key),
+        read: this.base.values.decodeOrError(tx, value, key),
         hasExpired: isExpiredNow(tx, value)
       })
       return Changes.items(this.base, stampOf, decode, options).pipe(
@@ -310,7 +316,11 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
           // A tuple that was requeued keeps its old stamp. Listeners got it when it was added.
           if (change._tag !== "Added" || change.key.version !== change.version) return []
           const { index, origin, value, version } = change
-          const { hasExpired, tuple } = value
+          const { hasExpired, read } = value
+          // Nothing tells whether a tuple that this process can't read would have matched.
+          if (read._tag === "Failure")
+            return [{ position: { index, origin, version }, notice: { _tag: "Missed", count: 1 } }]
+          const tuple = read.success
           return Template.matchesSafely(compiled, tuple)
             ? [{ position: { index, origin, version }, notice: { _tag: "Out", tuple }, hasExpired }]
             : []

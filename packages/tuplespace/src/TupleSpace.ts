@@ -42,7 +42,7 @@ export interface Interest {
 
 /**
  * A new tuple, or a sign that the listener was too slow and missed some. `count` is how many tuples it missed in a local
- * space. In a store, it is how many versions of the store it missed.
+ * space. In a store, it is how many versions of the store it missed, or 1 for a tuple that this process can't read.
  */
 export type Notice<A> =
   | { readonly _tag: "Out"; readonly tuple: A }
@@ -54,7 +54,8 @@ export type Notice<A> =
  * Conflicts and costs are those of a space in a store. A local space has no conflicts and needs no round trip.
  *
  * - Errors: those of all collections. `Store` lists them, and explains conflicts and costs. A tuple or a template that
- *   does not fit the space is `InvalidInput`.
+ *   does not fit the space is `InvalidInput`. A take, read or count fails with `Undecodable` if it meets a tuple that
+ *   this process can't read, and that may match. `Migrations.removeUnreadable` removes such tuples.
  */
 export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never> {
   readonly name: string

@@ -1,7 +1,12 @@
 /** A tuple space whose Schema changes: `migrate` rewrites its tuples and moves their index entries. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Option, Schema } from "effect"
-import { Migrations, Store } from "@weft/domain"
+import { Effect, Fiber, Option, Schema, Stream } from "effect"
+import { Migrations, Store, Tx } from "@weft/domain"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { Operation } from "@weft/domain/extension"
+import type { StoreError } from "@weft/domain/StoreError"
+import { rangeOf } from "../src/internal/SpaceKeys.ts"
+import { until } from "@weft/domain/testing/until"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 
@@ -29,6 +34,7 @@ it.live("tuples are found by their new fields, in their old order, once they are
     assert.equal((yield* Migrations.migrate(second)).rewritten, 3)
     assert.deepEqual(yield* third.takeDeadLetters, [["MAIL", "#1"]])
     yield* first.out(["mail", 4])
+    assert.include((yield* Effect.flip(second.count([any, any]))).message, "old process")
     assert.deepEqual(yield* second.takeAll(["MAIL", any]), [
       ["MAIL", "#2"],
       ["MAIL", "#3"]
@@ -64,6 +70,60 @@ it.live("an older version does not move a tuple to another space without its new
     const [from, into] = [StoreTupleSpace.make("from", older), StoreTupleSpace.make("into", older)]
     yield* StoreTupleSpace.make("from", newer).out([{ id: 1, note: "new" }])
     assert.include((yield* Effect.flip(from.collect([any], into))).message, "would lose")
+    const changed = Effect.flatMap(from.take([any]), ([{ id }]) => into.out([{ id: id + 1 }]))
+    assert.include((yield* Effect.flip(Tx.transact(changed))).message, "would lose")
     assert.deepEqual(yield* from.takeAll([any]), [[{ id: 1 }]])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+const paying = <const M extends ReadonlyArray<string>>(methods: M) =>
+  StoreTupleSpace.make("payments", { tuple: Schema.Tuple([Schema.Int, Schema.Literals(methods)]), maxReturns: 0 })
+
+it.live("a tuple that a process can't read fails the operations that it may match, until it is removed", () =>
+  Effect.gen(function* () {
+    const [older, newer] = [paying(["card"]), paying(["card", "voucher"])]
+    yield* older.out([2, "card"])
+    yield* older.read([2, any])
+    yield* newer.out([1, "voucher"])
+    yield* Effect.exit(Effect.scoped(Effect.andThen(newer.takeLeased([1, any]), Effect.fail("no"))))
+    yield* newer.out([1, "voucher"])
+    yield* older.out([1, "card"])
+    const template = [1, any] as const
+    for (const operation of [
+      older.take(template),
+      older.read(template),
+      older.takeIfPresent(template),
+      older.readIfPresent(template),
+      older.takeAll(template),
+      older.count(template),
+      Effect.scoped(older.takeLeased(template)),
+      older.takeDeadLetters
+    ]) {
+      assert.equal((yield* Effect.flip<unknown, StoreError, Store>(operation)).reason._tag, "Undecodable")
+    }
+    assert.equal(yield* older.count([2, any]), 1)
+    assert.equal(yield* Migrations.removeUnreadable(older), 2)
+    assert.deepEqual(yield* Effect.all([newer.takeAll(template), newer.takeDeadLetters]), [[[1, "card"]], []])
+    assert.deepEqual(yield* newer.takeAll([any, any]), [[2, "card"]])
+    const entries = rangeOf(encode([older.name, false]))
+    assert.deepEqual(yield* Operation.make(Store, "entries", (tx) => tx.range(entries)), [])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.live("takes, reads and listeners that wait hear of a new tuple that they can't read", () =>
+  Effect.gen(function* () {
+    const [older, newer] = [paying(["card"]), paying(["card", "voucher"])]
+    const listener = yield* Effect.forkChild(Stream.runHead(older.notify([any, any])))
+    const other = yield* Effect.forkChild(older.take([2, any]))
+    const waiting = yield* Effect.forEach([older.take([1, any]), older.read([1, any])], (each) =>
+      Effect.forkChild(Effect.flip(each))
+    )
+    yield* until(Effect.map(older.interests, ({ length }) => length === 3))
+    yield* newer.out([1, "voucher"])
+    for (const error of yield* Fiber.joinAll(waiting)) assert.equal(error.reason._tag, "Undecodable")
+    assert.deepEqual(yield* Fiber.join(listener), Option.some({ _tag: "Missed", count: 1 } as const))
+    yield* newer.out([2, "card"])
+    assert.deepEqual(yield* Fiber.join(other), [2, "card"])
+    assert.deepEqual(yield* newer.take([1, any]), [1, "voucher"])
   }).pipe(Effect.provide(Store.layerMemory))
 )

@@ -28,10 +28,11 @@ import { attemptOf } from "../transaction/run/runTransaction.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 import type { Store } from "../transaction/Store.ts"
 import * as Changes from "./base/Changes.ts"
-import { codecOf, Collection } from "./base/Collection.ts"
+import { codecOf, Collection, type Hooks, type Removal } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { clearItems, listEndKey } from "./base/Items.ts"
 import { nextPageLength } from "../transaction/scan.ts"
+import { newerReads } from "../schema/newerValues.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
@@ -64,9 +65,9 @@ export interface DList<in out A, out R = Store> {
    */
   readonly get: (index: number) => Effect.Effect<Option.Option<A>, StoreError, R>
   /**
-   * Replaces an item and returns the previous one. If there is no such index, returns `None` and writes nothing. It
-   * also replaces an item that this process can't read, and returns `None` then.
+   * Replaces an item and returns the previous one. If there is no such index, returns `None` and writes nothing.
    *
+   * - Errors: `Undecodable` if this process can't read the item, or sees only a part of it.
    * - Conflicts: as `get`.
    * - Cost: 2 reads, 1 write.
    */
@@ -204,8 +205,10 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   options: MakeOptions<S, Id>
 ): DList<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   const { store, value } = options
-  const base = new Collection<S["Type"]>({ ...options, name, kind: "DList", value: codecOf(value) })
-  return withDescription(new Impl<S["Type"]>(base, Schema.toType(value)), { kind: "DList", base, store, value })
+  const hooks: Hooks = { removal: () => Impl.removalOf(list) }
+  const base = new Collection<S["Type"]>({ ...options, name, kind: "DList", value: codecOf(value) }, hooks)
+  const list = new Impl<S["Type"]>(base, Schema.toType(value))
+  return withDescription(list, { kind: "DList", base, store, value })
 }
 
 /** Most items that `insert` and `remove` may move. All moves must fit into one commit. */
@@ -275,10 +278,8 @@ class Impl<A> implements DList<A, any> {
     this.#base.operation("set", (tx) => {
       const item = this.#itemAt(tx, index)
       if (item === undefined) return Option.none<A>()
-      const next = this.#base.values.encode(tx, value, item.key)
-      // A value that this process cannot read can still be replaced.
-      const before = Result.getSuccess(this.#base.values.decodeOrError(tx, item.value, item.key))
-      tx.set(item.key, next)
+      const before = this.#decode(tx, item)
+      tx.set(item.key, this.#base.values.encode(tx, value, item.key))
       return before
     })
 
@@ -346,6 +347,26 @@ class Impl<A> implements DList<A, any> {
     const position = this.#positionOf(tx, index)
     if (position < start || position >= end) return Option.none<A>()
     const removed = this.#decode(tx, this.#itemAt(tx, position - start))
+    this.#removePosition(tx, position)
+    return removed
+  }
+
+  /** `Hooks.removal` of the list. */
+  static removalOf(list: Impl<any>): Removal {
+    return {
+      prefixes: [list.#base.items],
+      remove: (tx, items) => {
+        // A removal changes positions, but not the indexes of the items before it.
+        const start = tx.counter(list.#startKey)
+        const indexes = items.map(({ key }) => list.#positionOfKey(key) - start).toReversed()
+        for (const index of indexes) list.#removePosition(tx, list.#positionOf(tx, index))
+      }
+    }
+  }
+
+  #removePosition(tx: TxView, position: number): void {
+    const [start, end] = this.#bounds(tx)
+    newerReads.noteRemoval(tx, this.#itemKey(position))
     if (position - start < end - position) {
       this.#move(tx, start, position, 1)
       tx.delete(this.#itemKey(start))
@@ -355,7 +376,6 @@ class Impl<A> implements DList<A, any> {
       tx.delete(this.#itemKey(end - 1))
       tx.add(this.#endKey, -1)
     }
-    return removed
   }
 
   /**
@@ -402,6 +422,7 @@ class Impl<A> implements DList<A, any> {
       const item = this.#itemAt(tx, index)
       const removed = this.#decode(tx, item)
       if (item !== undefined) {
+        newerReads.noteRemoval(tx, item.key)
         tx.delete(item.key)
         tx.add(index === 0 ? this.#startKey : this.#endKey, index === 0 ? 1 : -1)
       }
@@ -448,6 +469,7 @@ class Impl<A> implements DList<A, any> {
       this.#base.operation("clear", (tx) => {
         const [start, end] = this.#bounds(tx)
         const next = Math.min(end, start + count)
+        newerReads.noteRemovalBelow(tx, this.#base.items)
         tx.deleteRange(this.#itemKey(start), this.#itemKey(next))
         tx.add(this.#startKey, next - start)
       })

@@ -18,6 +18,7 @@ import { withDescription } from "./base/Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
+import { newerReads } from "../schema/newerValues.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 import type { Store } from "../transaction/Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -100,7 +101,7 @@ export interface DRef<in out A, out R = Store> {
   readonly modify: <B>(f: (value: A) => readonly [result: B, next: A]) => Effect.Effect<B, StoreError, R>
   /**
    * Sets the value only if its version is `expected`. `"empty"`, like 0, expects that the ref has its initial value.
-   * Returns whether it did.
+   * Returns whether it did. Like `update`, it keeps the expiry time, unless `options` has a time to live.
    *
    * - Conflicts: writers of the ref.
    * - Cost: 1 read, at most 1 write.
@@ -239,8 +240,7 @@ class Impl<A> implements DRef<A, any> {
 
   readonly getAndSet = (value: A, options?: SetOptions) =>
     this.#base.operation("getAndSet", (tx) => {
-      const live = this.#liveValue(tx)
-      const before = live === undefined ? this.#read(tx) : this.#base.values.decodeUntracked(tx, live, this.#base.items)
+      const before = this.#read(tx)
       this.#write(tx, value, options)
       return before
     })
@@ -266,12 +266,15 @@ class Impl<A> implements DRef<A, any> {
         current === undefined ? expected === "empty" || expected === 0 : tx.versionOf(items) === expected
       if (!isExpected) return false
       if (current !== undefined) this.#base.values.beginUpdate(tx, current, items)
-      this.#write(tx, value, options)
+      this.#write(tx, value, options, current)
       return true
     })
 
   get reset() {
-    return this.#base.operation("reset", (tx) => tx.delete(this.#base.items))
+    return this.#base.operation("reset", (tx) => {
+      newerReads.noteRemoval(tx, this.#base.items)
+      tx.delete(this.#base.items)
+    })
   }
 
   readonly changes = (options?: Changes.Options) => Changes.cell(this.#base, options)

@@ -12,7 +12,7 @@ import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type * as Changes from "./base/Changes.ts"
-import { Collection, isExpiredNow, presenceMarker, type SetOptions } from "./base/Collection.ts"
+import { Collection, type Hooks, isExpiredNow, presenceMarker, type SetOptions } from "./base/Collection.ts"
 import { expiryOf } from "../core/values/ValueMetadata.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { withDescription } from "./base/Description.ts"
@@ -179,7 +179,8 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 ): DSet<S["Type"], Id> => {
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
   const { store, timeToLive } = options
-  const base: Collection<void> = new Collection({ name, kind: "DSet", store, timeToLive, key }, { evict: () => evict })
+  const hooks: Hooks = { evict: () => evict, removal: () => Items.removalOf(base, key) }
+  const base: Collection<void> = new Collection({ name, kind: "DSet", store, timeToLive, key }, hooks)
   const evict = Items.evictionOf(base)
   return withDescription(new Impl<S["Type"]>(base, key), { kind: "DSet", base, store, key: options.value })
 }

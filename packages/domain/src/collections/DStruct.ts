@@ -12,7 +12,8 @@ import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection, type Hooks } from "./base/Collection.ts"
 import { Parts } from "./base/Parts.ts"
 import type { Codec } from "../schema/Codec.ts"
-import type { Migration } from "../schema/SchemaRegistry.ts"
+import type { BackOptions, Migration } from "../schema/Migration.ts"
+import { newerReads, wouldLoseByMigration } from "../schema/newerValues.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart, format } from "../core/keys/KeyDecode.ts"
@@ -104,7 +105,7 @@ export interface MakeOptions<F extends Fields, Id> {
   readonly fields: F
   readonly initial: { readonly [N in keyof F]: F[N]["Type"] }
   readonly store?: StoreKey<Id> | undefined
-  /** Made by `DStruct.migration`. With migrations, `setField` and `patch` read before they write. */
+  /** Made by `DStruct.migration` or `migrationBack`. With migrations, `setField` and `patch` read before they write. */
   readonly migrations?: ReadonlyArray<Migration<any, Partial<TypeOf<NoInfer<F>>>>> | undefined
 }
 
@@ -134,6 +135,24 @@ export const migration = <const F extends Fields, B>(
   from: schemaOf(from.fields),
   up: (stored) => up({ ...from.initial, ...stored })
 })
+
+/**
+ * Makes a migration from a later record, as `Migrations.migrationBack` does for a value. `from` has the later fields and
+ * their initial values. A write of any field converts the whole record back. So it fails with `Undecodable`, unless
+ * `options` permit it.
+ */
+export const migrationBack = <const F extends Fields, B>(
+  from: Pick<MakeOptions<F, never>, "fields" | "initial">,
+  down: (value: TypeOf<F>) => B,
+  { allowLoss, up }: BackOptions<Partial<TypeOf<NoInfer<F>>>, B> = {}
+): Migration<Partial<TypeOf<F>>, B> => {
+  const whole = (stored: Partial<TypeOf<F>>): TypeOf<F> => ({ ...from.initial, ...stored })
+  return {
+    ...migration(from, down),
+    isBack: true,
+    roundTrip: allowLoss === true ? "allowLoss" : up && ((stored) => [whole(stored), whole(up(down(whole(stored))))])
+  }
+}
 
 /** Makes a record called `name`. Nothing is read or written until its first operation. */
 export const make = <const F extends Fields, Id = Store>(
@@ -265,12 +284,25 @@ class Impl<A extends object> implements DStruct<A, any> {
     })
   }
 
+  /** Deletes a field that a migration has replaced, if another release has set it since. */
+  #deleteReplaced(tx: TxView, key: Key): void {
+    if (!this.#isOld(tx, key)) return
+    const number = schemaNumberOf(tx.get(key)!.bytes)
+    const reading = this.#base.values.readingOf(tx, number)
+    // The other fields are of this release, so no migration can test whether this one would survive.
+    if (reading?.how === "migrate" && reading.isNewer && reading.migrations[0]!.roundTrip !== "allowLoss")
+      throw wouldLoseByMigration(key, number, reading.migrations[0]!.roundTrip !== undefined)
+    tx.delete(key)
+  }
+
   #isOld(tx: TxView, key: Key): boolean {
     const value = tx.get(key)
     return value !== undefined && this.#base.values.readingOf(tx, schemaNumberOf(value.bytes))?.how === "migrate"
   }
 
   #write(tx: TxView, fields: ReadonlyArray<readonly [string, unknown]>): void {
+    // After a reset, these fields may be all that this process has seen of the record.
+    for (const { isRemoved, loss } of newerReads.below(tx, this.#base.items)) if (isRemoved) throw loss()
     const writes = fields.map(([field, value]) => {
       const { cellKey, codec } = this.#cell(field)
       return [cellKey, this.#base.values.encode(tx, value, cellKey, codec)] as const
@@ -282,7 +314,7 @@ class Impl<A extends object> implements DStruct<A, any> {
       const removed = setAnew.flatMap(({ removed }) => removed)
       tx.prefetch([this.#parts.marker, ...removed], [])
       this.#parts.convert(tx)
-      for (const key of removed) if (this.#isOld(tx, key)) tx.delete(key)
+      for (const key of removed) this.#deleteReplaced(tx, key)
     }
     for (const [at, value] of writes) tx.set(at, value)
   }
@@ -315,6 +347,7 @@ class Impl<A extends object> implements DStruct<A, any> {
 
   get reset() {
     return this.#base.operation("reset", (tx) => {
+      newerReads.noteRemovalBelow(tx, this.#base.items)
       tx.deleteRange(this.#base.items, prefixEnd(this.#base.items))
       tx.delete(this.#parts.marker)
     })

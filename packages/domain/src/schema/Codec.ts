@@ -122,9 +122,12 @@ export class Codec<A> implements LateEncoder {
 
   /** Throws `StoreError` (`Undecodable`) if what a migration returned does not fit the Schema. */
   checkMigrated(migrated: unknown, key: Key): void {
-    this.#isValid ??= Schema.is(this.#schema)
-    if (this.#isValid(migrated)) return
+    if (this.isValid(migrated)) return
     throw undecodableValue(key, `the migration returned ${formatInput(migrated)}, which does not fit`)
+  }
+
+  isValid(input: unknown): boolean {
+    return (this.#isValid ??= Schema.is(this.#schema))(input)
   }
 
   /** Validates and encodes. Throws `StoreError` (`InvalidInput`) or `NeedsEffect`. */

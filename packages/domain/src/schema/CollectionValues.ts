@@ -5,7 +5,7 @@
  * | method | how it differs from `decode` |
  * | --- | --- |
  * | `decodeUntracked` | a later write of the key replaces the value, instead of updating it |
- * | `decodeOrError` | untracked, and returns `Undecodable` instead of throwing it |
+ * | `decodeOrError` | untracked, and returns `Undecodable` instead of throwing it. `track` makes up for the first |
  * | `decodePastOrError` | like `decodeOrError`, for a value that was read outside the transaction |
  * | `decodeKnownField` | throws if this process has no codec for the field |
  * | `decodeIgnoringSchema` | uses the given codec, whatever the value's schema number is |
@@ -16,6 +16,7 @@ import { StoreError } from "../backend/StoreError.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { fromBytes, type Key } from "../core/keys/Key.ts"
 import { format } from "../core/keys/KeyDecode.ts"
+import { contains, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
 import { schemaNumberOf, withSchemaNumber } from "../core/values/ValueCodec.ts"
 import { hasSameContent, withMetadataOf, withoutMetadata } from "../core/values/ValueMetadata.ts"
@@ -24,7 +25,14 @@ import { type Codec, undecodableValue } from "./Codec.ts"
 import { CodecEffects } from "./CodecEffects.ts"
 import type { Reading } from "./Comparison.ts"
 import type { PreparedMigration } from "./Migration.ts"
-import { newerReads, type ValueReader, wouldLoseFields } from "./newerValues.ts"
+import {
+  newerReads,
+  noteHalfOfMove,
+  type Sighting,
+  type ValueReader,
+  wouldLoseByMigration,
+  wouldLoseFields
+} from "./newerValues.ts"
 import type { Registration } from "./SchemaRegistry.ts"
 
 /**
@@ -40,6 +48,8 @@ export class CollectionValues<A> {
   readonly #registration: Registration
   readonly #codec: Codec<A> | undefined
   readonly #migrates: Migrates | undefined
+  /** Whether a value of this collection can hold one of another shape. */
+  readonly #holds = new WeakMap<Shape, boolean>()
 
   constructor(registration: Registration, codec: Codec<A> | undefined, migrates: Migrates | undefined) {
     this.effects = codec?.mayNeedEffect === true ? new CodecEffects() : undefined
@@ -69,11 +79,11 @@ export class CollectionValues<A> {
 
   /**
    * Encodes a value to be written at `key`. Throws `StoreError`: `InvalidInput`, or `Undecodable` if the write is an
-   * update that would lose a field of a newer version of the application.
+   * update or a move that would lose a part of a newer version's value.
    */
   encode(tx: TxView, input: unknown, key: Key, codec: Codec<any> = this.#codec!): Value {
     const encoded = this.#encodeAs(this.registerSchema(tx), input, key, codec)
-    return newerReads.isAny ? this.#keepNewFields(tx, input, encoded, key, codec) : encoded
+    return newerReads.isAny ? this.#keepUnseen(tx, input, encoded, key, codec) : encoded
   }
 
   #encodeAs(schemaNumber: number, input: unknown, key: Key, codec: Codec<any>): Value {
@@ -83,42 +93,119 @@ export class CollectionValues<A> {
   }
 
   /**
-   * A newer version of the application may have stored fields that this process can't see. Encoding what this process
-   * has decoded would drop them. So if the caller writes a decoded object back unchanged, under any key, the original
-   * bytes are written. Any other write of a key that the transaction has read fails if it would drop such a field.
+   * A newer version of the application may have stored more than this process can see. Encoding what this process has
+   * decoded would drop the rest. So if the caller writes such a value back unchanged, the original bytes are written.
+   * Otherwise the write fails if it updates such a value, or completes its move.
    */
-  #keepNewFields(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
+  #keepUnseen(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
+    const sightings = newerReads.of(tx)
+    const stored = sightings?.has(key) === true ? tx.get(key) : undefined
     const origin = typeof input === "object" && input !== null ? newerReads.origins.get(input) : undefined
-    if (origin?.codec === codec && origin.store === tx.store) {
-      const known = this.#knownPart(origin.value, key, codec)
-      const isUnchanged = hasSameContent(known, encoded) && !hasSameContent(known, origin.value)
-      if (isUnchanged) return new Value(withoutMetadata(origin.value.bytes))
-    }
-    const stored = newerReads.hasKey(tx, key) ? tx.get(key) : undefined
-    if (stored !== undefined) this.checkComplete(tx, stored, key, codec)
+    const source = origin?.codec === codec && origin.store === tx.store ? origin.value : undefined
+    const isUnchanged = (value: Value | undefined) =>
+      value !== undefined &&
+      this.#lossOf(tx, value, key, codec) !== undefined &&
+      hasSameContent(this.#knownPart(tx, value, key, codec), encoded)
+    const original = [source, stored].find(isUnchanged)
+    if (stored !== undefined && (original === undefined || !hasSameContent(original, stored)))
+      this.checkComplete(tx, stored, key, codec)
+    if (original !== undefined) return new Value(withoutMetadata(original.bytes))
+    for (const seen of sightings?.values() ?? []) if (this.#mayBeCopyOf(seen)) noteHalfOfMove(seen, "isCopied")
     return encoded
   }
 
-  /** Throws `StoreError` (`Undecodable`) if a stored value has a field that this process can't see. */
+  /**
+   * Nothing tells a changed copy from a new value. So any value counts as a copy if its Schema can hold the original.
+   * An object of many cells always holds its own parts, so it has rules of its own for moves between them.
+   */
+  #mayBeCopyOf({ collection, shape }: Sighting): boolean {
+    if (this.#migrates === "onWhole" && collection === this.#registration.name) return false
+    if (!this.#holds.has(shape)) this.#holds.set(shape, contains(this.#codec!.shape, shape))
+    return this.#holds.get(shape)!
+  }
+
+  /** Throws `StoreError` (`Undecodable`) if a stored value has a part that this process can't see. */
   checkComplete(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.#codec!): void {
+    const loss = this.#lossOf(tx, value, key, codec)
+    if (loss !== undefined) throw loss()
+  }
+
+  /** Returns a function that makes the error, if a stored value has a part that this process can't see. */
+  #lossOf(tx: TxView, value: Value, key: Key, codec: Codec<any>): (() => StoreError) | undefined {
     const number = schemaNumberOf(value.bytes)
-    if (this.readingOf(tx, number)?.how !== "newer") return
-    if (!hasSameContent(this.#knownPart(value, key, codec), value)) throw wouldLoseFields(key, number)
+    const reading = this.readingOf(tx, number)
+    if (!mayHideParts(reading)) return undefined
+    if (reading?.how !== "migrate")
+      return hasSameContent(this.#knownPart(tx, value, key, codec), value)
+        ? undefined
+        : () => wouldLoseFields(key, number)
+    // A migration converts only the whole object, so `Parts` tests that.
+    if (this.#migrates === "onWhole") return undefined
+    const migration = reading.migrations[0]!
+    const later = () => this.decodeIgnoringSchema(migration.codec, value, key)
+    return this.lossByMigration(migration, later, { id: fromBytes(value.bytes), key, number })
+  }
+
+  /**
+   * Like `#lossOf`, for a value of a later Schema that `migration` leads back from. `id` identifies the content of the
+   * value, and `number` is its schema.
+   */
+  lossByMigration(
+    { codec, roundTrip }: PreparedMigration,
+    later: () => unknown,
+    { id, key, number }: { readonly id: string; readonly key: Key; readonly number: number }
+  ): (() => StoreError) | undefined {
+    if (roundTrip === "allowLoss") return undefined
+    const loss = () => wouldLoseByMigration(key, number, roundTrip !== undefined)
+    if (roundTrip === undefined) return loss
+    const value = later()
+    const both = this.remember(`round trip ${number} ${id}`, () => Result.try(() => roundTrip(value)))
+    if (Result.isFailure(both) || !both.success.every((each) => codec.isValid(each))) return loss
+    const [before, after] = this.convertAll(both.success, (each) => this.#encodeAs(0, each, key, codec))
+    return hasSameContent(before!, after!) ? undefined : loss
   }
 
   /** Returns what would be left of a newer version's value if this process decoded it and encoded it again. */
-  #knownPart(value: Value, key: Key, codec: Codec<any>): Value {
-    const decoded = this.#rememberFor(value, key, () => this.#runCodec(undefined, new Value(value.bytes), key, codec))
+  #knownPart(tx: TxView, value: Value, key: Key, codec: Codec<any>): Value {
+    const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
+    const decoded =
+      reading?.how === "migrate"
+        ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
+        : this.#rememberFor(value, key, () => this.#runCodec(undefined, new Value(value.bytes), key, codec))
     return this.#encodeAs(0, decoded, key, codec)
   }
 
   /**
+   * Records that the caller gets a value that `decodeOrError` has decoded. From then on the
+   * transaction can't update or move it at the cost of what this process can't see. It may run the codec, so call it
+   * before the operation writes.
+   */
+  track(tx: TxView, value: Value, key: Key): void {
+    if (newerReads.isAny && mayHideParts(this.readingOf(tx, schemaNumberOf(value.bytes))))
+      this.#note(tx, value, key, this.#codec!)
+  }
+
+  #note(tx: TxView, value: Value, key: Key, codec: Codec<any>): void {
+    // The test is made now, because a codec that runs as an effect can do so only in an operation of its own collection.
+    let loss: (() => StoreError) | undefined
+    try {
+      loss = this.#lossOf(tx, value, key, codec)
+    } catch (error) {
+      // A value that does not encode again can be read, but not written back.
+      if (!StoreError.is(error) || error.reason._tag !== "InvalidInput") throw error
+      loss = () => error
+    }
+    if (loss !== undefined) newerReads.note(tx, key, { collection: this.#registration.name, shape: codec.shape, loss })
+  }
+
+  /**
    * For a caller that has read `stored` in an earlier transaction, and now writes an update of it. This transaction has
-   * not decoded the value, so the write would count as a replacement. This makes it count as an update.
+   * not decoded the value, so the write would count as a replacement. This makes it count as an update. Throws
+   * `StoreError` (`Undecodable`) if this process can't read the value. A value of its own schema is not decoded.
    */
   beginUpdate(tx: TxView, stored: Value, key: Key): void {
-    if (stored.codec === this.#codec || this.readingOf(tx, schemaNumberOf(stored.bytes))?.how !== "newer") return
-    if (Result.isSuccess(this.decodeOrError(tx, stored, key))) newerReads.noteKey(tx, key)
+    if (stored.codec !== this.#codec && this.readingOf(tx, schemaNumberOf(stored.bytes)) !== undefined)
+      this.decode(tx, stored, key)
   }
 
   /** Encodes an old value under the current schema. Keeps its expiry time and its count of deliveries. */
@@ -126,6 +213,7 @@ export class CollectionValues<A> {
     const number = this.registerSchema(tx)
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
     if (reading === undefined) return new Value(withSchemaNumber(value.bytes, number))
+    if (reading.how === "migrate" && reading.migrations[0]!.isBack === true) this.checkComplete(tx, value, key)
     const current =
       reading.how === "migrate" && this.#migrates !== "onWhole"
         ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
@@ -146,13 +234,14 @@ export class CollectionValues<A> {
 
   /**
    * Decodes the value of `key`, whichever schema it was written under. If the transaction then writes the key, that
-   * counts as an update, which must keep the fields of newer versions. Throws `StoreError` (`Undecodable`).
+   * counts as an update, which must keep what this process can't see. Throws `StoreError` (`Undecodable`).
    */
   decode(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined = this.#codec): A {
     if (codec === undefined || value.codec === codec) return value.decoded as A
     const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
-    if (reading?.how === "newer") newerReads.noteKey(tx, key)
-    return this.#decodeByReading(tx, reading, value, key, codec)
+    const decoded = this.#decodeByReading(tx, reading, value, key, codec)
+    if (mayHideParts(reading)) this.#note(tx, value, key, codec)
+    return decoded
   }
 
   /** Like `decode`, for a value that the caller does not update. A later write of the key may replace all its fields. */
@@ -193,12 +282,12 @@ export class CollectionValues<A> {
   #decodeByReading(tx: TxView, reading: Reading | undefined, value: Value, key: Key, codec: Codec<any>): A {
     if (reading === undefined) return this.#runCodec(undefined, value, key, codec)
     if (reading.how === "refuse") throw reading.error(key)
-    if (reading.how === "migrate") {
-      if (this.#migrates !== undefined) throw notMigrated(key, this.#migrates)
-      return this.#decodeAndMigrate(reading.migrations[0]!, value, key)
-    }
-    const decoded = this.#runCodec(reading.read, value, key, codec)
-    if (reading.how === "newer") newerReads.noteOrigin(decoded, { store: tx.store, codec, value })
+    if (reading.how === "migrate" && this.#migrates !== undefined) throw notMigrated(key, this.#migrates)
+    const decoded =
+      reading.how === "migrate"
+        ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
+        : this.#runCodec(reading.read, value, key, codec)
+    if (mayHideParts(reading)) newerReads.noteOrigin(decoded, { store: tx.store, codec, value })
     return decoded
   }
 
@@ -249,6 +338,10 @@ export class CollectionValues<A> {
     return this.effects === undefined ? make() : this.remember(`${key}\xff${fromBytes(value.bytes)}`, make)
   }
 }
+
+/** Whether a newer version of the application has written the values, so that this process may see only parts of them. */
+const mayHideParts = (reading: Reading | undefined): boolean =>
+  reading !== undefined && (reading.how === "newer" || (reading.how === "migrate" && reading.isNewer))
 
 /** Returns the result of `read`, or the `Undecodable` error that it throws. Throws all other errors. */
 export const tryRead = <A>(read: () => A): Result.Result<A, StoreError> => {

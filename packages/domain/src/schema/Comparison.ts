@@ -23,8 +23,8 @@ import type { Description, SchemaRecord, StoredSchemas } from "./SchemaRecords.t
 
 /** How an application reads the values of a schema that its own codec can't read as they are. */
 export type Reading =
-  /** `migrations`: all that match, the best first. */
-  | { readonly how: "migrate"; readonly migrations: ReadonlyArray<PreparedMigration> }
+  /** `migrations`: all that match, the best first. `isNewer` says that the best one leads back from a newer release. */
+  | { readonly how: "migrate"; readonly migrations: ReadonlyArray<PreparedMigration>; readonly isNewer: boolean }
   /**
    * `newer`: a newer release has written the values, and they may have fields that this application does not know.
    * `adopted`: the collection was made from a stored schema, and has its own readers (`Registration.adopt`).
@@ -250,7 +250,12 @@ export class Comparison {
           "Nothing was read or written. If it is from a later Schema, make it with Migrations.migrationBack. If it is for these values, give it exactly their Schema"
       )
     }
-    if (migrations.length > 0) return { number, reading: { how: "migrate", migrations } }
+    if (migrations.length > 0) {
+      // An application may have declared its way back as a plain migration. The store knows which Schema came first.
+      const isNewer =
+        migrations[0]!.isBack === true || (number > own.number && Lineage.isBefore(own, stored, this.#lines))
+      return { number, reading: { how: "migrate", migrations, isNewer } }
+    }
     const why = differences(stored.shape, own.shape)
     const needsMigration = Lineage.isBefore(stored, own, this.#lines)
     const wasMigrated = Lineage.isBefore(own, stored, this.#lines)

@@ -9,6 +9,22 @@ export interface Migration<in out From, out To> {
   readonly up: (value: From) => To
   /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
   readonly isBack?: boolean | undefined
+  /**
+   * For a migration back: returns a later value, and what is left of it after the way back and forth. `"allowLoss"` if
+   * the application accepts any difference. `migrationBack` sets it.
+   */
+  readonly roundTrip?: ((value: From) => readonly [before: unknown, after: unknown]) | "allowLoss" | undefined
+}
+
+/** Says when a process may update or move a value that it reads through a migration back. By default, never. */
+export interface BackOptions<Later, Current> {
+  /**
+   * The function of the later version's `migration`. A value may be updated if it survives the way back and forth:
+   * `up(down(value))` equals it. For other values, the update fails with `Undecodable`.
+   */
+  readonly up?: ((value: Current) => Later) | undefined
+  /** Lets every update succeed. Whatever `down` drops is then lost. */
+  readonly allowLoss?: boolean | undefined
 }
 
 /**
@@ -46,12 +62,22 @@ export const migration = <S extends Schema.Constraint, B>(
  * version could read before. It is no mistake that it matches nothing, and it changes no index. To undo a finished
  * migration, pass the collection to `Migrations.migrate`.
  *
- * For a `DStruct`, write `{ ...DStruct.migration(later, down), isBack: true }`.
+ * `down` may drop something, such as a new required field. An update would then reset that field. So updates, moves and
+ * `migrate` fail with `Undecodable` for a later value, unless `options` permit them. A `set` of a key that the transaction
+ * has not read replaces the value, as always.
+ *
+ * For a `DStruct`, use `DStruct.migrationBack`.
  */
 export const migrationBack = <S extends Schema.Constraint, B>(
   from: S,
-  down: (value: S["Type"]) => B
-): Migration<S["Type"], B> => ({ from, up: down, isBack: true })
+  down: (value: S["Type"]) => B,
+  { allowLoss, up }: BackOptions<S["Type"], B> = {}
+): Migration<S["Type"], B> => ({
+  from,
+  up: down,
+  isBack: true,
+  roundTrip: allowLoss === true ? "allowLoss" : up && ((value) => [value, up(down(value))])
+})
 
 /** Whether a function is `(value) => value`. Only its source can prove that for all values. */
 export const isIdentity = (up: Migration<never, unknown>["up"]): boolean =>

@@ -102,10 +102,11 @@ export class Registration {
     this.#historyKey = Records.historyKey(name)
     this.description = { format: 1, kind, key, value: currentCodec?.shape }
     this.text = JSON.stringify(this.description)
-    this.migrations = (options.migrations ?? []).flatMap(({ from, isBack, up }) => {
+    this.migrations = (options.migrations ?? []).flatMap((migration) => {
+      const { from, up } = migration
       const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false, currentCodec?.cellsOf)
       const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
-      return isWithoutEffect ? [] : [{ from, isBack, up, shape: codec.shape, codec }]
+      return isWithoutEffect ? [] : [{ ...migration, shape: codec.shape, codec }]
     })
     this.open = this.#open(false)
   }

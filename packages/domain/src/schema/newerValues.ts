@@ -1,7 +1,7 @@
 /**
- * Lets an application read values that a newer release has written, which may have optional fields that the application
- * does not know. It reads them without these fields. Writing such a value back would silently lose the fields. So these
- * reads are remembered, and `CollectionValues.encode` either keeps the fields or refuses the update.
+ * Lets an application read values that a newer release has written. The application may see only a part of such a value:
+ * it skips optional fields that it does not know, and a migration back may drop anything. Writing what it has seen would
+ * silently lose the rest. So these reads are remembered, and `CollectionValues.encode` keeps the rest or refuses the write.
  */
 import { undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -69,6 +69,19 @@ export interface Origin {
   readonly value: Value
 }
 
+/** A value that a transaction has read, and of which this process sees only a part. */
+export interface Sighting {
+  /** The name of its collection. */
+  readonly collection: string
+  /** Its shape in this process, by which a copy is recognized. */
+  readonly shape: Shape
+  /** Makes the error for a write that would lose the rest. */
+  readonly loss: () => StoreError
+  /** The two halves of a move. The second one is refused. */
+  isRemoved: boolean
+  isCopied: boolean
+}
+
 /**
  * What this process has read of values with newer schemas. All handles share this, because two handles may name the
  * same collection.
@@ -77,7 +90,7 @@ class NewerReads {
   /** Whether this process has read any such value. Until then, writes skip all these checks. */
   isAny = false
   readonly origins = new WeakMap<object, Origin>()
-  readonly #keysByAttempt = new WeakMap<object, Set<Key>>()
+  readonly #byAttempt = new WeakMap<object, Map<Key, Sighting>>()
 
   /** Records what a value of a newer schema was decoded to. */
   noteOrigin(decoded: unknown, origin: Origin): void {
@@ -85,23 +98,76 @@ class NewerReads {
     if (typeof decoded === "object" && decoded !== null) this.origins.set(decoded, origin)
   }
 
-  /** Records that a transaction has seen the value of a key. A later write of that key is an update. */
-  noteKey(tx: TxView, key: Key): void {
+  /** Records that a transaction has seen a part of the value of a key. A later write of that key is an update. */
+  note(tx: TxView, key: Key, seen: Omit<Sighting, "isCopied" | "isRemoved">): void {
     this.isAny = true
-    const { root } = tx
-    this.#keysByAttempt.set(root, (this.#keysByAttempt.get(root) ?? new Set<Key>()).add(key))
+    const sightings = this.#byAttempt.get(tx.root) ?? new Map<Key, Sighting>()
+    this.#byAttempt.set(tx.root, sightings)
+    // A transaction that reads a value again may have copied it already.
+    sightings.set(key, { isRemoved: false, isCopied: false, ...sightings.get(key), ...seen })
   }
 
-  hasKey(tx: TxView, key: Key): boolean {
-    return this.isAny && this.#keysByAttempt.get(tx.root)?.has(key) === true
+  /** What a transaction has seen, by key. `undefined` if that is nothing. */
+  of(tx: TxView): Map<Key, Sighting> | undefined {
+    return this.isAny ? this.#byAttempt.get(tx.root) : undefined
+  }
+
+  /** Call this when a transaction removes the value of a key. Throws `StoreError` (`Undecodable`). */
+  noteRemoval(tx: TxView, key: Key): void {
+    const seen = this.of(tx)?.get(key)
+    if (seen !== undefined) noteHalfOfMove(seen, "isRemoved")
+  }
+
+  /** What a transaction has seen at the keys with a prefix. */
+  below(tx: TxView, prefix: Key): ReadonlyArray<Sighting> {
+    const sightings = this.of(tx)
+    return sightings === undefined
+      ? []
+      : [...sightings].flatMap(([key, seen]) => (key.startsWith(prefix) ? [seen] : []))
+  }
+
+  /** Like `noteRemoval`, for all keys with a prefix. */
+  noteRemovalBelow(tx: TxView, prefix: Key): void {
+    for (const seen of this.below(tx, prefix)) noteHalfOfMove(seen, "isRemoved")
   }
 }
 
 export const newerReads = sharedByCopies("newerReads", () => new NewerReads())
 
-export const wouldLoseFields = (key: Key, number: number): StoreError =>
+/** Throws `StoreError` (`Undecodable`) if this completes a move. */
+export const noteHalfOfMove = (seen: Sighting, half: "isRemoved" | "isCopied"): void => {
+  if (half === "isRemoved" ? seen.isCopied : seen.isRemoved) throw seen.loss()
+  seen[half] = true
+}
+
+const wouldLose = (key: Key, number: number, what: string, advice: string): StoreError =>
   undecodable(
-    `The value of ${format(key)} has a field of a newer version of the application (schema number ${number}), which this update would lose. ` +
-      "Nothing was written. Update it with the newer version. To discard the field, remove the value, or set it without reading it first",
+    `The value of ${format(key)} is of a newer version of the application (schema number ${number}). ${what}. Nothing was written. ${advice}`,
     { key: format(key), newerSchema: number }
   )
+
+const toDiscard = "To discard the rest, remove the value, or set it without reading it first"
+
+export const wouldLoseFields = (key: Key, number: number): StoreError =>
+  wouldLose(
+    key,
+    number,
+    "An update or a move would lose a field that this process does not know",
+    `Use the newer version. ${toDiscard}`
+  )
+
+/** The error for a value that this process reads through a migration back. */
+export const wouldLoseByMigration = (key: Key, number: number, hasWayUp: boolean): StoreError =>
+  hasWayUp
+    ? wouldLose(
+        key,
+        number,
+        "It does not survive the migration back and `up`, so an update or a move would lose a part of it",
+        `Use the newer version, or give the migration back \`allowLoss: true\`. ${toDiscard}`
+      )
+    : wouldLose(
+        key,
+        number,
+        "An update or a move would lose whatever the migration from its Schema drops",
+        "Make that migration with Migrations.migrationBack, and give it `up`, so that Weft can test each value, or `allowLoss: true`"
+      )

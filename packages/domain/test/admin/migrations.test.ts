@@ -31,7 +31,7 @@ it.live("a process that has a dropped collection open and a new one of that name
     yield* inStale(fails(old.get("a"), "SchemaMismatch"))
     // Now it knows.
     yield* inStale(fails(old.set("later", { seconds: 3 }), "SchemaMismatch"))
-    yield* inOther(gives(Effect.andThen(next.remove("late"), next.entries()), [["a", { name: "Ada" }]]))
+    yield* inOther(gives(Effect.andThen(next.removeMany(["late"]), next.entries()), [["a", { name: "Ada" }]]))
   }).pipe(Effect.scoped)
 )
 

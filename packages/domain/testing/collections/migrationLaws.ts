@@ -126,7 +126,7 @@ const choiceLaws: ReadonlyArray<Law> = [
       yield* fails(maps("law-cents").first.get("rope"), "Undecodable", /has migrated it/)
       yield* gives(first.get("tea"), Option.some({ price: 3 }))
       yield* fails(third.get("rope"), "SchemaMismatch", /another process has a migration/)
-      yield* gives(first.remove("rope"), Option.none())
+      yield* gives(first.removeMany(["rope"]), 1)
       yield* gives(second.keys(), ["tea"])
     })
   },
@@ -193,7 +193,8 @@ const choiceLaws: ReadonlyArray<Law> = [
             const unmarked = DMap.make(name, { key, value: Noted, migrations: [Migrations.migration(Later, toEuros)] })
             yield* fails(unmarked.get("a"), "SchemaMismatch", /migrationBack/)
           }
-          const step1 = DMap.make(name, { key, value: Noted, migrations: [Migrations.migrationBack(Later, toEuros)] })
+          const back = Migrations.migrationBack(Later, toEuros, { up: ({ price }) => cents(price) })
+          const step1 = DMap.make(name, { key, value: Noted, migrations: [back] })
           const step2 = DMap.make(name, { key, value: Later, migrations: up })
           const prices = [1, 2, 3].map((price) => ({ price }))
           yield* gives(Migrations.check([step1]), [])

@@ -37,6 +37,7 @@ export const newFieldLaws: ReadonlyArray<Law> = [
         old.modify("a", rename),
         old.modifyAt("a", Option.map(rename)),
         old.compareAndSet("a", version, rename()),
+        old.getAndSet("a", rename()),
         ...reads.map((read) => Tx.transact(Effect.all([read, old.set("a", rename())])))
       ]) {
         yield* fails(update, "Undecodable", wouldLose)
@@ -52,7 +53,7 @@ export const newFieldLaws: ReadonlyArray<Law> = [
         ["moved", ada],
         ["plain", rename()]
       ])
-      yield* gives(old.getAndSet("moved", rename()), Option.some(seen))
+      yield* old.set("moved", rename())
       yield* gives(next.get("moved"), Option.some(rename()))
     })
   },
@@ -92,7 +93,7 @@ export const newFieldLaws: ReadonlyArray<Law> = [
       yield* DRef.make(ref.name, { ...newer, initial: seen }).set(ada)
       yield* fails(ref.update(rename), "Undecodable", wouldLose)
       yield* fails(ref.compareAndSet((yield* ref.getVersioned).version, rename()), "Undecodable", wouldLose)
-      yield* gives(ref.getAndSet(rename()), seen)
+      yield* fails(ref.getAndSet(rename()), "Undecodable", wouldLose)
       const initial = { user: seen }
       const record = DStruct.make("law-field-record", { fields: { user: older.value }, initial })
       yield* DStruct.make(record.name, { fields: { user: newer.value }, initial }).setField("user", ada)
@@ -102,8 +103,8 @@ export const newFieldLaws: ReadonlyArray<Law> = [
       yield* newList.appendAll([ada, ada, ada])
       yield* fails(Tx.transact(Effect.andThen(list.get(0), list.set(0, rename()))), "Undecodable", wouldLose)
       yield* list.insert(1, rename())
-      yield* list.set(3, rename())
-      yield* gives(newList.values(), [ada, rename(), ada, rename()])
+      yield* fails(list.set(3, rename()), "Undecodable", wouldLose)
+      yield* gives(newList.values(), [ada, rename(), ada, ada])
     })
   },
   {

@@ -119,6 +119,23 @@ export const timeLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "compareAndSet keeps the expiry time, unless it has a time to live",
+    run: Effect.gen(function* () {
+      const map = DMap.make("law-swap-expiry", { key: Schema.String, value: Schema.Int, timeToLive: "1 day" })
+      const ref = DRef.make("law-swap-expiry-ref", { value: Schema.Int, initial: 0 })
+      const hour = { timeToLive: "1 hour" } as const
+      const setAll = Effect.all([map.set("kept", 1, hour), map.set("longer", 1, hour), ref.set(1, hour)])
+      const { version } = yield* Tx.versioned(setAll)
+      yield* map.compareAndSet("kept", version, 2)
+      yield* map.compareAndSet("longer", version, 2, { timeToLive: "2 hours" })
+      yield* ref.compareAndSet(version, 2)
+      const state = Effect.map(Effect.all([map.entries(), ref.get]), String)
+      ensure((yield* state) === "kept,2,longer,2,2", `at first: ${yield* state}`)
+      yield* TestClock.adjust("1 hour")
+      ensure((yield* state) === "longer,2,0", `after an hour: ${yield* state}`)
+    })
+  },
+  {
     name: "a value that was set again still counts when the one before it would have expired",
     run: Effect.gen(function* () {
       const { end } = yield* writeForAnHour(reservations.set("a", 1, { timeToLive: "1 hour" }))

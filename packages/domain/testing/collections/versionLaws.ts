@@ -71,7 +71,7 @@ export const versionLaws: ReadonlyArray<Law> = [
       yield* older.set("cyd", { name: "Cyd" })
       ensure((yield* older.size) === 4 && (yield* older.keys()).length === 4, "keys are missing")
       ensure(Option.isSome(yield* newer.get("cyd")), "the newer program does not read what the older one wrote")
-      ensure(Option.isNone(yield* older.getAndSet("eve", { name: "Eve" })), "a value was given that cannot be read")
+      yield* older.set("eve", { name: "Eve" })
       ensure(Option.isSome(yield* older.get("eve")), "the value that was set is not read")
     })
   },

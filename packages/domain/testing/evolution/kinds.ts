@@ -44,7 +44,7 @@ export interface Handle {
 
 export interface Kind {
   readonly name: string
-  /** `keyed`: ordered by key. `sequence`: ordered by write. `queue`: also skips what it can't read. `single`: one value. */
+  /** `keyed`: ordered by key. `sequence`: ordered by write. `queue`: also takes only its first value. `single`: one value. */
   readonly layout: "keyed" | "sequence" | "queue" | "single"
   readonly root: Root
   readonly make: (name: string, release: Release) => Handle
@@ -58,7 +58,7 @@ const optionsOf = ({ migrations, version }: Release) => ({
 const initialOf = (version: Version) => version.drawValue(new Prng(0))
 
 /** Stands for `None`. It equals no value of the model. */
-export const absent = Symbol("absent")
+const absent = Symbol("absent")
 
 const present = <A>(read: Operation<Option.Option<A>>): Operation<unknown> =>
   Effect.map(

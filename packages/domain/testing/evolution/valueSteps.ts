@@ -3,9 +3,9 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { exactText } from "../schemas/exactText.ts"
-import { absent, type Operation } from "./kinds.ts"
-import { type Entry, isReadable, merged, readingsOf } from "./Model.ts"
-import { indexFields, type Ranks, type Release, shifted } from "./releases.ts"
+import type { Operation } from "./kinds.ts"
+import { isReadable, merged, readingsOf } from "./Model.ts"
+import { indexFields, type Ranks, shifted } from "./releases.ts"
 import type { Process, Step, World } from "./World.ts"
 
 const mapKeys = ["a", "b", "c", "d", "e"]
@@ -107,28 +107,14 @@ const read = Effect.fnUntraced(function* (world: World, process: Process) {
   if (Result.isSuccess(result)) world.verify(process, target, result.success)
 })
 
-/** Finds the entries that a queue has returned. It may skip those that it need not be able to read. */
-const unskipped = (
-  release: Release,
-  [entry, ...entries]: ReadonlyArray<Entry>,
-  texts: ReadonlyArray<string>
-): ReadonlyArray<Entry> | undefined => {
-  if (entry === undefined) return texts.length === 0 ? [] : undefined
-  const isNext = readingsOf(release, entry).some(({ text }) => text === texts[0])
-  const rest = isNext ? unskipped(release, entries, texts.slice(1)) : undefined
-  if (rest !== undefined) return [entry, ...rest]
-  return isReadable(release, entry) ? undefined : unskipped(release, entries, texts)
-}
-
 const readAll = Effect.fnUntraced(function* (world: World, process: Process) {
-  const { entries, kind, model } = world
+  const { entries, model } = world
   const { handle, release } = process
   const result = yield* world.attempt(process, "values", handle.values, model.promises(release))
   if (Result.isFailure(result)) return
   const values = result.success
-  const expected = kind.layout === "queue" ? (unskipped(release, entries, values.map(exactText)) ?? entries) : entries
-  if (values.length !== expected.length) throw new Error(`${values.length} values in place of ${expected.length}`)
-  expected.forEach((entry, i) => world.verify(process, entry, values[i]))
+  if (values.length !== entries.length) throw new Error(`${values.length} values in place of ${entries.length}`)
+  entries.forEach((entry, i) => world.verify(process, entry, values[i]))
 })
 
 const remove = Effect.fnUntraced(function* (world: World, process: Process) {
@@ -139,13 +125,11 @@ const remove = Effect.fnUntraced(function* (world: World, process: Process) {
   if (operation === undefined || entries.length === 0) return yield* readAll(world, process)
   const target = kind.layout === "queue" ? entries[0]! : random.pick(entries)
   const canRead = isReadable(release, target)
-  if (kind.layout === "queue" && !canRead) return yield* readAll(world, process)
-  // A map can always remove a value. It returns none if it can't read it.
-  const isPromised = model.admits(release) && (canRead || !isTake || kind.layout === "keyed")
+  const isPromised = model.admits(release) && (canRead || !isTake)
   const text = `${isTake ? "take" : "remove"} ${target.key}`
   const result = yield* world.attempt(process, text, operation(target), isPromised)
   if (Result.isFailure(result)) return
-  if (isTake && (canRead || result.success !== absent)) world.verify(process, target, result.success)
+  if (isTake) world.verify(process, target, result.success)
   model.entries.delete(target.key)
 })
 

@@ -4,15 +4,22 @@
  * docs/internals/TUPLES.md.
  */
 import * as Result from "effect/Result"
-import { type Collection, isExpiredNow, limitsOf, ShardedCapacity, type TxView } from "@weft/domain/extension"
-import { buildingValue, entryValue, requeueTuple, readyValue } from "@weft/domain/internal"
+import {
+  type Collection,
+  isExpiredNow,
+  type Item,
+  limitsOf,
+  ShardedCapacity,
+  type TxView
+} from "@weft/domain/extension"
+import { buildingValue, entryValue, newerReads, requeueTuple, readyValue, tryRead } from "@weft/domain/internal"
 import { deliveriesOf, withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import * as SessionCells from "@weft/domain/core/sessions/SessionCells"
 import { settleTake, type Settlement, type TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import { limitExceeded } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import * as matchTakers from "../core/matchTakers.ts"
 import { type Compiled, doesMatch } from "../core/Template.ts"
 import { classesOf, classOf, maskPrefix, rangeOf, SpaceKeys, stampOf, takesPrefix, templateClass } from "./SpaceKeys.ts"
@@ -35,6 +42,8 @@ type ForExpired = "skipExpired" | "removeExpired"
 export const maxTuplesPerStep = 512
 /** Largest number of index entries to read at once. */
 const maxPage = 256
+/** Index entries that a search of all indexes reads at once. */
+const entriesPerRead = 10_000
 
 export class SpaceCells<T extends ReadonlyArray<unknown>> {
   readonly base: Collection<T>
@@ -140,7 +149,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  /** Yields the tuples that match a template, oldest first. Skips expired ones, or removes them. */
+  /**
+   * Yields the tuples that match a template, oldest first. Skips expired ones, or removes them. Throws `StoreError`
+   * (`Undecodable`) at a tuple that this process can't read, if the index does not rule out that it matches.
+   */
   matches(tx: TxView, template: Compiled, expired: ForExpired = "skipExpired"): Generator<Found<T>> {
     const entries = this.keys.entries + templateClass(template, this.isReady(tx, template))
     return this.#matchesIn(tx, template, rangeOf(entries, 1), expired)
@@ -162,8 +174,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       for (const entry of entries) {
         const found = this.#readTuple(tx, stampOf(entry.key), expired)
         if (found === undefined) continue
+        if (StoreError.is(found)) throw found
         bytes += found.value.size
-        if (doesMatch(template, found.tuple)) yield found
+        if (!doesMatch(template, found.tuple)) continue
+        this.base.values.track(tx, found.value, found.key)
+        yield found
       }
       if (entries.length < limit) return
       // A remote store does not return many large tuples at once.
@@ -172,13 +187,13 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     }
   }
 
-  #readTuple(tx: TxView, stamp: Key, expired: ForExpired): Found<T> | undefined {
+  #readTuple(tx: TxView, stamp: Key, expired: ForExpired): Found<T> | StoreError | undefined {
     const key = this.keys.tuples + stamp
     const value = tx.get(key)
     if (value === undefined) return undefined
     const read = this.base.values.decodeOrError(tx, value, key)
-    // Leave it to a process that can read it.
-    if (read._tag === "Failure") return undefined
+    // Only a process that can read an expired tuple finds its index entries, so the removal is left to that one.
+    if (read._tag === "Failure") return isExpiredNow(tx, value) ? undefined : read.failure
     const tuple = read.success
     if (!isExpiredNow(tx, value)) return { stamp, key, value, tuple }
     if (expired === "removeExpired") {
@@ -217,6 +232,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   #take(tx: TxView, found: Found<T>, indexed: IndexedMasks): Taken<T> {
+    newerReads.noteRemoval(tx, found.key)
     this.#capacity.release(tx)
     return this.#takeOut(tx, found, "", indexed)
   }
@@ -263,23 +279,37 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     requeueTuple(tx, restore, false)
   }
 
-  /** Removes and returns up to `max` of the dead letters that this process can read. */
+  /**
+   * Removes and returns up to `max` dead letters. They end before one that this process can't read. If that is the
+   * first, throws `StoreError` (`Undecodable`).
+   */
   takeDead(tx: TxView, max: number): ReadonlyArray<T> {
-    const end = prefixEnd(this.keys.dead)
-    for (let start = this.keys.dead; ;) {
-      const items = tx.range({ start, end, limit: max })
-      const tuples = this.base.values.convertAll(items, ({ key, value }) =>
-        this.base.values.decodeOrError(tx, value, key)
-      )
-      const taken = items.flatMap(({ key, value }, i) => {
-        const tuple = tuples[i]!
-        if (tuple._tag === "Failure") return []
-        tx.delete(key, value)
-        this.#capacity.release(tx)
-        return [tuple.success]
-      })
-      if (taken.length > 0 || items.length < max) return taken
-      start = successor(items.at(-1)!.key)
+    const { values } = this.base
+    const items = tx.range(rangeOf(this.keys.dead, max))
+    const read = values.convertAll(items, ({ key, value }) => tryRead(() => values.decode(tx, value, key)))
+    const end = read.findIndex(Result.isFailure)
+    return (end > 0 ? read.slice(0, end) : read).map((each, i) => {
+      const tuple = Result.getOrThrow(each)
+      const { key, value } = items[i]!
+      newerReads.noteRemoval(tx, key)
+      tx.delete(key, value)
+      this.#capacity.release(tx)
+      return tuple
+    })
+  }
+
+  /** Removes tuples or dead letters without decoding them. So it must search all indexes for their entries. */
+  removeUnread(tx: TxView, items: ReadonlyArray<Item>): void {
+    const stamps = new Set(items.map(({ key }) => stampOf(key)))
+    for (let range = rangeOf(this.keys.entries, entriesPerRead); ;) {
+      const entries = tx.range(range)
+      for (const { key } of entries) if (stamps.has(stampOf(key))) tx.delete(key)
+      if (entries.length < entriesPerRead) break
+      range = { ...range, start: successor(entries.at(-1)!.key) }
+    }
+    for (const { key } of items) {
+      tx.delete(key)
+      this.#capacity.release(tx)
     }
   }
 

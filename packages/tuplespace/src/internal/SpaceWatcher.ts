@@ -23,12 +23,12 @@ import {
   type StoreShape
 } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Compiled, Predicates, PredicateFailed } from "../core/Template.ts"
+import type { Compiled, Predicates } from "../core/Template.ts"
 import * as matchInStore from "./matchInStore.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import type { Taken } from "./SpaceTypes.ts"
 import { stampOf } from "./SpaceKeys.ts"
-import { Templates } from "./TakerTickets.ts"
+import { type TakeFailure, Templates } from "./TakerTickets.ts"
 import { TupleClaims } from "./TupleClaims.ts"
 
 /** Time that the process of the first taker has before another process acts for it, in milliseconds. */
@@ -60,8 +60,7 @@ export interface Reader<T> {
 interface WaitingTake {
   /** Key of its ticket, once known. */
   key: Key | undefined
-  /** Called if a predicate of its template throws. */
-  readonly fail: (error: PredicateFailed) => void
+  readonly fail: (error: TakeFailure) => void
   /** More than 1 if a client has asked again, and this process has not noticed that its old connection is lost. */
   copies: number
 }
@@ -195,6 +194,12 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     this.templates.remove(nonce)
   }
 
+  /** Lets each waiting take look at the space again. */
+  private readonly matchAllTickets = (): void => {
+    for (const { key } of this.waitingTakes.values()) if (key !== undefined) this.tickets.add(key)
+    this.wakeMatcher()
+  }
+
   private wakeMatcher(): void {
     Queue.offerUnsafe(this.wakeUps, undefined)
   }
@@ -237,9 +242,8 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   private onChange(change: Change): Effect.Effect<void, StoreError> {
     if (this.waiting === 0 || change._tag === "Progress") return Effect.void
     if (change._tag === "Gap") {
-      for (const { key } of this.waitingTakes.values()) if (key !== undefined) this.tickets.add(key)
+      this.matchAllTickets()
       for (const reader of this.readers) reader.lookAgain()
-      this.wakeMatcher()
       return Effect.void
     }
     const added: Array<{ readonly key: Key; readonly value: Value }> = []
@@ -261,14 +265,22 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     )
     return Effect.map(decoded, (tuples) => {
       for (const read of tuples) {
-        if (read._tag === "Success") for (const reader of this.readers) reader.see(read.success, change.version)
+        for (const reader of this.readers) {
+          if (read._tag === "Success") reader.see(read.success, change.version)
+          // The index tells whether the tuple may match. If so, the read fails.
+          else reader.lookAgain()
+        }
       }
     })
   }
 
   private get matchForever(): Effect.Effect<never> {
     const round: Effect.Effect<void> = Effect.suspend(() => {
-      const newKeys = { tickets: takeSome(this.tickets).sort(byStamp), tuples: takeSome(this.tuples).sort() }
+      const newKeys = {
+        tickets: takeSome(this.tickets).sort(byStamp),
+        tuples: takeSome(this.tuples).sort(),
+        onUnreadable: this.matchAllTickets
+      }
       return Effect.catch(this.matchNewItems(newKeys, false), () => {
         this.keepForNextRound(newKeys)
         return Effect.sleep(retryMillis)

@@ -9,6 +9,7 @@ import { type CleanupAction, ownPrefix } from "@weft/domain/core/sessions/Sessio
 import type { TakeCleanup } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Bytes from "@weft/domain/core/values/ValueCodec"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Template from "../core/Template.ts"
 import { fromData, type TemplateData, toData } from "../core/TemplateData.ts"
 import { stampOf } from "./SpaceKeys.ts"
@@ -76,10 +77,13 @@ export const ticketsBelow = (tx: TxView, tickets: Key): ReadonlyArray<StampedTic
 export const takeCleanupOf = (cleanup: CleanupAction | undefined): TakeCleanup =>
   cleanup?.kind === "ticket" || cleanup?.kind === "restore" ? cleanup.kind : undefined
 
+/** Why a waiting take fails: a predicate threw, or its process can't read a tuple that may match. */
+export type TakeFailure = Template.PredicateFailed | StoreError
+
 /** Compiled templates by nonce: those of this process as given, and those of others from their data. */
 export class Templates {
   private readonly ownTemplates = new Map<string, Template.Compiled>()
-  private readonly failures = new Map<string, Template.PredicateFailed>()
+  private readonly failures = new Map<string, TakeFailure>()
   private readonly foreignTemplates = new WeakMap<TicketRecord, Template.Compiled>()
   private readonly predicates: Template.Predicates
   /** What the sessions begin with whose takes this process may serve. */
@@ -95,13 +99,13 @@ export class Templates {
     this.ownTemplates.set(nonce, compiled)
   }
 
-  /** Records that a predicate threw, if the take is of this process. */
-  recordFailure(nonce: string, error: Template.PredicateFailed): void {
+  /** Records why a take can't go on, if it is of this process. */
+  recordFailure(nonce: string, error: TakeFailure): void {
     if (this.ownTemplates.has(nonce)) this.failures.set(nonce, error)
   }
 
   /** Returns and clears the failures of this process's takes. */
-  takeFailures(): ReadonlyArray<readonly [nonce: string, error: Template.PredicateFailed]> {
+  takeFailures(): ReadonlyArray<readonly [nonce: string, error: TakeFailure]> {
     if (this.failures.size === 0) return []
     const failures = [...this.failures]
     this.failures.clear()

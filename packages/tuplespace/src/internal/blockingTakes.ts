@@ -21,7 +21,7 @@ import type { SpaceWatcher, Reader } from "./SpaceWatcher.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import type { Taken } from "./SpaceTypes.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
-import { makeRecord } from "./TakerTickets.ts"
+import { makeRecord, type TakeFailure } from "./TakerTickets.ts"
 import type { TakeRequest } from "./TupleClaims.ts"
 
 /** What a take or read needs. */
@@ -180,9 +180,7 @@ const waitForDelivery = <T extends ReadonlyArray<unknown>>(
     // Check and count in one step, so that the limit is exact.
     if (watcher.waiting >= context.maxWaiters) return Effect.fail(tooManyWaiters(context))
     const failed = Deferred.makeUnsafe<never, Failure>()
-    const onPredicateFailed = (error: PredicateFailed) =>
-      Deferred.doneUnsafe(failed, Effect.fail(predicateFailed(context.name, error)))
-    const nonce = watcher.addTake(compiled, onPredicateFailed)
+    const nonce = watcher.addTake(compiled, failWith(context.name, failed))
     let session: Sessions.Session | undefined
     let cleanupKey: Key | undefined
     const requestTuple = Effect.gen(function* () {
@@ -386,7 +384,11 @@ export const catchPredicateErrors = <A>(space: string, look: () => A): A => {
   }
 }
 
-export const predicateFailed = (space: string, error: PredicateFailed): Failure =>
+/** Returns the function by which the watcher fails a waiting take. */
+export const failWith = (space: string, failed: Deferred.Deferred<never, Failure>) => (error: TakeFailure) =>
+  Deferred.doneUnsafe(failed, Effect.fail(PredicateFailed.is(error) ? predicateFailed(space, error) : error))
+
+const predicateFailed = (space: string, error: PredicateFailed): Failure =>
   invalidInput(`Invalid template for "${space}": ${error.message}. No tuple was taken`)
 
 const leaseLost = ({ name }: TakeContext<any>): Failure =>

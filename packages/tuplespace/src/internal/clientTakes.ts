@@ -18,7 +18,7 @@ import { ClientSessions, ClientRequests } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { catchPredicateErrors, tooManyWaiters, predicateFailed, type TakeContext } from "./blockingTakes.ts"
+import { catchPredicateErrors, failWith, tooManyWaiters, type TakeContext } from "./blockingTakes.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { stampOf, takesPrefix } from "./SpaceKeys.ts"
 import type { Taken } from "./SpaceTypes.ts"
@@ -155,7 +155,7 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
   // Check and count in one step, so that the limit is exact.
   const register = Effect.suspend(() => {
     if (watcher.waiting >= context.maxWaiters && !watcher.hasTake(nonce)) return Effect.fail(tooManyWaiters(context))
-    watcher.addTake(compiled, (error) => Deferred.doneUnsafe(failed, Effect.fail(predicateFailed(name, error))), nonce)
+    watcher.addTake(compiled, failWith(name, failed), nonce)
     return Effect.void
   })
   return Effect.acquireUseRelease(

@@ -5,6 +5,7 @@
 import type { TxView } from "@weft/domain/extension"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { cleanupOf } from "@weft/domain/core/sessions/SessionCells"
+import { StoreError } from "@weft/domain/StoreError"
 import * as matchTakers from "../core/matchTakers.ts"
 import { PredicateFailed } from "../core/Template.ts"
 import type { FoundTicket } from "./TakerQueue.ts"
@@ -31,6 +32,8 @@ export interface NewKeys {
   readonly tickets: ReadonlyArray<Key>
   /** Keys of new tuples. */
   readonly tuples: ReadonlyArray<Key>
+  /** Called if this process can't read one of the tuples. */
+  readonly onUnreadable?: (() => void) | undefined
 }
 
 export type Pair<T> = matchTakers.Pair<FoundTicket, Found<T>>
@@ -58,7 +61,7 @@ export const plan = <T extends ReadonlyArray<unknown>>(
   )
   const stillStored = {
     tickets,
-    tuples: tuplesAt(tx, cells, newKeys.tuples, readAtOnce)
+    tuples: tuplesAt(tx, cells, newKeys, readAtOnce)
   }
   return matchTakers.plan(reader, stillStored, maxPairs)
 }
@@ -76,29 +79,34 @@ function* ticketsAt(tx: TxView, templates: Templates, keys: ReadonlyArray<Key>):
 function* tuplesAt<T extends ReadonlyArray<unknown>>(
   tx: TxView,
   cells: SpaceCells<T>,
-  keys: ReadonlyArray<Key>,
+  newKeys: NewKeys,
   readAtOnce: number
 ): Generator<Found<T>> {
+  const keys = newKeys.tuples
   for (const [i, key] of keys.entries()) {
     if (i > 0 && i % readAtOnce === 0) tx.prefetch(keys.slice(i, i + readAtOnce), [])
     const value = tx.get(key)
     const read = value === undefined ? undefined : cells.base.values.decodeOrError(tx, value, key)
     if (read?._tag === "Success") yield { key, stamp: stampOf(key), value: value!, tuple: read.success }
+    else if (read !== undefined) newKeys.onUnreadable?.()
   }
 }
 
-/** If a predicate throws, its template matches nothing more and its taker fails. */
+/**
+ * If a predicate throws, or this process can't read a tuple that may match, the template matches nothing more. Its taker
+ * fails if it is of this process. Otherwise its own process finds out whether it can go on.
+ */
 function* matchesOf<T extends ReadonlyArray<unknown>>(
   tx: TxView,
   cells: SpaceCells<T>,
   templates: Templates,
   { record, template }: FoundTicket
 ): Generator<Found<T>> {
-  // Only a template's predicate throws this. Other exceptions pass through.
   try {
     yield* cells.matches(tx, template)
   } catch (error) {
-    if (!PredicateFailed.is(error)) throw error
+    const isUnreadable = StoreError.is(error) && error.reason._tag === "Undecodable"
+    if (!isUnreadable && !PredicateFailed.is(error)) throw error
     templates.recordFailure(record.nonce, error)
   }
 }

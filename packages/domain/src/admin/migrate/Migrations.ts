@@ -6,8 +6,9 @@
  *
  * A new optional field takes one deploy, and nothing from this module. An older version reads such a value without the
  * field, and can overwrite or remove it. If it writes the value back unchanged, under any key of that collection, the
- * field stays. An update that would lose the field fails with `Undecodable`: `modify` and its like, `compareAndSet`, and
- * a `set` of a key that the same transaction has read. A `set` in another transaction is an overwrite.
+ * field stays. An update that would lose the field fails with `Undecodable`: `modify` and its like, `compareAndSet`,
+ * `getAndSet`, a `set` of a key that the same transaction has read, and a transaction that moves the value.
+ * A `set` in another transaction is an overwrite.
  *
  * For any other change of a Schema:
  * 1. Give the collection a `migration`, and deploy. Old values are converted when they are read.
@@ -24,12 +25,13 @@ import { Store } from "../../transaction/Store.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { dropInSteps, type DropProgress } from "./drop.ts"
+import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { type MigrateProgress, Rewriter } from "./rewrite.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 
 export type { DropProgress } from "./drop.ts"
 export type { MigrateProgress } from "./rewrite.ts"
-export { migration, type Migration, migrationBack } from "../../schema/Migration.ts"
+export { type BackOptions, migration, type Migration, migrationBack } from "../../schema/Migration.ts"
 
 /** Any collection, or a tuple space in a store. */
 interface Named {
@@ -124,6 +126,31 @@ export const migrate = <C extends Named, E = never, R = never>(
     const done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
     if (indexes !== undefined) yield* indexes.dropMigrated
     return done
+  })
+
+/**
+ * Permanently removes the items that this process can't read from a map, set, list, queue or tuple space. Returns how
+ * many. **A newer version of your application may be able to read them**, so call it only when that version is gone for
+ * good. Items that are being processed or leased stay.
+ *
+ * Other kinds remove a value without reading it: by `reset`, by `set` of a whole document, by `trim` of a topic, and by
+ * `remove` of a job.
+ *
+ * - Errors: `InvalidInput` inside a transaction, for another kind, and if a list would move more than 10,000 items.
+ * - Conflicts: writers of the 256 items of a step.
+ * - Cost: reads the whole collection. A step that removes tuples also reads the indexes of their space.
+ */
+export const removeUnreadable = <C extends Named>(
+  collection: C
+): Effect.Effect<number, StoreError, Description.ServicesOf<C>> =>
+  Effect.gen(function* () {
+    yield* outsideTransactions("removeUnreadable")
+    const base = yield* baseOf(collection)
+    if (base.removal !== undefined) return yield* removeUnreadableInSteps(base, base.removal())
+    const label = `${JSON.stringify(base.name)} is a ${base.registration.description.kind}`
+    return yield* invalid(
+      `${label}, which needs no removeUnreadable. Nothing was done. Use its reset, set, trim or remove`
+    )
   })
 
 export interface DropOptions<E, R, Id> {

@@ -5,7 +5,6 @@
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { unavailable } from "../../backend/errors.ts"
@@ -20,6 +19,7 @@ import { Codec } from "../../schema/Codec.ts"
 import { CollectionValues, type Migrates } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/Migration.ts"
+import { newerReads } from "../../schema/newerValues.ts"
 import { Registration } from "../../schema/SchemaRegistry.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
@@ -81,6 +81,18 @@ export interface Hooks {
   readonly indexes?: Readonly<Record<"open" | "catchUp", () => Effect.Effect<void, StoreError, any>>> | undefined
   /** Replaces `Collection.prepareRewrite`, for a kind whose other cells must change with its values. */
   readonly prepareRewrite?: ((tx: TxView, items: ReadonlyArray<Item>) => () => void) | undefined
+  /** For `Migrations.removeUnreadable`. Kinds without it can remove a value without reading it in another way. */
+  readonly removal?: (() => Removal) | undefined
+}
+
+/** How items are removed without decoding them. */
+export interface Removal {
+  /** The prefixes of the items that no process holds. */
+  readonly prefixes: ReadonlyArray<Key>
+  /** Throws `StoreError` (`Undecodable`) if this process can't read the key of an item. */
+  readonly checkKey?: ((key: Key) => unknown) | undefined
+  /** `items` are in key order. */
+  readonly remove: (tx: TxView, items: ReadonlyArray<Item>) => void
 }
 
 export interface CollectionOptions<A> {
@@ -118,6 +130,7 @@ export class Collection<A> {
   /** What runs once per store, before the first operation. */
   readonly opening: Opening<any>
   readonly beforeChange: Hooks["beforeChange"]
+  readonly removal: Hooks["removal"]
   readonly #hooks: Hooks
 
   constructor(options: CollectionOptions<A>, hooks: Hooks = {}) {
@@ -152,6 +165,7 @@ export class Collection<A> {
         ? this.registration
         : { name, open: Effect.flatMap(this.registration.open, indexes.open), openedIn: undefined }
     this.beforeChange = hooks.beforeChange
+    this.removal = hooks.removal
     this.#hooks = hooks
   }
 
@@ -188,15 +202,6 @@ export class Collection<A> {
   }
 
   /**
-   * Decodes the value that a write replaces or removes, for the write's result. Returns `None` if the value does not
-   * decode, because an error would leave the user no way to replace it.
-   */
-  readable(tx: TxView, stored: Value | undefined, key: Key): Option.Option<A> {
-    const live = this.unlessExpired(tx, stored)
-    return live === undefined ? Option.none() : Result.getSuccess(this.values.decodeOrError(tx, live, key))
-  }
-
-  /**
    * Sets an item of a map without reading the old item. Only for items without an expiry time, in maps without indexes.
    * If the old item had an expiry time, its cell in the expiry index remains, and the eviction at that time removes it.
    */
@@ -230,6 +235,7 @@ export class Collection<A> {
 
   /** Removes an item of a map or set. */
   remove(tx: TxView, key: Key, stored: Value): void {
+    newerReads.noteRemoval(tx, key)
     this.beforeChange?.(tx, key, stored, undefined)
     this.#removeExpiryEntry(tx, key, stored)
     tx.delete(key, stored)

@@ -3,13 +3,15 @@
  * cells.
  */
 import * as Effect from "effect/Effect"
-import { type Collection, isExpiredNow } from "./Collection.ts"
+import { type Collection, isExpiredNow, type Removal } from "./Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import { newerReads } from "../../schema/newerValues.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
@@ -24,6 +26,13 @@ export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boole
   base.remove(tx, cellKey, stored)
   return !isExpiredNow(tx, stored)
 }
+
+/** `Hooks.removal` of a map or set. */
+export const removalOf = (base: Collection<any>, keys: KeyOf<any>): Removal => ({
+  prefixes: [base.items],
+  checkKey: (key) => keys.decode(key, base.items.length),
+  remove: (tx, items) => items.forEach(({ key, value }) => base.remove(tx, key, value))
+})
 
 /**
  * Prepares `migrate`'s rewrite of some entries of a map, and returns the function that writes them. Expired entries are
@@ -132,7 +141,10 @@ export const clearInSteps = (
   base: Collection<any>,
   { clearAll, ranges, remove, size }: ClearOptions
 ): Effect.Effect<void, StoreError, any> => {
-  const clearInOneStep = base.operation("clear", (tx) => clearAll(tx))
+  const clearInOneStep = base.operation("clear", (tx) => {
+    newerReads.noteRemovalBelow(tx, base.items)
+    clearAll(tx)
+  })
   const isLarge = base.operation("clear", (tx) => size(tx) > clearItems)
   const clearRange = ({ end, start }: Range, limit: number): Effect.Effect<void, StoreError, any> =>
     Effect.matchEffect(

@@ -9,6 +9,7 @@
  * fails.
  */
 import type * as Schema from "effect/Schema"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { fromBytes, type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
@@ -16,6 +17,7 @@ import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "./Collection.ts"
 import type { PreparedMigration } from "../../schema/Migration.ts"
+import { newerReads } from "../../schema/newerValues.ts"
 
 /** How an object is divided into cells. */
 export interface Division {
@@ -23,6 +25,14 @@ export interface Division {
   readonly joinerOf: (from: Schema.Constraint) => (cells: ReadonlyArray<Item>) => unknown
   /** Encodes the parts of an object of the current Schema. */
   readonly split: (tx: TxView, whole: any) => ReadonlyArray<readonly [Key, Value]>
+}
+
+/** An object as its migration makes it. */
+interface Converted {
+  readonly whole: unknown
+  /** Set if a newer version has stored the object, and `whole` lacks a part of it. Makes the error for a write. */
+  readonly loss: (() => StoreError) | undefined
+  readonly isBack: boolean
 }
 
 /** The key of the cell that says that an object has been stored. */
@@ -42,7 +52,7 @@ export class Parts {
 
   /** `Hooks.prepareRewrite` of the object. */
   prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
-    const convert = this.#prepareConversion(tx)
+    const convert = this.#prepareConversion(tx, true)
     if (convert !== undefined) return convert
     const next = items.map(({ key, value }) =>
       key === this.marker ? this.#markerValue(tx) : this.#base.values.reencode(tx, value, key)
@@ -73,6 +83,13 @@ export class Parts {
    * `StoreError` (`Undecodable`) if the migration fails, or if another process has migrated the object.
    */
   migrated(tx: TxView): any {
+    const { codec, items, name } = this.#base
+    const { loss, whole } = this.#migration(tx) ?? {}
+    if (loss !== undefined) newerReads.note(tx, items, { collection: name, shape: codec!.shape, loss })
+    return whole
+  }
+
+  #migration(tx: TxView): Converted | undefined {
     const base = this.#base
     const marker = tx.get(this.marker)
     const number = marker === undefined ? 0 : schemaNumberOf(marker.bytes)
@@ -81,35 +98,38 @@ export class Parts {
     if (!this.hasMigrations || number === base.registration.schemasIn(tx.store).number) return undefined
     const cells = tx.range({ start: base.items, end: prefixEnd(base.items) })
     const numbers = cells.length > 0 ? cells.map(({ value }) => schemaNumberOf(value.bytes)) : [number]
-    const [first, ...others] = [...new Set(numbers)].map((each) => {
-      const found = each === 0 ? undefined : base.values.readingOf(tx, each)
-      return found?.how === "migrate" ? found.migrations : []
-    })
+    const readings = [...new Set(numbers)].map((each) => (each === 0 ? undefined : base.values.readingOf(tx, each)))
+    const [first, ...others] = readings.map((found) => (found?.how === "migrate" ? found.migrations : []))
     // One migration must match all cells. If an old process has written a part after the conversion, no migration does.
     // The cells are then read as they are, and only the old cells fail.
     const migration = first!.find((each) => others.every((matching) => matching.includes(each)))
     if (migration === undefined) return undefined
-    const content = cells.map(({ key, value }) => [key, fromBytes(value.bytes)])
+    const id = JSON.stringify(cells.map(({ key, value }) => [key, fromBytes(value.bytes)]))
     const join = this.#joiners.get(migration) ?? this.#division.joinerOf(migration.from)
     this.#joiners.set(migration, join)
-    return base.values.remember(JSON.stringify(content), () =>
-      base.values.runMigration(migration, join(cells), base.items)
-    )
+    const whole = base.values.remember(id, () => base.values.runMigration(migration, join(cells), base.items))
+    const isNewer = readings.some((found) => found?.how === "migrate" && found.isNewer)
+    const stored = { id, key: base.items, number: Math.max(...numbers) }
+    const loss = isNewer ? base.values.lossByMigration(migration, () => join(cells), stored) : undefined
+    return { whole, loss, isBack: migration.isBack === true }
   }
 
   /**
    * If the stored object needs a migration, replaces all its cells by the converted ones. Must be called before a part
-   * is written.
+   * is written. Throws `StoreError` (`Undecodable`) if that would lose a part of a newer version's object.
    */
   convert(tx: TxView): void {
-    const write = this.#prepareConversion(tx)
+    const write = this.#prepareConversion(tx, false)
     if (write !== undefined) return write()
     if (this.hasMigrations) this.mark(tx)
   }
 
-  #prepareConversion(tx: TxView): (() => void) | undefined {
-    const whole = this.migrated(tx)
-    if (whole === undefined) return undefined
+  #prepareConversion(tx: TxView, isByMigrate: boolean): (() => void) | undefined {
+    const converted = this.#migration(tx)
+    if (converted === undefined) return undefined
+    const { isBack, loss, whole } = converted
+    // An application that calls `migrate` with a plain migration wants what that migration says.
+    if (loss !== undefined && (isBack || !isByMigrate)) throw loss()
     const cells = this.#division.split(tx, whole)
     const { items } = this.#base
     return () => {

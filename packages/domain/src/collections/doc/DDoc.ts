@@ -14,9 +14,10 @@ import type * as Stream from "effect/Stream"
 import { invalidInput, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { checkLength, encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { checkLength, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart, format } from "../../core/keys/KeyDecode.ts"
 import { deepFreeze } from "../../core/values/Sharing.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
@@ -28,7 +29,7 @@ import { DocNode } from "./DocNode.ts"
 import { Parts } from "../base/Parts.ts"
 import { Codec } from "../../schema/Codec.ts"
 import { fromKeyError } from "../../schema/Key.ts"
-import { newerReads } from "../../schema/newerValues.ts"
+import { newerReads, noteHalfOfMove, wouldLoseFields } from "../../schema/newerValues.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
@@ -225,8 +226,19 @@ class Impl<A> implements DDoc<A, any> {
     if (items.length === 0 && optional !== undefined && !hasCell(tx, optional.prefix)) return undefined
     // A newer release has stored leaves that this process doesn't know. If this transaction goes on to `set` the part,
     // it would delete them unseen. So the read is noted, and `set` then keeps these leaves, as `update` does.
-    if (items.some(({ key }) => this.#leafAt(key) === undefined)) newerReads.noteKey(tx, prefix)
+    for (const item of items) if (this.#leafAt(item.key) === undefined) this.#noteUnknown(tx, item)
     return this.#join(items, (codec, value, key) => this.#base.values.decode(tx, value, key, codec))
+  }
+
+  #noteUnknown(tx: TxView, { key, value }: Item): void {
+    let around = this.#location.node
+    for (const part of decodeFrom(key, this.#location.prefix.length) as ReadonlyArray<string>) {
+      const child = around.child(part)
+      if (child === undefined) break
+      around = child
+    }
+    const loss = () => wouldLoseFields(key, schemaNumberOf(value.bytes))
+    newerReads.note(tx, key, { collection: this.name, shape: around.shape, loss })
   }
 
   /** Decodes the leaves of this part, and builds its value. */
@@ -354,6 +366,7 @@ class Impl<A> implements DDoc<A, any> {
       const { prefix, node } = this.#location
       if (this.#isReadInPart(tx)) return this.#update(tx, value)
       const next = this.#encode(tx, value)
+      if (next.length > 0 && (node.isOptional || node.codec === undefined)) this.#noteNewLeaves(tx)
       // Replacing the whole object needs nothing of the stored one. So it works even if this process can't read or
       // migrate that.
       if (this.path.length === 0) this.#root.parts.mark(tx)
@@ -367,20 +380,32 @@ class Impl<A> implements DDoc<A, any> {
     this.#base.operation("update", (tx) => this.#update(tx, this.#base.values.callOnce(f, this.#read(tx))))
 
   /**
-   * Whether this transaction has read this part, or a part around it, and has skipped leaves of a newer release there.
+   * Whether this transaction has read leaves in this part of which it sees only some, or a whole object of which its
+   * migration back drops something.
    */
   #isReadInPart(tx: TxView): boolean {
-    if (!newerReads.isAny) return false
-    const above = this.path.map((_, i) => this.#base.items + encode(this.path.slice(0, i)))
-    return [...above, this.#location.prefix].some((key) => newerReads.hasKey(tx, key))
+    return newerReads.of(tx)?.has(this.#base.items) === true || newerReads.below(tx, this.#location.prefix).length > 0
+  }
+
+  /**
+   * New leaves may be the copy of a part that this process sees incompletely, as when an entry of a record gets another
+   * key. So the transaction can't also remove such a part.
+   */
+  #noteNewLeaves(tx: TxView): void {
+    for (const seen of newerReads.below(tx, this.#base.items)) noteHalfOfMove(seen, "isCopied")
   }
 
   #update(tx: TxView, value: unknown): void {
     const next = new Map(this.#encode(tx, value))
     this.#prepare(tx, next.size === 0)
-    for (const { key, value: stored } of this.#readItems(tx)) {
+    const items = this.#readItems(tx)
+    if (next.size > items.filter(({ key }) => next.has(key)).length) this.#noteNewLeaves(tx)
+    for (const { key, value: stored } of items) {
       const leaf = next.get(key)
-      if (leaf === undefined && !this.#isKept(key, value)) tx.delete(key)
+      if (leaf === undefined && !this.#isKept(key, value)) {
+        newerReads.noteRemoval(tx, key)
+        tx.delete(key)
+      }
       if (leaf !== undefined && isSame(leaf, stored)) next.delete(key)
     }
     for (const [key, leaf] of next) tx.set(key, leaf)

@@ -9,7 +9,7 @@
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
-import { cellPath } from "../../core/values/Shape.ts"
+import { cellPath, of as shapeOf, type Shape } from "../../core/values/Shape.ts"
 import { Codec } from "../../schema/Codec.ts"
 
 const Empty = Schema.Struct({})
@@ -30,6 +30,7 @@ export class DocNode {
    * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
    */
   readonly #inStruct: Schema.Codec<{ readonly field: unknown }, object> | undefined
+  #shape: Shape | undefined
 
   constructor(given: SchemaAST.AST, isEntry = false) {
     this.isOptional = isEntry || SchemaAST.isOptional(given)
@@ -46,6 +47,10 @@ export class DocNode {
     for (const { name, type } of ast.propertySignatures) this.fields.set(name as string, new DocNode(type))
     const [signature] = ast.indexSignatures
     this.entry = signature === undefined ? undefined : new DocNode(signature.type, true)
+  }
+
+  get shape(): Shape {
+    return (this.#shape ??= shapeOf(this.schema))
   }
 
   /** The paths of the leaves in this part, in the form of `Shape.cells`. */

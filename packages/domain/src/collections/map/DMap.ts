@@ -213,7 +213,8 @@ const build = <K, V>(
       Object.keys(declared ?? {}).length === 0
         ? undefined
         : { open: () => indexes.open, catchUp: () => indexes.catchUp },
-    prepareRewrite: (tx, items) => Items.prepareRewrite(base, tx, items)
+    prepareRewrite: (tx, items) => Items.prepareRewrite(base, tx, items),
+    removal: () => Items.removalOf(base, key)
   }
   const base = new Collection<V>({ ...options, name, kind: "DMap", key, value: codec }, hooks)
   const evict = Items.evictionOf(base)
@@ -305,8 +306,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("getAndSet", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
+      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
       const next = this.base.values.encode(tx, value, cellKey)
-      const before = this.base.readable(tx, stored, cellKey)
       this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return before
     })
@@ -334,7 +335,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       if (!isExpected) return false
       if (current !== undefined) this.base.values.beginUpdate(tx, current, cellKey)
       const next = this.base.values.encode(tx, value, cellKey)
-      this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
+      this.base.write(tx, cellKey, stored, next, this.base.expiryAfterUpdate(tx, current, options?.timeToLive))
       return true
     })
 
@@ -342,7 +343,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("remove", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
-      const before = this.base.readable(tx, stored, cellKey)
+      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
       if (stored !== undefined) this.base.remove(tx, cellKey, stored)
       return before
     })

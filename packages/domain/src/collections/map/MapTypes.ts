@@ -145,8 +145,9 @@ export interface DMap<in out K, in out V, out R = Store> {
    */
   readonly set: (key: K, value: V, options?: SetOptions) => Effect.Effect<void, StoreError, R>
   /**
-   * Like `set`, and returns the previous value, or `None` if there was none or this process cannot read it.
+   * Like `set`, and returns the previous value, or `None` if there was none.
    *
+   * - Errors: `Undecodable` if this process can't read the previous value, or sees only a part of it. `set` replaces it.
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write. A new key also adds to the size.
    */
@@ -182,7 +183,7 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly getOrSet: (key: K, value: () => V, options?: SetOptions) => Effect.Effect<V, StoreError, R>
   /**
    * Sets the value only if its version is `expected` (`"empty"`: absent or expired). Returns whether it did. The
-   * version is as of the start of the transaction.
+   * version is as of the start of the transaction. Keeps the expiry time as `modify` does.
    *
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.
@@ -194,7 +195,8 @@ export interface DMap<in out K, in out V, out R = Store> {
     options?: SetOptions
   ) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Removes a key and returns its value, or `None` if there was none or this process cannot read it. To remove only
+   * Removes a key and returns its value, or `None` if there was none. If this process can't read the value, it fails with
+   * `Undecodable` and removes nothing: use `removeMany` then. To remove only
    * what you can read, call `get` first in the same transaction.
    *
    * - Conflicts: writers of the key.

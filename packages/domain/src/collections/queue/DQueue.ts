@@ -15,9 +15,8 @@
  * delivered again after a backoff (`redeliverAfter`). After `maxDeliveries` deliveries it becomes a dead letter. So
  * handlers must be idempotent. For exactly once, use a plain `take` and do the work in the same transaction.
  *
- * An item that this process cannot read, for example because a newer version wrote it, does not block the others. Plain
- * takes skip it.
- * Acknowledged takes count it as a failed delivery.
+ * An item that this process cannot read, for example because a newer version wrote it, is never skipped. A plain take
+ * fails with `Undecodable` when it comes to that item. `process` and `takeLeased` count it as a failed delivery, and go on.
  */
 import type * as Schema from "effect/Schema"
 import { makeQueue } from "./makeQueue.ts"

@@ -146,7 +146,7 @@ export class QueueClaims {
         return Effect.succeed(taken)
       }
       // The claim got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed items
-      // that are due, and pass over items that this process can't decode.
+      // that are due, and report an item that this process can't decode.
       this.#claimsLeft.set(engine, 0)
       return this.#byRead(engine, request, false)
     })

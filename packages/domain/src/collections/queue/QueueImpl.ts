@@ -24,10 +24,12 @@ import * as Deliveries from "./QueueDeliveries.ts"
 import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
 import { encodeStamp } from "../../schema/Key.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
+import { newerReads } from "../../schema/newerValues.ts"
 import { ClientLeases } from "./leases/ClientLeases.ts"
 import { LeasedHandlers } from "./leases/LeasedHandlers.ts"
-import { invalidInput, limitExceeded } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { invalidInput, limitExceeded, undecodable } from "../../backend/errors.ts"
+import type { StoreError, Undecodable } from "../../backend/StoreError.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -68,7 +70,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.cells = cells
     this.#strategy = strategy
     this.#claims = new QueueClaims(base, cells)
-    const one = this.#takeRequest("take", 1)
+    const one = this.#takeRequest("take", 1, true)
     const takes = new GroupTakes<TakenItem<A>>(base, {
       take: (wanted, found) => this.#claims.take({ ...one, wanted, found }),
       requeue: one.requeue
@@ -141,28 +143,37 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   /**
-   * Returns up to `max` decoded items. `find` returns the first `count` items of the queue.
+   * Decodes the next items of the queue. No item is skipped, so one that this process can't read fails the take.
    *
-   * An item that this process can't decode must not block the queue. So such items are skipped, and stay for a process
-   * that can read them. `find` is called with a doubled count until enough readable items are found.
+   * Fibers that share a take must each get what they would get alone. So with `isShared`, the result ends before such an
+   * item, unless that is the first.
    */
-  #readable(
-    tx: TxView,
-    max: number,
-    find: (count: number) => ReadonlyArray<Item>
-  ): ReadonlyArray<{ readonly item: Item; readonly value: A }> {
-    for (let count = max; ; count *= 2) {
-      const items = find(count)
-      const found = this.#decode(tx, items).flatMap((read, i) =>
-        read._tag === "Success" ? [{ item: items[i]!, value: read.success }] : []
-      )
-      if (found.length >= max || items.length < count) return found.slice(0, max)
+  #decodeNext(tx: TxView, items: ReadonlyArray<Item>, isShared = false): ReadonlyArray<TakenItem<A>> {
+    const found: Array<TakenItem<A>> = []
+    for (const [i, read] of this.#decode(tx, items).entries()) {
+      if (read._tag === "Success") found.push({ item: items[i]!, value: read.success })
+      else if (isShared && i > 0) break
+      else throw this.#blockedBy(read.failure)
     }
+    if (newerReads.isAny)
+      this.base.values.convertAll(found, ({ item }) => this.base.values.track(tx, item.value, item.key))
+    return found
   }
 
-  #takeItems(tx: TxView, min: number, max: number): ReadonlyArray<TakenItem<A>> {
-    const taken = this.#findItems(tx, min, max)
-    for (const { item } of taken) this.cells.remove(tx, item)
+  #blockedBy({ reason }: StoreError): StoreError {
+    const { key, message, newerSchema } = reason as Undecodable
+    return undecodable(
+      `${message}. Nothing was taken from queue ${JSON.stringify(this.name)}. Let a process that can read the item take it, or remove it with Migrations.removeUnreadable`,
+      { key, ...(newerSchema !== undefined && { newerSchema }) }
+    )
+  }
+
+  #takeItems(tx: TxView, min: number, max: number, isShared = false): ReadonlyArray<TakenItem<A>> {
+    const taken = this.#findItems(tx, min, max, isShared)
+    for (const { item } of taken) {
+      newerReads.noteRemoval(tx, item.key)
+      this.cells.remove(tx, item)
+    }
     return taken
   }
 
@@ -178,13 +189,17 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return Effect.map(this.#claims.take({ ...this.#takeRequest(label, min), wanted }), valuesOf)
   }
 
-  #takeRequest(label: string, min: number): Omit<TakeRequest<TakenItem<A>>, "wanted"> {
+  #takeRequest(label: string, min: number, isShared = false): Omit<TakeRequest<TakenItem<A>>, "wanted"> {
     const { base, cells } = this
     return {
       label,
-      byRead: (tx, max) => this.#takeItems(tx, min, max),
+      byRead: (tx, max) => this.#takeItems(tx, min, max, isShared),
+      // If a claimed item is unreadable, the claim ends and its items go back. The take then reads, and fails there.
       collect: (tx, claimed) =>
-        this.#readable(tx, Number.POSITIVE_INFINITY, () => claimed).map(({ item, value }) => {
+        Result.getOrElse(
+          tryRead(() => this.#decodeNext(tx, claimed, isShared)),
+          () => []
+        ).map(({ item, value }) => {
           cells.remove(tx, item)
           return { item: { key: cells.availableKey(cells.keySuffix(item.key)), value: item.value }, value }
         }),
@@ -195,9 +210,9 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     }
   }
 
-  /** Returns the next `min` to `max` readable items, without removing them. Waits until there are `min`. */
-  #findItems(tx: TxView, min: number, max: number): ReadonlyArray<TakenItem<A>> {
-    const found = this.#readable(tx, max, (count) => this.cells.nextAvailable(tx, count))
+  /** Returns the next `min` to `max` items, without removing them. Waits until there are `min`. */
+  #findItems(tx: TxView, min: number, max: number, isShared: boolean): ReadonlyArray<TakenItem<A>> {
+    const found = this.#decodeNext(tx, this.cells.nextAvailable(tx, max), isShared)
     if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
     recoverAbandoned(tx, this.base.store)
     return found.slice(0, this.#countReturnable(tx, found, min))
@@ -257,12 +272,15 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   /** Returns what a take would return now. Skips expired items without removing them. */
-  #peekValues(tx: TxView, limit: number): ReadonlyArray<A> {
+  #peekItems(tx: TxView, limit: number): ReadonlyArray<Item> {
     const live = (range: Range) =>
       Items.liveItems(this.base, tx, range.limit === Number.POSITIVE_INFINITY ? { ...range, limit: undefined } : range)
-    const find = (count: number) => this.cells.findAvailable(tx, count, live)
     if (tx.mayWait) this.cells.wakeWhenDue(tx)
-    return this.#readable(tx, limit, find).map(({ value }) => value)
+    return this.cells.findAvailable(tx, limit, live)
+  }
+
+  #peekValues(tx: TxView, limit: number): ReadonlyArray<A> {
+    return valuesOf(this.#decodeNext(tx, this.#peekItems(tx, limit)))
   }
 
   get peek() {
@@ -281,7 +299,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   get isEmpty() {
-    return this.base.operation("isEmpty", (tx) => this.#peekValues(tx, 1).length === 0)
+    return this.base.operation("isEmpty", (tx) => this.#peekItems(tx, 1).length === 0)
   }
 
   get isFull() {

@@ -96,7 +96,8 @@ export interface Undelivered<out A> {
  * position.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A take of more than
- *   10,000 items is `InvalidInput`. Takes skip items that this process can't read.
+ *   10,000 items is `InvalidInput`. A take, poll or peek that meets an item that this process can't read fails with
+ *   `Undecodable`, and takes nothing. `process` and `takeLeased` count that as a failed delivery, and go on.
  */
 export interface DQueue<in out A, out R = Store> {
   readonly name: string
@@ -218,8 +219,7 @@ export interface DQueue<in out A, out R = Store> {
    */
   readonly peek: Effect.Effect<Option.Option<A>, StoreError, R>
   /**
-   * Returns the available items, oldest first, without taking them. Like `take` and `peek`, it skips items that this
-   * program cannot read. They count in `size`.
+   * Returns the available items, oldest first, without taking them.
    *
    * - Conflicts: takers. If it finds fewer than `limit` items, also offers.
    * - Cost: 2 ranges, with all their items in memory.
@@ -234,7 +234,7 @@ export interface DQueue<in out A, out R = Store> {
    */
   readonly size: Effect.Effect<number, StoreError, R>
   /**
-   * Returns whether no item is available now.
+   * Returns whether no item is available now. An item that this process can't read counts.
    *
    * - Conflicts: as `peek`.
    * - Cost: as `peek`.

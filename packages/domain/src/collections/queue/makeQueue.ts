@@ -74,7 +74,18 @@ export const makeQueue = <S extends Schema.Constraint>(
   if (typeof redeliverAfter !== "function") millisOption(`redeliverAfter of ${label}`, redeliverAfter)
   checkWord(`The strategy of ${label}`, strategy, ["suspend", "dropping", ...(kind === "DQueue" ? ["sliding"] : [])])
   if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
-  const hooks: Hooks = { evict: () => evictExpired(base, cells) }
+  const hooks: Hooks = {
+    evict: () => evictExpired(base, cells),
+    removal: () => ({
+      prefixes: [cells.items, cells.delayed, cells.dead],
+      remove: (tx, items) => {
+        for (const item of items) {
+          if (item.key.startsWith(cells.dead)) cells.removeTaken(tx, item.key)
+          else cells.remove(tx, item)
+        }
+      }
+    })
+  }
   const base = new Collection<S["Type"]>(
     {
       ...options,

@@ -197,7 +197,7 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       ),
       model: (m, now) => {
         if (liveValue(m, key, now) === undefined) return false
-        m.set(key, { value: newValue, expiry: undefined })
+        m.set(key, { value: newValue, expiry: m.get(key)!.expiry })
         return true
       }
     }

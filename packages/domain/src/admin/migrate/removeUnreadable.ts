@@ -1,0 +1,44 @@
+/** Removes the items of a collection that this process can't read, in short transactions. */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Collection, Removal } from "../../collections/base/Collection.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../transaction/scan.ts"
+
+/** Most items that one transaction reads. */
+const itemsPerStep = 256
+
+/** Returns how many items it has removed. */
+export const removeUnreadableInSteps = Effect.fnUntraced(function* (
+  base: Collection<any>,
+  { checkKey, prefixes, remove }: Removal
+): Effect.fn.Return<number, StoreError, any> {
+  const isUnreadable = (tx: TxView, { key, value }: Item) =>
+    Result.isFailure(base.values.decodeOrError(tx, value, key)) || Result.isFailure(tryRead(() => checkKey?.(key)))
+  const step = (start: Key, end: Key) =>
+    inSmallSteps(itemsPerStep, (limit) =>
+      base.operation("removeUnreadable", (tx) => {
+        const items = tx.range({ start, end, limit: limit() })
+        const flags = base.values.convertAll(items, (item) => isUnreadable(tx, item))
+        const unreadable = items.filter((_, i) => flags[i])
+        if (unreadable.length === 0)
+          return { count: 0, next: items.length < limit() ? undefined : successor(items.at(-1)!.key) }
+        remove(tx, unreadable)
+        // The later items of a list move into the free positions, so the next step reads these again.
+        return { count: unreadable.length, next: unreadable[0]!.key }
+      })
+    )
+  let removed = 0
+  for (const prefix of prefixes) {
+    for (let start: Key | undefined = prefix; start !== undefined;) {
+      const done: Effect.Success<ReturnType<typeof step>> = yield* step(start, prefixEnd(prefix))
+      removed += done.count
+      start = done.next
+      yield* Effect.yieldNow
+    }
+  }
+  return removed
+})
