@@ -7,6 +7,9 @@
  *
  * The wall clocks of the processes decide when a window ends, so keep them in step.
  *
+ * One token from an open fixed window costs one round trip, and conflicts with no other process. All other requests read
+ * the state of their key and write it back, so they conflict with each other.
+ *
  * Tokens that are taken inside `Tx.transact` remain taken if the transaction fails.
  */
 import * as Clock from "effect/Clock"
@@ -22,6 +25,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import * as Tx from "../transaction/Tx.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
 import { outsideTransactions } from "../transaction/run/outsideTransactions.ts"
+import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
 
 export interface Options {
@@ -29,7 +33,6 @@ export interface Options {
   readonly name?: string | undefined
 }
 
-const Window = Schema.Struct({ tokens: Schema.Number, endMillis: Schema.Number })
 const Bucket = Schema.Struct({ tokens: Schema.Number, refilledMillis: Schema.Number })
 const Learned = Schema.Union([
   Schema.Struct({ phase: Schema.Literal("cooldown"), epoch: Schema.Int, endMillis: Schema.Number }),
@@ -78,13 +81,13 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
   never,
   Store
 > => {
-  const windows = DMap.make(`${name}/windows`, { key: Schema.String, value: Window })
   const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: Bucket })
   const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: Learned })
 
   return Layer.effect(
     RateLimiter.RateLimiterStore,
     Effect.map(Store, (store) => {
+      const windows = new FixedWindows(`${name}/windows`)
       const run = <A>(self: Effect.Effect<A, StoreError, Store>) =>
         // What a transaction has done outside the store remains if it fails. So do the tokens that it took.
         Effect.mapError(outsideTransactions(Effect.provideService(self, Store, store)), (cause) => {
@@ -94,7 +97,7 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
       return RateLimiter.RateLimiterStore.of({
         fixedWindow: ({ key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, refillMillis: Duration.toMillis(refillRate) }
-          return run(updateState(windows, key, (before, now) => Rules.takeFromWindow(before, now, request)))
+          return run(Effect.flatMap(shortKey(key), (short) => windows.take(short, request)))
         },
         tokenBucket: ({ allowOverflow, key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, allowOverflow, refillMillis: Duration.toMillis(refillRate) }

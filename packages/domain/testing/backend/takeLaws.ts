@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import type { Reply } from "../../src/core/commits/Commit.ts"
 import { maxTakenBytes } from "../../src/core/commits/Limits.ts"
 import {
+  add,
   assert,
   changesUpTo,
   Client,
@@ -91,6 +92,19 @@ export const takeLaws: ReadonlyArray<Law> = [
       const version = yield* client.write(set("r", "r"))
       assert.deepEqual(takenBy(yield* client.commitOne({ writes: [set("q1", "a"), take("q", 1)] })), [["q1=a"]])
       assert.equal(yield* versionOf(store), version)
+    })
+  ),
+  law("a counter that is taken aside and back reports its sum, and stays a counter", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      yield* client.write(add("c", 5))
+      const counted = { writes: [add("c", 1), take("c", 1, "t"), take("t", 1, "c")] }
+      const replies = [...(yield* client.commit(counted, counted)), yield* client.commitOne(counted)]
+      assert.deepEqual(
+        replies.map(takenBy),
+        [6, 7, 8].map((sum) => [[`t=${sum}`], [`c=${sum}`]])
+      )
+      assert.deepEqual(yield* keysIn(store), ["c"])
     })
   ),
   law("concurrent takes never conflict, and each cell goes to one of them", ({ store }) =>

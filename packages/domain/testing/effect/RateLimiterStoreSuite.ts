@@ -74,6 +74,8 @@ const windowLaws = (law: Law): void => {
         admitted.sort((x, y) => x - y),
         Array.from({ length: 30 }, (_, i) => i + 1)
       )
+      // Refused requests have taken nothing, so a higher limit leaves room.
+      assert.deepStrictEqual(yield* take(a, 2, 32), [32, 30_000])
     })
   )
 }

@@ -43,17 +43,20 @@ export interface WindowRequest {
   readonly limit: number | undefined
 }
 
+/** Whether a window still counts. */
+export const isOpen = (window: Window | undefined, now: number, { limit, refillMillis }: WindowRequest): boolean =>
+  window !== undefined &&
+  window.endMillis > now &&
+  !isWrong(window.endMillis, now, refillMillis * (limit ?? window.tokens))
+
 /** Answers with the tokens taken in this window, including these, and how long it still lasts. */
 export const takeFromWindow = (
   before: Window | undefined,
   now: number,
-  { limit, refillMillis, tokens }: WindowRequest
+  request: WindowRequest
 ): Step<Window, readonly [tokens: number, leftMillis: number]> => {
-  const isOpen =
-    before !== undefined &&
-    before.endMillis > now &&
-    !isWrong(before.endMillis, now, refillMillis * (limit ?? before.tokens))
-  const open = isOpen ? before : undefined
+  const { limit, refillMillis, tokens } = request
+  const open = isOpen(before, now, request) ? before : undefined
   const { endMillis, tokens: taken } = open ?? { tokens: 0, endMillis: now }
   const sum = taken + tokens
   if (limit !== undefined && sum > limit) return { answer: [sum, endMillis - now] }

@@ -1,0 +1,61 @@
+/** What fixed windows of rate limits cost and leave behind. In simulated time, where a round trip takes 2 ms. */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { RateLimiterStore } from "effect/persistence/RateLimiter"
+import { expect, it } from "vitest"
+import { prefixEnd } from "../../src/core/keys/Key.ts"
+import { encodePart } from "../../src/core/keys/KeyCodec.ts"
+import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
+import { Store } from "../../src/transaction/Store.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { farStore } from "../transaction/verify/support/farStore.ts"
+
+/** Returns a function that takes one token from a window of a minute, and returns the count. */
+const limiterOf = Effect.fnUntraced(function* (store: Store["Service"], limit: number) {
+  const layer = Layer.provide(WeftRateLimiter.layerStore({ name: "limits" }), Layer.succeed(Store, store))
+  const { fixedWindow } = Context.get(yield* Layer.build(layer), RateLimiterStore)
+  const refillRate = Duration.millis(60_000 / limit)
+  return Effect.map(fixedWindow({ key: "api", tokens: 1, limit, refillRate }), ([count]) => count)
+})
+
+const upTo = (count: number) => Array.from({ length: count }, (_, i) => i + 1)
+
+it("with 8 processes on one key, a token costs one round trip, a refusal writes nothing, and no cell is left", () =>
+  Effect.gen(function* () {
+    const open = farStore()
+    const processes = yield* Effect.forEach(upTo(8), () => open({ hasCache: true }))
+    const takes = yield* Effect.forEach(processes, ({ store }) => limiterOf(store, 416))
+    for (const take of [...takes, ...takes]) yield* take
+    const inAll = (times: number) =>
+      Effect.forEach(takes, (take) => Effect.replicateEffect(take, times), { concurrency: "unbounded" })
+    const start = yield* Clock.currentTimeMillis
+    const counts = yield* inAll(50)
+    expect(((yield* Clock.currentTimeMillis) - start) / 2).toBeLessThan(55)
+    expect(counts.flat().sort((a, b) => a - b)).toEqual(upTo(416).slice(16))
+    yield* inAll(1)
+    const commits = () => processes.reduce((sum, { stats }) => sum + stats.commits, 0)
+    const before = commits()
+    expect(new Set((yield* inAll(10)).flat())).toEqual(new Set([417]))
+    expect(commits()).toBe(before)
+    yield* Effect.sleep("2 minutes")
+    const name = encodePart("limits/windows")
+    const { ranges } = yield* processes[0]!.engine.backend.read({
+      keys: [],
+      ranges: [{ start: name, end: prefixEnd(name) }]
+    })
+    expect(ranges[0]!.filter(({ key }) => key.includes("api") || key.includes("aside"))).toEqual([])
+  }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program)))
+
+it("lost replies let no more tokens pass than the limit", () =>
+  Effect.gen(function* () {
+    const { open } = FarStore.make(() => false, 3)
+    const takes = yield* Effect.forEach(upTo(3), () => Effect.flatMap(open(), (store) => limiterOf(store, 40)))
+    const counts = yield* Effect.forEach(takes, (take) => Effect.replicateEffect(take, 30), {
+      concurrency: "unbounded"
+    })
+    expect(counts.flat().filter((count) => count <= 40)).toHaveLength(40)
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))
