@@ -109,11 +109,8 @@ export const defaults = {
   recentBytes: 64 * 1024 * 1024
 }
 
-/**
- * A call costs the server as much as a hundred keys in it, so the reads of a store wait for the call in flight and share
- * the next one. A second call passes one that is large, or whose connection is silent.
- */
-const readCalls = { maxCalls: 2, shareMillis: 50 }
+/** Calls of reads in flight at once. Each needs a connection of the pool, and costs the server as much as a hundred keys. */
+const maxReadCalls = 4
 
 /**
  * Opens the store. Fails with `InvalidInput` for a bad option, with `Unavailable` if the server can't be reached within
@@ -173,7 +170,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const store = new PostgresStore({ server, announce, schema, ...own })
   const { cache, commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
-  const read = yield* ReadBatcher.make({ cache, send: store.read, ...readCalls })
+  const read = yield* ReadBatcher.make({ cache, send: store.read, maxCalls: maxReadCalls })
   const changes = yield* ChangeReader.make(changeSource(store, notifier))
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
   const open = read({ keys: [], ranges: [] })

@@ -257,8 +257,8 @@ const forCache =
     return asked
   }
 
-/** Reads in flight at once. Each call has a fixed cost in the server, which has one thread. */
-const maxReadCalls = 1
+/** Calls of reads in flight at once. They share one connection. */
+const maxReadCalls = 8
 
 const read = (server: Server, request: ReadRequest, asked: CacheRequest) =>
   Effect.tryPromise({

@@ -39,14 +39,14 @@ export class BatchThrottle {
 
   /**
    * Records the response to a batch of `length` requests. `oldestSince` is the arrival time of the oldest request that
-   * still waits.
+   * still waits. `load` also counts the requests that were in flight before the batch, because it has waited for them.
    */
-  answered(length: number, sentMillis: number, oldestSince: number | undefined): void {
+  answered(length: number, sentMillis: number, oldestSince: number | undefined, load = length): void {
     const now = this.now()
     const millis = Math.max(now - sentMillis, 0.001)
-    if (length <= spareRequests) this.backlog.took(millis)
-    const share = spareRequests + Math.floor((length * this.backlog.targetMillis) / millis)
-    this.maxBatchLength = Math.min(share, Math.max(firstBatchLength, this.maxBatchLength, maxGrowth * length))
+    if (load <= spareRequests) this.backlog.took(millis)
+    const share = spareRequests + Math.floor((load * this.backlog.targetMillis) / millis)
+    this.maxBatchLength = Math.min(share, Math.max(firstBatchLength, this.maxBatchLength, maxGrowth * load))
     this.backlog.end(length, now, oldestSince)
   }
 

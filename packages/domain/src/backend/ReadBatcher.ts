@@ -16,6 +16,7 @@ import type { Key } from "../core/keys/Key.ts"
 import { isUpkeepRead } from "../core/sessions/upkeep.ts"
 import { BatchThrottle } from "./BatchThrottle.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
+import { deservesCall } from "./callsInFlight.ts"
 import type { ReadCache } from "./ReadCache.ts"
 import { closedError, invalidInput } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
@@ -24,16 +25,17 @@ export interface Options {
   readonly cache: ReadCache
   /** Reads at the current version of the store, in one call. The response should have the keys that the cache has `asked` for. */
   readonly send: (request: ReadRequest, asked: CacheRequest) => Effect.Effect<ReadReply & CacheUpdate, StoreError>
-  /** Calls that may be in flight at once. Further reads wait, and share the next call. */
+  /** Calls that may be in flight at once. Under load, reads share fewer calls (`callsInFlight.ts`). */
   readonly maxCalls: number
-  /** How long reads wait for the newest call to end, even below `maxCalls`, in milliseconds. Default: not at all. */
-  readonly shareMillis?: number | undefined
   /** As in `Capabilities`. If left out, reads wait for a call as long as it takes. */
   readonly maxQueueMillis?: number | undefined
 }
 
 /** A call takes no further read once it has so many reads, keys and ranges together. */
 const maxCallSize = 1024
+
+/** A call may be large, or its connection silent. So reads wait at most so long to share a call, in milliseconds. */
+const maxShareMillis = 50
 
 interface QueuedRead {
   readonly request: ReadRequest
@@ -53,12 +55,13 @@ export const make = Effect.fnUntraced(function* (
 ): Effect.fn.Return<(request: ReadRequest) => Effect.Effect<ReadReply, StoreError>, never, Scope.Scope> {
   const queue = new Set<QueuedRead>()
   let calls = 0
-  /** With `shareMillis`: the call that further reads wait for. */
-  let newest: { timer?: Fiber.Fiber<void> } | undefined
+  let readsInFlight = 0
+  /** Runs while reads wait to share a call. */
+  let timer: Fiber.Fiber<void> | undefined
   let isScheduled = false
   let isClosed = false
   let sinceMillis = 0
-  const { maxQueueMillis, shareMillis } = options
+  const { maxCalls, maxQueueMillis } = options
   const throttle = maxQueueMillis === undefined ? undefined : new BatchThrottle(maxQueueMillis, yield* Clock.Clock)
   const fork = yield* FiberSet.makeRuntime<never, void, never>()
   yield* Effect.addFinalizer(() =>
@@ -74,12 +77,12 @@ export const make = Effect.fnUntraced(function* (
     const reads = takeCall(queue, throttle?.maxBatchLength)
     isScheduled = false
     calls++
-    const call = (newest = shareMillis === undefined ? undefined : {})
+    readsInFlight += reads.length
     schedule()
     return Effect.onExit(send(options, reads), (exit) =>
       Effect.sync(() => {
         calls--
-        if (newest === call) stopWaiting()
+        readsInFlight -= reads.length
         const oldestSince = queue.values().next().value?.sinceMillis
         if (Exit.isSuccess(exit) && exit.value) throttle?.answered(reads.length, sentMillis, oldestSince)
         else if (reads.length > 0) throttle?.refused(oldestSince)
@@ -91,19 +94,17 @@ export const make = Effect.fnUntraced(function* (
   })
   // The other fibers run first, so that their reads join the call.
   const sendSoon = Effect.andThen(Effect.yieldNow, sendNext)
-  const schedule = (): void => {
-    if (isScheduled || isClosed || queue.size === 0 || calls >= options.maxCalls) return
-    if (newest !== undefined) return void (newest.timer ??= fork(passNewest))
+  const schedule = (isOverdue = false): void => {
+    if (isScheduled || isClosed || queue.size === 0 || calls >= maxCalls) return
+    if (!isOverdue && !deservesCall(queue.size, readsInFlight, maxCalls)) return void (timer ??= fork(scheduleLater))
+    timer?.interruptUnsafe()
+    timer = undefined
     isScheduled = true
     fork(sendSoon)
   }
-  const stopWaiting = (): void => {
-    newest?.timer?.interruptUnsafe()
-    newest = undefined
-  }
-  const passNewest = Effect.map(Effect.sleep(shareMillis ?? 0), () => {
-    newest = undefined
-    schedule()
+  const scheduleLater = Effect.map(Effect.sleep(maxShareMillis), () => {
+    timer = undefined
+    schedule(true)
   })
 
   return (request) =>

@@ -5,32 +5,41 @@ import * as ReadBatcher from "../../src/backend/ReadBatcher.ts"
 import { ReadCache } from "../../src/backend/ReadCache.ts"
 import { Sim } from "../../testing/Sim.ts"
 
-/** Reads the keys a, b and c, 2 ms apart. Returns the time and the keys of each call. */
-const callsIfFirstTakes = async (firstMillis: number): Promise<ReadonlyArray<string>> => {
+const atOnce = { concurrency: "unbounded" } as const
+
+/** Reads each group of keys at once, each key by itself, the groups 2 ms apart. Returns the time and the keys of each call. */
+const callsIfFirstTakes = async (firstMillis: number, ...groups: Array<string>): Promise<ReadonlyArray<string>> => {
   const sim = new Sim()
   const calls: Array<string> = []
   const program = Effect.gen(function* () {
     const read = yield* ReadBatcher.make({
       cache: new ReadCache(),
-      maxCalls: 2,
-      shareMillis: 50,
+      maxCalls: 3,
       send: ({ keys }) => {
         calls.push(`${Math.round(sim.elapsedMillis)} ms: ${keys.join("")}`)
         const reply = { version: 1, cells: [], ranges: [] }
-        return Effect.delay(Effect.succeed(reply), keys.includes("a") ? firstMillis : 1)
+        return Effect.delay(Effect.succeed(reply), keys.includes("a") ? firstMillis : 20)
       }
     })
-    const readLater = (key: string, i: number) => Effect.delay(read({ keys: [key], ranges: [] }), 2 * i)
-    yield* Effect.forEach(["a", "b", "c"], readLater, { concurrency: "unbounded" })
+    const readAll = (keys: string) => Effect.forEach(keys, (key) => read({ keys: [key], ranges: [] }), atOnce)
+    yield* Effect.forEach(groups, (keys, i) => Effect.delay(readAll(keys), 2 * i), atOnce)
   })
   await sim.run(Effect.scoped(program))
   return calls
 }
 
-it("reads wait for the call in flight, and share the next one", async () => {
-  expect(await callsIfFirstTakes(10)).toEqual(["0 ms: a", "10 ms: bc"])
+it("a few reads are sent at once, up to maxCalls", async () => {
+  expect(await callsIfFirstTakes(10, "a", "b", "c", "d", "e")).toEqual(["0 ms: a", "2 ms: b", "4 ms: c", "10 ms: de"])
 })
 
-it("they pass a slow call after shareMillis", async () => {
-  expect(await callsIfFirstTakes(10_000)).toEqual(["0 ms: a", "52 ms: bc"])
+it("beside many reads, further ones wait and share the next call", async () => {
+  expect(await callsIfFirstTakes(10, "abc", "d", "e")).toEqual(["0 ms: abc", "10 ms: de"])
+})
+
+it("they are sent as soon as they are as many as those in flight", async () => {
+  expect(await callsIfFirstTakes(10, "abc", "d", "ef")).toEqual(["0 ms: abc", "4 ms: def"])
+})
+
+it("they pass a slow call after 50 ms", async () => {
+  expect(await callsIfFirstTakes(10_000, "abc", "d", "e")).toEqual(["0 ms: abc", "52 ms: de"])
 })

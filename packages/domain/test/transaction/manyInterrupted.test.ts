@@ -16,14 +16,17 @@ it("a commit that is withdrawn costs no look at all others", async () => {
   const backend = later(MemoryBackend.make())
   const silent = {
     ...backend,
+    // So only one batch is in flight.
+    hasTurn: () => true,
     commit: (requests: Parameters<typeof backend.commit>[0]) =>
       Effect.andThen(Deferred.await(answering), backend.commit(requests))
   }
   await Effect.gen(function* () {
-    const groupCommit = (yield* Store).engine.groupCommit!
+    const { engine } = yield* Store
+    const groupCommit = engine.groupCommit!
     const update = (key: string) => Effect.forkChild(raw.run((tx) => tx.set(key, tx.get(key) ?? number(0))))
     const first = yield* update("first")
-    while (groupCommit.newestSent === undefined) yield* Effect.sleep(1)
+    while (engine.stats.batches === 0) yield* Effect.sleep(1)
     const waiting = yield* Effect.forEach(
       Array.from({ length: count }, (_, i) => `key ${i}`),
       update

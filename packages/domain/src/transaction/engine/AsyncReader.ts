@@ -361,8 +361,9 @@ export class AsyncReader implements Reader {
   private speculate(attempt: AttemptState): boolean {
     const { groupCommit, speculativeReads } = this
     // A read has shown the attempt a version beyond the lineage. That may be the version of a commit of this process
-    // whose reply is still on its way. The outcome of the batch in flight will tell.
-    if (attempt.version > speculativeReads.version) this.awaitOutcome(attempt, groupCommit.newestSent!)
+    // whose reply is still on its way. The outcome of that commit will tell.
+    const unanswered = groupCommit.mayHaveMade(attempt.version)
+    if (unanswered !== undefined) this.awaitOutcome(attempt, unanswered)
     if (!this.moveToNewest(attempt)) return false
     attempt.snapshot.speculate(speculativeReads.lineage)
     this.restartInNewEpoch(attempt)

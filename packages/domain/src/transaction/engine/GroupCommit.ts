@@ -1,23 +1,27 @@
 /**
- * Sends commits to stores that answer asynchronously, many in one batch. Commits that arrive while a batch is in flight
- * form the next batch. If a reply is lost, the same requests are sent again with the same ids before anything else.
+ * Sends commits to stores that answer asynchronously, many in one batch. docs/internals/COMMITS.md has the whole picture.
  *
  * - A new commit may have read something that an earlier commit of this process overwrites. The store would reject the
  *   new commit, so `enqueue` rejects it at once. It is never sent, and no transaction sees its writes.
+ * - Several batches may be in flight, and the store may apply them in any order. So a batch is sent beside others only
+ *   if their order does not matter (`BatchFootprint.ts`).
+ * - Batches leave the queue, and their outcomes are recorded, in the order of their commits. So once a commit that was
+ *   sent has its outcome, all earlier commits have theirs.
  * - A notified transaction goes on at once, and may look at other commits of its batch. So all outcomes of a batch are
  *   recorded before any transaction is notified.
- * - `CommitUnknown` is reported only after the engine has tried to learn the outcome for `commitGraceMillis`.
  */
-import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import type { CommitRequest, Reply, Write } from "../../core/commits/Commit.ts"
+import type { CommitRequest, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { deservesCall } from "../../backend/callsInFlight.ts"
 import { closedError } from "../../backend/errors.ts"
-import { StoreError } from "../../backend/StoreError.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { AttemptState } from "./AttemptState.ts"
+import { type Answer, Batch, unknownOutcome } from "./Batch.ts"
+import { BatchFootprint } from "./BatchFootprint.ts"
 import { CommitThrottle } from "./CommitThrottle.ts"
 import { SpeculativeReads } from "./SpeculativeReads.ts"
 import { refusedError } from "./commitSync.ts"
@@ -28,34 +32,43 @@ import {
   nextBatchLength,
   overwrittenBy,
   PendingCommit,
-  refusedCopy,
   type Resolution,
-  separate,
   type Stale,
-  tooManyQueued,
-  unconfirmedReads,
-  unknownCommit
+  tooManyQueued
 } from "./PendingCommit.ts"
 import type { StoreClient } from "./StoreClient.ts"
 
-/** Backoff before an unanswered batch is sent again, in milliseconds. Doubles from the first value to the second. */
-const firstResendMillis = 2
-const maxResendMillis = 250
+/**
+ * Batches that may be in flight at once. The second value is for a store that syncs. There each batch may cost a sync of
+ * its own, for which all later batches wait.
+ */
+const maxBatches = 8
+const maxSyncedBatches = 4
 
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
+
+const startImmediately = { startImmediately: true }
+
+const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
 
 export class GroupCommit {
   private readonly engine: StoreClient
   readonly speculativeReads: SpeculativeReads = new SpeculativeReads()
   private queue: Array<PendingCommit> = []
-  private inFlight: ReadonlyArray<PendingCommit> = []
+  /** The batches whose outcomes are not recorded yet, oldest first. */
+  private inFlight: Array<Batch> = []
+  /** Number of their commits. */
+  private sentCount = 0
+  /** The highest version that a read has shown. */
+  private noticedVersion: Version = -1
+  private isRecording = false
+  private mustBackOff = false
   /**
    * Whether this process seems to have a single writer: the last batch had one commit, and no other commit arrived
    * while that batch was in flight.
    */
   private isAlone = false
-  private sentNanos = 0n
   /** How long the last batches took on average, in milliseconds. */
   batchMillis = 0
   /**
@@ -111,20 +124,34 @@ export class GroupCommit {
     if (pending.writes.length > 0) this.speculativeReads.add(pending)
     this.throttle?.queued(pending)
     this.queue.push(pending)
-    const wake = this.wakeSender
-    this.wakeSender = undefined
-    wake?.()
+    if (this.wakeSender !== undefined && !this.isRecording) {
+      // This is the middle of a transaction's step, before that transaction observes its commit. So even a single
+      // writer must wait for the next turn.
+      this.isAlone = false
+      this.wakeIfDue()
+    }
     return pending
   }
 
   /**
-   * Called with each version that a reply of the store shows. A version beyond the lineage may belong to the batch in
-   * flight. If no batch is in flight, another process has committed, and a new lineage begins at that version.
+   * Called with each version that a reply of the store shows. A version beyond the lineage may belong to a batch in
+   * flight. If no batch can have made it, another process has committed, and a new lineage begins at that version.
    */
   noticeVersion(version: Version): void {
     this.engine.noticeEpoch(version)
-    const { lineage } = this.speculativeReads
-    if (version > lineage.version && this.inFlight.length === 0) this.speculativeReads.restart(version)
+    if (version <= this.speculativeReads.version) return
+    this.noticedVersion = Math.max(this.noticedVersion, version)
+    if (this.mayHaveMade(version) === undefined) this.speculativeReads.restart(version)
+  }
+
+  /**
+   * Returns the newest commit in flight that may have made a version beyond the lineage. Its outcome tells whether this
+   * process or another one has made that version. Batches that were sent after the version was noticed don't count. A
+   * busy process always has some, and the caller would wait for ever.
+   */
+  mayHaveMade(version: Version): PendingCommit | undefined {
+    if (version <= this.speculativeReads.version) return undefined
+    return this.inFlight.findLast(({ knownVersion }) => knownVersion < version)?.last
   }
 
   /** The error for further commits if the queue is full, else `undefined`. */
@@ -145,14 +172,14 @@ export class GroupCommit {
   /** Called when no more commits are sent. Those without an outcome fail. */
   close(): void {
     const { inFlight, queue } = this
-    this.inFlight = this.queue = []
-    for (const pending of inFlight)
-      this.recordOutcome(pending, {
-        _tag: "Failed",
-        error: this.unknownError(pending, Exit.fail(closedError()))
-      })
+    this.inFlight = []
+    this.queue = []
+    this.sentCount = 0
+    const closed = Exit.fail(closedError())
+    for (const { answers, commits } of inFlight)
+      this.recordOutcomes(commits, answers ?? commits.map((pending) => unknownOutcome(this.engine, pending, closed)))
     for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: closedError() })
-    this.notifyAll([...inFlight, ...queue])
+    this.notifyAll([...inFlight.flatMap(({ commits }) => commits), ...queue])
   }
 
   /** Waits until the outcome of a commit is known. */
@@ -166,26 +193,21 @@ export class GroupCommit {
 
   /** Number of commits without an outcome. */
   get openCount(): number {
-    return this.queue.length + this.inFlight.length
+    return this.queue.length + this.sentCount
   }
 
   /** All commits up to this position have an outcome. */
   get settledPosition(): number {
-    return ((this.inFlight[0] ?? this.queue[0])?.position ?? this.speculativeReads.position + 1) - 1
+    return ((this.inFlight[0]?.commits[0] ?? this.queue[0])?.position ?? this.speculativeReads.position + 1) - 1
   }
 
   /** Returns the newest commit without an outcome, up to a position. */
   openUpTo(position: number): PendingCommit | undefined {
     const isEarlier = (pending: PendingCommit) => pending.position <= position
-    return this.queue.findLast(isEarlier) ?? this.inFlight.findLast(isEarlier)
-  }
-
-  /**
-   * The last commit of the batch in flight. If the store shows a version beyond the lineage, this commit's outcome
-   * tells whether the batch or another process has made that version.
-   */
-  get newestSent(): PendingCommit | undefined {
-    return this.inFlight[this.inFlight.length - 1]
+    return (
+      this.queue.findLast(isEarlier) ??
+      this.inFlight.findLast(({ commits }) => isEarlier(commits[0]!))?.commits.findLast(isEarlier)
+    )
   }
 
   // Sending -----------------------------------------------------------------------------------------------------------
@@ -202,22 +224,41 @@ export class GroupCommit {
   )
 
   /**
-   * Waits until a commit is queued, and then until a turn of the event loop brings no further commit. So concurrent
+   * Waits until a batch is due, and then until a turn of the event loop brings no further commit. So concurrent
    * transactions share a batch.
    *
    * A turn takes about a tenth of a commit on a Redis server. A single writer (`isAlone`) would pay that for nothing,
-   * so its commit is sent without the wait if it is queued already.
+   * so its commit is sent without the wait.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
     const { length } = this.queue
-    if (length > 0) return this.isAlone && length === 1 ? Effect.void : this.waitWhileGrowing(length)
+    if (this.isDue) return this.isAlone && length === 1 ? Effect.void : this.waitWhileGrowing(length)
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
     })
-    // `push` wakes the sender in the middle of a transaction's step, before that transaction observes its commit. So in
-    // this case even a single writer waits for the next turn.
-    return Effect.flatMap(woken, () => this.waitWhileGrowing(this.queue.length))
+    return Effect.flatMap(woken, () => this.waitForCommits)
   })
+
+  /** Whether the queue should be sent now, unless it depends on a batch in flight. */
+  private get isDue(): boolean {
+    const { engine, inFlight, queue, sentCount } = this
+    if (queue.length === 0) return false
+    if (inFlight.length === 0) return true
+    // If the processes of a store take turns to write, a further batch would only wait for the turn of the first.
+    if (engine.backend.hasTurn !== undefined || inFlight.some(({ blocksQueue }) => blocksQueue)) return false
+    // The store must still know the ids of the oldest batch when that batch is sent again. And an overloaded server
+    // should get no more at once than it allows for one batch.
+    const maxCommits = Math.min(engine.limits.outcomesPerClient / 2, this.throttle?.maxBatchLength ?? Infinity)
+    const max = engine.backend.capabilities.durability === "memory" ? maxBatches : maxSyncedBatches
+    return sentCount + queue.length <= maxCommits && inFlight.length < max && deservesCall(queue.length, sentCount, max)
+  }
+
+  private wakeIfDue(): void {
+    const wake = this.wakeSender
+    if (wake === undefined || !this.isDue) return
+    this.wakeSender = undefined
+    wake()
+  }
 
   private waitWhileGrowing(before: number): Effect.Effect<void> {
     return Effect.flatMap(Effect.yieldNow, () => {
@@ -226,33 +267,83 @@ export class GroupCommit {
     })
   }
 
-  private sendBatch(): Effect.Effect<void> {
+  /** Sends the front of the queue as a batch, and does not wait for the reply. */
+  private sendBatch(): Effect.Effect<unknown> {
+    if (this.mustBackOff) {
+      this.mustBackOff = false
+      return Effect.sleep(overloadBackoffMillis)
+    }
     if (this.throttle !== undefined) this.refuseLate(this.throttle)
-    const { batch, requests } = this.makeBatch()
-    if (batch.length === 0) return Effect.void
-    const { stats } = this.engine
-    stats.batches++
-    stats.batchedRequests += batch.length
-    this.sentNanos = this.engine.clock.monotonicTimeNanosUnsafe()
-    return Effect.flatMap(Effect.exit(this.engine.backend.commit(requests)), (exit) => {
-      if (Exit.isSuccess(exit) && exit.value.length === batch.length) {
-        this.throttle?.answered(batch.length, Number(this.sentNanos) / 1e6, this.queue[0]?.queuedMillis)
-        this.recordOutcomes(batch, exit.value)
-        return Effect.void
+    if (!this.isDue) return Effect.void
+    const length = nextBatchLength(this.queue, this.engine.limits, this.throttle?.maxBatchLength)
+    const knownVersion = Math.max(this.noticedVersion, this.speculativeReads.version)
+    const footprint =
+      this.inFlight.length === 0 ? undefined : new BatchFootprint(this.queue.slice(0, length), knownVersion)
+    const earlier = this.inFlight.findLast((batch) => footprint!.dependsOn(batch.footprint))
+    if (earlier !== undefined) {
+      earlier.blocksQueue = true
+      return Effect.void
+    }
+    const { commits, refused, requests } = this.makeRequests(this.queue.splice(0, length))
+    const batch = commits.length === 0 ? undefined : new Batch(commits, knownVersion, footprint)
+    // The transactions of refused commits continue as soon as they are notified, and must then see that this batch is
+    // in flight.
+    if (batch !== undefined) this.inFlight.push(batch)
+    this.sentCount += commits.length
+    if (refused.length > 0) this.notifyAll(refused)
+    return batch === undefined ? Effect.void : Effect.forkChild(this.send(batch, requests), startImmediately)
+  }
+
+  /** Calls the store, and ends when the batch has its answers. */
+  private send(batch: Batch, requests: ReadonlyArray<CommitRequest>): Effect.Effect<void> {
+    const { engine, sentCount, throttle } = this
+    const { length } = requests
+    engine.stats.batches++
+    engine.stats.batchedRequests += length
+    const sentNanos = engine.clock.monotonicTimeNanosUnsafe()
+    const answered = (answers: ReadonlyArray<Answer>): Effect.Effect<void> => {
+      const millis = Number(engine.clock.monotonicTimeNanosUnsafe() - sentNanos) / 1e6
+      this.batchMillis += (millis - this.batchMillis) / 8
+      engine.metrics.batch(length, millis)
+      this.recordInOrder(batch, answers)
+      return Effect.void
+    }
+    return Effect.flatMap(Effect.exit(engine.backend.commit(requests)), (exit) => {
+      if (Exit.isSuccess(exit) && exit.value.length === length) {
+        throttle?.answered(length, Number(sentNanos) / 1e6, this.queue[0]?.queuedMillis, sentCount)
+        return answered(exit.value)
       }
+      batch.blocksQueue = true
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-      if (error?.reason._tag === "Overloaded") {
-        this.throttle?.refused(this.queue[0]?.queuedMillis)
-        this.failAll(batch, () => error)
-        return Effect.sleep(overloadBackoffMillis)
+      if (error === undefined || error.reason._tag === "CommitUnknown")
+        return Effect.flatMap(batch.resend(engine, requests), answered)
+      if (length > 1 && isBatchRefused(error)) return this.sendSeparately(batch)
+      if (error.reason._tag === "Overloaded") {
+        throttle?.refused(this.queue[0]?.queuedMillis)
+        this.mustBackOff = true
       }
-      if (error !== undefined && error.reason._tag !== "CommitUnknown") {
-        if (separate(batch, error, this.unknownSequences)) [this.queue, this.inFlight] = [[...batch, ...this.queue], []]
-        else this.failAll(batch, () => error)
-        return Effect.void
-      }
-      return this.resend(batch, requests, firstResendMillis, this.engine.clock.monotonicTimeNanosUnsafe())
+      return answered(requests.map(() => ({ _tag: "Failed", error })))
     })
+  }
+
+  /**
+   * Handles a batch that the store has refused as a whole. One commit may be the reason, because it reads a corrupted
+   * cell or deletes too much at once. The others should not fail with it. So each commit is sent again by itself, once
+   * all earlier ones have their outcomes. The commits keep their ids, because an interrupted caller may ask for an
+   * outcome.
+   */
+  private sendSeparately(whole: Batch): Effect.Effect<void> {
+    const singles = whole.commits.map((pending) => new Batch([pending], whole.knownVersion))
+    singles.at(-1)!.blocksQueue = true
+    this.inFlight.splice(this.inFlight.indexOf(whole), 1, ...singles)
+    const sendSingle = (single: Batch): Effect.Effect<void> => {
+      const earlier = this.openUpTo(single.last.position - 1)
+      if (earlier !== undefined) return Effect.flatMap(this.awaitOutcome(earlier), () => sendSingle(single))
+      const request = this.requestOf(single.last, 0, this.resolvedBelow, this.engine.clock.currentTimeMillisUnsafe())
+      if ("writes" in request) return this.send(single, [request])
+      return Effect.sync(() => this.recordInOrder(single, [{ _tag: "Stale", stale: request }]))
+    }
+    return Effect.forEach(singles, sendSingle, { discard: true })
   }
 
   private refuseLate(throttle: CommitThrottle): void {
@@ -263,55 +354,63 @@ export class GroupCommit {
     this.notifyAll(late)
   }
 
-  private makeBatch(): { batch: ReadonlyArray<PendingCommit>; requests: ReadonlyArray<CommitRequest> } {
-    const { engine } = this
-    const resolvedBelow = this.resolvedBelow(engine.sequence + 1)
-    const nowMillis = engine.clock.currentTimeMillisUnsafe()
-    const batch: Array<PendingCommit> = []
+  /** Returns the requests of a batch. Commits that can't succeed any more get their outcome instead, as `refused`. */
+  private makeRequests(queued: ReadonlyArray<PendingCommit>) {
+    const { resolvedBelow } = this
+    const nowMillis = this.engine.clock.currentTimeMillisUnsafe()
+    const commits: Array<PendingCommit> = []
     const requests: Array<CommitRequest> = []
     const refused: Array<PendingCommit> = []
-    for (const pending of this.queue.splice(
-      0,
-      nextBatchLength(this.queue, engine.limits, this.throttle?.maxBatchLength)
-    )) {
-      // The store has begun a new epoch since this attempt began, so the attempt's schema numbers may be lost. The
-      // store would not notice that if the commit has no reads, because such a commit gets the newest version as its
-      // base. So the engine rejects the commit here.
-      const isOfOldEpoch = pending.opened !== undefined && pending.opened !== engine.opened
-      const checks = isOfOldEpoch ? { keys: [], ranges: [], local: false } : checksOf(pending, batch.length)
-      if (!("reads" in checks)) {
-        this.recordOutcome(pending, { _tag: "Stale", stale: checks })
+    for (const pending of queued) {
+      const request = this.requestOf(pending, commits.length, resolvedBelow, nowMillis)
+      if ("writes" in request) {
+        commits.push(pending)
+        requests.push(request)
+      } else {
+        this.recordOutcome(pending, { _tag: "Stale", stale: request })
         refused.push(pending)
-        continue
       }
-      const { atMillis, base, durability, writes } = pending
-      if (writes.length > 0 && pending.sequence < 0) pending.sequence = ++engine.sequence
-      pending.status = "sent"
-      pending.batchIndex = batch.length
-      batch.push(pending)
-      requests.push({
-        id: writes.length > 0 ? { client: engine.clientId, sequence: pending.sequence } : undefined,
-        resolvedBelow,
-        base: base >= 0 ? base : Math.max(engine.lastVersion, 0),
-        atMillis: atMillis < 0 ? nowMillis : atMillis,
-        ...checks,
-        writes,
-        durability
-      })
     }
-    // Some commits of the queue may have been refused above. Their transactions continue as soon as they are notified,
-    // and must then see that this batch is in flight. So `inFlight` is set first.
-    this.inFlight = batch
-    if (refused.length > 0) this.notifyAll(refused)
-    return { batch, requests }
+    return { commits, requests, refused }
+  }
+
+  /** Marks a commit as sent and returns its request, or returns its conflict. */
+  private requestOf(
+    pending: PendingCommit,
+    batchIndex: number,
+    resolvedBelow: number,
+    nowMillis: number
+  ): CommitRequest | Stale {
+    const { engine } = this
+    // The store has begun a new epoch since this attempt began, so the attempt's schema numbers may be lost. The store
+    // would not notice that if the commit has no reads, because such a commit gets the newest version as its base. So
+    // the engine rejects the commit here.
+    if (pending.opened !== undefined && pending.opened !== engine.opened) return { keys: [], ranges: [], local: false }
+    const checks = checksOf(pending, batchIndex)
+    if (!("reads" in checks)) return checks
+    const { atMillis, base, durability, writes } = pending
+    if (writes.length > 0 && pending.sequence < 0) pending.sequence = ++engine.sequence
+    pending.status = "sent"
+    pending.batchIndex = batchIndex
+    return {
+      id: writes.length > 0 ? { client: engine.clientId, sequence: pending.sequence } : undefined,
+      resolvedBelow,
+      base: base >= 0 ? base : Math.max(engine.lastVersion, 0),
+      atMillis: atMillis < 0 ? nowMillis : atMillis,
+      ...checks,
+      writes,
+      durability
+    }
   }
 
   /**
-   * Returns the sequence below which the store may forget this client's outcomes. That is `next`, unless a recent
-   * commit has an unknown outcome, for which its caller may still ask.
+   * The sequence below which the store may forget this client's outcomes. A batch in flight may arrive after the next
+   * one, or be sent again. And the caller of a recent commit with an unknown outcome may still ask for that outcome.
    */
-  private resolvedBelow(next: number): number {
-    let lowest = next
+  private get resolvedBelow(): number {
+    const next = this.engine.sequence + 1
+    const oldest = this.inFlight.find(({ commits }) => commits.some(hasId))
+    let lowest = oldest?.commits.find(hasId)!.sequence ?? next
     const window = Math.floor(this.engine.limits.outcomesPerClient / 2)
     for (const sequence of this.unknownSequences) {
       if (sequence < next - window) this.unknownSequences.delete(sequence)
@@ -320,95 +419,31 @@ export class GroupCommit {
     return lowest
   }
 
-  /** Sends a batch again after its reply was lost, until every outcome is known or `commitGraceMillis` is over. */
-  private resend(
-    batch: ReadonlyArray<PendingCommit>,
-    requests: ReadonlyArray<CommitRequest>,
-    backoffMillis: number,
-    sinceNanos: bigint
-  ): Effect.Effect<void> {
-    return Effect.flatMap(
-      Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(this.engine.backend.commit(requests))),
-      (exit) => {
-        if (Exit.isSuccess(exit) && exit.value.length === batch.length) return this.recordResent(batch, exit.value)
-        const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-        if (error !== undefined && isBatchRefused(error))
-          return this.recordResent(batch, Array(batch.length).fill(refusedCopy))
-        const spentMillis = Number(this.engine.clock.monotonicTimeNanosUnsafe() - sinceNanos) / 1e6
-        if (spentMillis < this.engine.options.commitGraceMillis) {
-          return this.resend(batch, requests, Math.min(backoffMillis * 2, maxResendMillis), sinceNanos)
-        }
-        this.failAll(batch, (pending) => this.unknownError(pending, exit))
-        return Effect.void
-      }
-    )
-  }
-
-  private unknownError(pending: PendingCommit, exit: Exit.Exit<unknown, unknown>): StoreError {
-    const cause = Exit.isFailure(exit) ? { cause: Cause.squash(exit.cause) } : {}
-    if (pending.sequence < 0) return unconfirmedReads(cause)
-    this.unknownSequences.add(pending.sequence)
-    return unknownCommit(this.engine.clientId, pending.sequence, cause)
-  }
-
-  /**
-   * Like `recordOutcomes`, for a batch that was sent more than once. `TooOld` then rejects only this copy of a request,
-   * and the first copy may have taken effect. So this asks the store for the outcome of each such request.
-   */
-  private recordResent(batch: ReadonlyArray<PendingCommit>, replies: ReadonlyArray<Reply>): Effect.Effect<void> {
-    const { backend, clientId } = this.engine
-    return Effect.flatMap(
-      Effect.forEach(batch, (pending, i) => {
-        const reply = replies[i]!
-        if (reply._tag !== "TooOld" || pending.sequence < 0) return Effect.succeed(reply)
-        return Effect.map(
-          Effect.exit(backend.outcome({ client: clientId, sequence: pending.sequence })),
-          (exit): Reply | StoreError => {
-            if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return exit.value
-            if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return reply
-            return this.unknownError(pending, exit)
-          }
-        )
-      }),
-      (resolved) => {
-        this.recordOutcomes(batch, resolved)
-        return Effect.void
-      }
-    )
-  }
-
   // Outcomes ---------------------------------------------------------------------------------------------------------
 
-  private recordOutcomes(batch: ReadonlyArray<PendingCommit>, replies: ReadonlyArray<Reply | StoreError>): void {
-    this.inFlight = []
-    this.isAlone = batch.length === 1 && this.queue.length === 0
-    for (let i = 0; i < batch.length; i++) {
-      const reply = replies[i]!
-      const resolution: Resolution = StoreError.is(reply)
-        ? { _tag: "Failed", error: reply }
-        : this.resolutionOf(batch[i]!, reply)
-      this.recordOutcome(batch[i]!, resolution)
+  /** Keeps the answers of a batch. Then records those of the oldest batches, and notifies their transactions. */
+  private recordInOrder(answered: Batch, answers: ReadonlyArray<Answer>): void {
+    answered.answers = answers
+    // A notified fiber runs at once, and may get here again. The loop below then finds its answers.
+    if (this.isRecording) return
+    this.isRecording = true
+    for (let batch = this.inFlight[0]; batch?.answers !== undefined; batch = this.inFlight[0]) {
+      this.inFlight.shift()
+      this.sentCount -= batch.commits.length
+      this.isAlone = batch.commits.length === 1 && this.openCount === 0
+      this.recordOutcomes(batch.commits, batch.answers)
+      this.notifyAll(batch.commits)
     }
-    this.notifyBatch(batch)
+    this.isRecording = false
+    this.wakeIfDue()
   }
 
-  private failAll(batch: ReadonlyArray<PendingCommit>, error: (pending: PendingCommit) => StoreError): void {
-    this.inFlight = []
-    for (const pending of batch) this.recordOutcome(pending, { _tag: "Failed", error: error(pending) })
-    this.notifyBatch(batch)
+  private recordOutcomes(commits: ReadonlyArray<PendingCommit>, answers: ReadonlyArray<Answer>): void {
+    for (let i = 0; i < commits.length; i++)
+      this.recordOutcome(commits[i]!, this.resolutionOf(commits[i]!, answers[i]!))
   }
 
-  /**
-   * Records how long a batch took, and notifies its transactions. `notifyAll` first rejects the queued commits that
-   * have read from a failed commit.
-   */
-  private notifyBatch(batch: ReadonlyArray<PendingCommit>): void {
-    const millis = Number(this.engine.clock.monotonicTimeNanosUnsafe() - this.sentNanos) / 1e6
-    this.batchMillis += (millis - this.batchMillis) / 8
-    this.engine.metrics.batch(batch.length, millis)
-    this.notifyAll(batch)
-  }
-
+  /** Rejects the queued commits that have read from a failed commit. Then notifies the transactions of all. */
   private notifyAll(resolved: ReadonlyArray<PendingCommit>): void {
     const toNotify = resolved.slice()
     if (resolved.some((pending) => pending.status === "failed" && pending.wasRead)) {
@@ -426,9 +461,13 @@ export class GroupCommit {
     for (const pending of toNotify) pending.notifyObservers()
   }
 
-  private resolutionOf(pending: PendingCommit, reply: Reply): Resolution {
+  private resolutionOf(pending: PendingCommit, reply: Answer): Resolution {
     switch (reply._tag) {
       case "Committed":
+      case "Stale":
+        return reply
+      case "Failed":
+        if (reply.error.reason._tag === "CommitUnknown") this.unknownSequences.add(pending.sequence)
         return reply
       case "Conflict":
         return {
@@ -436,7 +475,7 @@ export class GroupCommit {
           stale: {
             keys: reply.keys,
             ranges: reply.ranges,
-            local: reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version)
+            local: reply.dependsOn !== undefined || this.isLocalSince(pending.base, reply.version, 0)
           }
         }
       case "TooOld":
@@ -448,9 +487,12 @@ export class GroupCommit {
     }
   }
 
-  /** Whether only this engine has committed between two versions, as far as it knows. */
-  isLocalSince(base: Version, now: Version): boolean {
-    return this.engine.foreignVersion <= base && now <= this.engine.lastVersion + this.inFlight.length
+  /**
+   * Whether only this engine has committed between two versions, as far as it knows. `unanswered` of its
+   * commits may be among them.
+   */
+  isLocalSince(base: Version, now: Version, unanswered = this.sentCount): boolean {
+    return this.engine.foreignVersion <= base && now <= this.engine.lastVersion + unanswered
   }
 
   private recordOutcome(pending: PendingCommit, resolution: Resolution): void {

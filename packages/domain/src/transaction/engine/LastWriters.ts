@@ -64,7 +64,7 @@ export class LastWriters {
     let found: boolean | undefined = false
     let left = max
     this.byKey.forEach(start, end, ({ pending }) => {
-      const isStored = pending.status === "committed" && pending.version <= version
+      const isStored = pending.settledAt <= version
       // If the last writer has failed, an earlier commit may still write this key. The index has forgotten that commit,
       // so it can't tell.
       if (pending.position > position && !isStored) found = pending.status === "failed" ? undefined : true

@@ -9,7 +9,6 @@ import type {
   Durability,
   RangeCheck,
   ReadCheck,
-  Reply,
   Write
 } from "../../core/commits/Commit.ts"
 import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journal.ts"
@@ -100,14 +99,17 @@ export class PendingCommit {
   sequence = -1
   batchIndex = -1
   status: "queued" | "sent" | "committed" | "failed" = "queued"
-  /** Whether the commit must be sent in a batch of its own, because the store has refused a batch that contained it. */
-  isAlone = false
   /**
    * Whether another transaction has read this commit's writes. If this commit fails, that transaction must run again.
    */
   wasRead = false
   /** The version of the commit. 0 until the commit has taken effect. */
   version: Version = 0
+  /**
+   * From this version on, the store has this commit and all earlier ones of this process. It is above `version` if the
+   * commit has passed an earlier batch. `Infinity` until the commit has taken effect.
+   */
+  settledAt: Version = Infinity
   resolution: Resolution | undefined = undefined
   /**
    * The cells from which other transactions read this commit's writes. Their version is 0 until `resolve` sets the
@@ -208,8 +210,8 @@ export const overwrittenBy = (where: Overwritten): Stale =>
  * Returns the conditions that the store must check for a commit, or the conflict if a read is known to be invalid.
  * `batchIndex` is the commit's position in the batch that is being built.
  *
- * The transaction may have read from a commit that has no version yet. Only one batch is in flight at a time, so that
- * commit is earlier in the same batch. The condition then names its index (`after`) instead of a version.
+ * The transaction may have read from a commit that has no version yet. No batch is sent beside one that it has read from,
+ * so that commit is earlier in the same batch. The condition then names its index (`after`) instead of a version.
  */
 export const checksOf = (
   pending: PendingCommit,
@@ -236,7 +238,7 @@ export const checksOf = (
  * Builds the condition for a range that a commit has read.
  *
  * While the commit's lineage is unbroken, the range was read at the lineage's version plus the earlier commits of this
- * batch, and the store can check exactly that. After a break, the store can only check a range that was read without
+ * batch, and the store can check exactly that. Other batches in flight don't write in the range. After a break, the store can only check a range that was read without
  * pending writes. For any other range this returns `undefined`, and the transaction runs again.
  */
 const rangeCheckOf = (
@@ -269,7 +271,7 @@ export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Lim
   let bytes = 0
   for (let count = 0; count < maxCommits; count++) {
     bytes += queue[count]!.bytes
-    if (count > 0 && (queue[count]!.isAlone || bytes > limits.requestBytes / 2)) return count
+    if (count > 0 && bytes > limits.requestBytes / 2) return count
   }
   return maxCommits
 }
@@ -277,34 +279,6 @@ export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Lim
 /** Whether a store has refused a batch as a whole because of one of its commits. Nothing of it was applied. */
 export const isBatchRefused = ({ reason }: StoreError): boolean =>
   reason._tag === "Corrupt" || reason._tag === "LimitExceeded"
-
-/**
- * Stands for the reply to each commit of a batch that the store has refused when it was sent again. The first copy of
- * the batch may have taken effect. `TooOld` makes `GroupCommit` ask for each outcome.
- */
-export const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
-
-/**
- * Handles a batch that the store has refused as a whole. One commit may be the reason, because it reads a corrupted
- * cell or deletes too much at once. The others should not fail with it. So this marks each commit to be sent again in a
- * batch of its own. Returns `false` if the batch has only one commit, or the error has another reason.
- *
- * The commits keep their ids, because an interrupted caller may ask for an outcome. Their sequences are added to
- * `unknownSequences`, so that the store does not forget them.
- */
-export const separate = (
-  batch: ReadonlyArray<PendingCommit>,
-  error: StoreError,
-  unknownSequences: Set<number>
-): boolean => {
-  if (batch.length === 1 || !isBatchRefused(error)) return false
-  for (const pending of batch) {
-    pending.status = "queued"
-    pending.isAlone = true
-    if (pending.sequence >= 0) unknownSequences.add(pending.sequence)
-  }
-  return true
-}
 
 /** Returns the error for a commit without writes that got no response. */
 export const unconfirmedReads = (cause: { readonly cause?: unknown }): StoreError =>

@@ -64,6 +64,8 @@ export class SpeculativeReads {
    * or where its commits were last forgotten.
    */
   private startVersion: Version = -1
+  /** The highest version that a commit of this process has got. */
+  private newestOwnVersion: Version = -1
   /** Position of the newest commit in the order of this engine. */
   position = -1
   readonly unacknowledged = new UnacknowledgedWrites()
@@ -176,7 +178,7 @@ export class SpeculativeReads {
 
   /** Returns the position of the newest commit of this process that is part of the store at `version`. */
   positionAt(version: Version): number {
-    const last = this.recent.findLast((pending) => pending.status === "committed" && pending.version <= version)
+    const last = this.recent.findLast(({ settledAt }) => settledAt <= version)
     return last?.position ?? this.forgottenUpTo
   }
 
@@ -203,11 +205,10 @@ export class SpeculativeReads {
   private changesSince(version: Version, position: number): ReadonlyArray<Change> {
     const changes: Array<Change> = []
     for (let i = this.recent.length - 1; i >= 0 && this.recent[i]!.position > position; i--) {
-      const { status, version: committedAt, effects } = this.recent[i]!
+      const { status, version: committedAt, settledAt, effects } = this.recent[i]!
       const isStored = status === "committed"
-      // The loop goes from the newest commit backwards, and commits take effect in order. If the store had this commit
-      // at `version`, it had all earlier commits, too.
-      if (isStored && committedAt <= version) break
+      // The loop goes from the newest commit backwards, until the store had that commit and all earlier ones.
+      if (settledAt <= version) break
       if (status === "failed") continue
       for (const write of effects) {
         if (write._tag === "DeleteRange") changes.push({ isStored, key: undefined, start: write.start, end: write.end })
@@ -312,8 +313,9 @@ export class SpeculativeReads {
   }
 
   /**
-   * Called when a commit took effect, in the order of the batch. If the commit got the version right after the
-   * lineage's, no other process has committed in between, and the lineage goes on. Otherwise a new lineage begins.
+   * Called when a commit took effect, in the order of positions. If the commit got the version right after the
+   * lineage's, no other process has committed in between, and the lineage goes on. Otherwise a new lineage begins. A
+   * later batch that has passed the commit leaves the same gap as another process.
    */
   committed(pending: PendingCommit, version: Version): void {
     this.unacknowledged.remove(pending)
@@ -336,6 +338,7 @@ export class SpeculativeReads {
         }
       }
     }
+    pending.settledAt = this.newestOwnVersion = Math.max(this.newestOwnVersion, version)
     this.rows.trim()
     this.forgetResolved(pending)
   }

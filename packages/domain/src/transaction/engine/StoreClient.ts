@@ -28,7 +28,7 @@ export interface EngineOptions {
   readonly priorityHoldMillis: number
   /** How long another process may have priority without renewing it, by this process's clock. Default 1,000. */
   readonly priorityLeaseMillis: number
-  /** How many commits may wait for the batch in flight. Further ones fail with `LimitExceeded`. Default 65,536. */
+  /** How many commits may wait for the batches in flight. Further ones fail with `LimitExceeded`. Default 65,536. */
   readonly maxQueuedRequests: number
 }
 
@@ -189,7 +189,8 @@ export class StoreClient {
       this.foreignVersion = version - 1
       this.onForeignCommit?.()
     }
-    this.lastVersion = version
+    // A batch may have passed an earlier one.
+    if (version > this.lastVersion) this.lastVersion = version
   }
 
   /** For stores in memory: whether only this engine has committed since `version`. */

@@ -95,10 +95,10 @@ export const submit = (
     })
   })
   const { speculativeReads } = groupCommit
-  // The attempt has read a version beyond the lineage, perhaps that of the batch in flight. A commit that was queued
-  // now would be in no lineage, and other transactions could not read its writes. So it waits for the outcome of that
-  // batch first.
-  const unanswered = attempt.version > speculativeReads.version ? groupCommit.newestSent : undefined
+  // The attempt may have read a version beyond the lineage, perhaps that of a batch in flight. A commit that is queued
+  // now is then in no lineage, and other transactions can't read its writes. So if transactions queue for the keys of
+  // this one, it waits for the outcome of that batch first.
+  const unanswered = transaction.hasQueued ? groupCommit.mayHaveMade(attempt.version) : undefined
   const again = Effect.suspend(() => submit(transaction, attempt, writes, exit))
   if (unanswered !== undefined) return Effect.andThen(groupCommit.awaitOutcome(unanswered), again)
   if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")

@@ -289,9 +289,9 @@ export class Fetcher {
       const { groupCommit, speculativeReads } = this
       const { version } = reply
       groupCommit.noticeVersion(version)
-      // The reply is newer than the lineage, perhaps because it includes the batch in flight. Pending additions would
+      // The reply is newer than the lineage, perhaps because it includes a batch in flight. Pending additions would
       // then count twice. So the rows are added only after that batch has its outcome.
-      const sent = version > speculativeReads.version ? groupCommit.newestSent : undefined
+      const sent = groupCommit.mayHaveMade(version)
       if (sent !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(sent), () => add(reply))
       keys.forEach((key, i) => speculativeReads.addCell(key, reply.cells[i], version, since))
       missing.forEach((range, i) => {

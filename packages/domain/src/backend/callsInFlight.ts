@@ -1,0 +1,13 @@
+/**
+ * Decides whether waiting reads or commits get a call of their own beside the calls in flight.
+ *
+ * A request should not wait for the round trip of another. But a call costs both sides much more than a request in it,
+ * so a busy process must not send each request by itself. Hence two rules:
+ * - While few requests are in flight, further ones go at once.
+ * - Beyond that, they go when they are at least as many as those in flight. Otherwise they share the next call with
+ *   the requests that the next response leads to. So small calls merge, until at most two are left.
+ */
+
+/** `maxCalls` is also the number of requests in flight that no longer counts as few. */
+export const deservesCall = (waiting: number, inFlight: number, maxCalls: number): boolean =>
+  inFlight < maxCalls || waiting >= inFlight
