@@ -1,5 +1,5 @@
 /**
- * A process works out the changes of simple batches itself (`fastPath/Changes.ts`). That must change no result, whatever
+ * The server commits simple batches by a function of their own (`fastPath/Changes.ts`). That must change no result, whatever
  * other processes have written meanwhile. The requests of `BackendSuite` are hardly ever simple, so this has its own.
  */
 import { assert, it } from "@effect/vitest"
@@ -19,7 +19,7 @@ import * as PostgresTx from "../../src/PostgresTx.ts"
 import { value } from "../file/support.ts"
 import type { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
-import { networkTo, open, scoped, serverOf } from "./operations/support.ts"
+import { ask, networkTo, open, scoped, serverOf } from "./operations/support.ts"
 import { Wiretap } from "./wiretap.ts"
 import { bothLayers, clientLayer, placeAt } from "./withSql/support.ts"
 
@@ -82,11 +82,16 @@ class Requests {
     const { prng } = this
     if (prng.chance(0.02)) this.firstKey++
     if (prng.chance(0.03)) return this.counter()
-    return prng.chance(0.03) ? `q${prng.below(3)}` : `k${this.firstKey + prng.below(30)}`
+    if (prng.chance(0.08)) return `t${prng.below(3)}${prng.pick(["", "x", "xx"])}`
+    return prng.chance(0.03) ? this.queued() : `k${this.firstKey + prng.below(30)}`
   }
 
   batch(client: Client): ReadonlyArray<CommitRequest> {
-    const parts = Array.from({ length: this.prng.between(1, 3) }, (_, i) => this.parts(client, i))
+    const { prng } = this
+    const filling = () => ({ writes: Array.from({ length: 3 }, () => this.set(this.queued())) })
+    const parts = Array.from({ length: prng.between(1, 3) }, (_, i) =>
+      prng.chance(0.08) ? filling() : this.parts(client, i)
+    )
     const batch = batchOf(client, parts)
     // As with `PostgresTx`, whose requests don't wait for each other.
     const unresolved = this.prng.pick([0, 0, 1, 4])
@@ -98,7 +103,7 @@ class Requests {
     const cache = client.store.readCache!
     const reads = Array.from({ length: prng.below(3) }, this.key).flatMap((key): Array<ReadCheck> => {
       const cell = cache.cell(key)
-      if (cell === "unknown") return prng.chance(0.1) ? [{ key, version: 0 }] : []
+      if (cell === "unknown") return prng.chance(0.2) ? [{ key, version: prng.pick([0, 0, 0, -1, -2]) }] : []
       if (index > 0 && prng.chance(0.03)) return [{ key, version: cell?.version ?? 0, after: 0 }]
       return [{ key, version: prng.chance(0.03) ? cache.version() : (cell?.version ?? 0) }]
     })
@@ -120,17 +125,36 @@ class Requests {
     if (roll < 0.4) return [this.put()]
     const add = { _tag: "Add", key: this.counter(), delta: this.number() } as const
     if (roll < 0.44) return [{ _tag: "Set", key: add.key, value: fromCounter(this.number()) }]
-    if (roll < 0.7) return [add]
-    if (roll < 0.85) return [{ _tag: "Count", key: this.counter(), delta: -prng.below(2), length: 1 }, this.put()]
-    if (roll < 0.99) return [{ _tag: "Take", from: "q", limit: 2, to: prng.pick(["k", undefined]), suffix: "" }]
+    if (roll < 0.65) return [add]
+    if (roll < 0.8) return [{ _tag: "Count", key: this.counter(), delta: -prng.below(2), length: 1 }, this.put()]
+    if (roll < 0.99) return [this.take(), ...(prng.chance(0.5) ? [add] : [])]
     return [{ _tag: "Append", prefix: "q", index: 0, suffix: "", value: value("") }]
   }
 
   private put(): Write {
     const { prng } = this
     const key = this.key()
-    if (prng.chance(0.2)) return { _tag: "Delete", key }
-    return { _tag: "Set", key, value: prng.chance(0.8) ? fromCounter(this.number()) : value(`${prng.below(1000)}`) }
+    return prng.chance(0.2) ? { _tag: "Delete", key } : this.set(key)
+  }
+
+  /** A large value has a row of its own. So has one that looks like the reference to such a row. */
+  private set(key: string): Write {
+    const { prng } = this
+    if (prng.chance(0.7)) return { _tag: "Set", key, value: fromCounter(this.number()) }
+    if (prng.chance(0.1)) return { _tag: "Set", key, value: new Value(Uint8Array.of(255, 0, prng.below(256))) }
+    return { _tag: "Set", key, value: value(`${prng.below(1000)}`.repeat(prng.pick([1, 300]))) }
+  }
+
+  private take(): Write {
+    const { prng } = this
+    const limit = prng.between(1, 2)
+    if (prng.chance(0.25)) return { _tag: "Take", from: "t", limit: 3, to: undefined, suffix: "" }
+    if (prng.chance(0.1)) return { _tag: "Take", from: "q", limit, to: prng.pick(["k", undefined]), suffix: "" }
+    return { _tag: "Take", from: "q", limit, to: "t", suffix: prng.pick(["x", "x", "x", "y", ""]) }
+  }
+
+  private queued(): string {
+    return `q${this.prng.below(4)}${this.prng.pick(["", "x"])}`
   }
 
   private counter(): string {
@@ -236,6 +260,37 @@ const onceAt = (version: number) => {
   return (response: Buffer) => response.includes(bytes) && found++ === 0
 }
 
+/** The rows of large values that no cell has, and that no row of the log will take along. */
+const leakedValues = `select key from weft.cells where store <> 0 and store % 2 = 0
+  except select value from weft.cells except select unnest(freed) from weft.log`
+
+const takeOf = (from: string, to: string | undefined, suffix = "", limit = 1): Write => ({
+  _tag: "Take",
+  from,
+  to,
+  suffix,
+  limit
+})
+
+/** Batches that look simple, with the cells before them. Random ones hardly ever meet these cases. */
+const trickyBatches: Record<string, readonly [cells: Record<string, string>, ...batch: ReadonlyArray<Partial<Parts>>]> =
+  {
+    "a take whose target the batch has set": [{ q1: "a" }, set("t1", "b"), { writes: [takeOf("q", "t")] }],
+    "two takes with one target": [{ q1: "a", q1x: "b" }, { writes: [takeOf("q", "t", "x"), takeOf("q", "t")] }],
+    "two takes from one range to others": [{ q1: "a", q2: "b" }, { writes: [takeOf("q", "t"), takeOf("q", "u")] }],
+    "a take of what another has moved": [{ q1: "a" }, { writes: [takeOf("q", "t"), takeOf("t", "u")] }],
+    "a take that makes a key too long": [{ q1: "a" }, { writes: [takeOf("q", "t", "x".repeat(99))] }],
+    "a take of too many bytes": [
+      { q1: "a".repeat(600_000), q2: "b".repeat(600_000) },
+      { writes: [takeOf("q", "t", "", 2)] }
+    ],
+    "takes of too many keys": [
+      Object.fromEntries(Array.from({ length: 1026 }, (_, i) => [`q${i}`, ""])),
+      { writes: [takeOf("q", undefined, "", 1000), takeOf("q", undefined, "", 26)] }
+    ],
+    "two reads of an absent key": [{}, { reads: [{ key: "a", version: 1 }] }, { reads: [{ key: "a", version: 0 }] }]
+  }
+
 onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   const seed = chooseSeed()
   // With a short log, the server often can't tell what a process has missed.
@@ -245,10 +300,27 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
         const probe = probed()
         probe.keepOpen()
         yield* compare(probe, url(), new Prng(seed), recentCommits)
+        assert.isEmpty(yield* ask(server(), leakedValues))
         assert.isAbove(probe.tries().succeeded, steps / 50)
         assert.isAbove(probe.tries().failed, steps / 50)
       })
     )
+
+  it.live.each(Object.keys(trickyBatches))("changes no result of %s", (name) =>
+    Effect.gen(function* () {
+      const [cells, ...parts] = trickyBatches[name]!
+      const limits = { keyBytes: 100 }
+      const client = yield* open(url(), { namespace: name, limits })
+      const reference = MemoryBackend.make({ version: yield* client.version, limits })
+      const filling = { writes: Object.entries({ ...cells, z: "" }).flatMap((cell) => set(...cell).writes) }
+      const adding = parts.map((each) => ({ ...each, writes: [...increment.writes, ...(each.writes ?? [])] }))
+      for (const each of [[filling], adding]) {
+        const batch = batchOf(client, each)
+        assertSame(yield* client.store.commit(batch), yield* reference.commit(batch))
+      }
+      assertSame(yield* contents(client.store), yield* contents(reference))
+    })
+  )
 
   it.live.each([0, 20])("a take finds what another process has put into an empty range, %i commits earlier", (later) =>
     Effect.gen(function* () {
@@ -265,7 +337,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       yield* other.set("q1", "item")
       yield* Effect.replicateEffect(other.set("other", "1"), later)
       assert.deepStrictEqual(yield* take, ["q1"])
-      assert.deepStrictEqual(probe.tries(), { succeeded: 1, failed: 1 })
+      assert.deepStrictEqual(probe.tries(), { succeeded: 2, failed: 0 })
     })
   )
 
@@ -325,7 +397,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       yield* other.store.raiseEpoch!(yield* other.version)
       assert.strictEqual((yield* client.store.commit(early))[0]!._tag, "TooOld")
       assert.strictEqual((yield* client.store.commit(late))[0]!._tag, "TooOld")
-      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 1 })
+      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 2 })
     })
   )
 
@@ -418,7 +490,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       const [client, other] = [yield* probe.open(url(), { schema }), yield* probe.open(url(), { schema })]
       for (let i = 0; i < 240; i++) {
         yield* other.set(`k${i}`, "theirs")
-        yield* client.store.commit(batchOf(client, [set(`k${i}`, "mine")]))
+        yield* client.store.commit(batchOf(client, [{ ...increment, reads: [{ key: `k${i}`, version: 0 }] }]))
       }
       assert.strictEqual(probe.tries().failed, 4)
     })

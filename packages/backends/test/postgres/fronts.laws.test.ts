@@ -19,7 +19,10 @@ const randomKey = (prng: Prng): string => `${prng.pick(["a", "b"])}${prng.below(
 const randomWrite = (prng: Prng): Write => {
   const roll = prng.unit()
   if (roll < 0.5) return { _tag: "Set", key: randomKey(prng), value: value(`${prng.below(1000)}`) }
-  if (roll < 0.6) return { _tag: "Delete", key: randomKey(prng) }
+  if (roll < 0.57) return { _tag: "Delete", key: randomKey(prng) }
+  if (roll < 0.62) return { _tag: "DeleteRange", start: prng.pick(["a", "a3", "b"]), end: randomKey(prng) }
+  // If the key is present, this refuses its request after the writes before it.
+  if (roll < 0.65) return { _tag: "Add", key: randomKey(prng), delta: 1 }
   const [from, other] = prng.shuffle(["a", "b"])
   return { _tag: "Take", from: from!, limit: prng.between(1, 3), to: prng.pick([other, undefined]), suffix: "" }
 }
@@ -47,7 +50,8 @@ const randomStep = (prng: Prng) => {
         ranges.map(show)
       ])
   }
-  const batch = some(() => some(randomWrite))
+  // The server saves the cells of a long batch before its end.
+  const batch = Array.from({ length: prng.chance(0.05) ? 30 : prng.between(1, 3) }, () => some(randomWrite))
   return (client: Client, base: number) =>
     Effect.map(client.store.commit(batch.map((writes) => client.request(base, writes))), (replies): unknown =>
       replies.map(showTaken)

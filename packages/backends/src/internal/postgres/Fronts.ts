@@ -5,7 +5,7 @@
  * in the last minute, or since the oldest open transaction began.
  *
  * The *front* of a range is a key before which the range was empty at some version. Each later change of a key moves the
- * front back to it. This class does that up to the version of the read cache, and `firstPossibleKey` for the rest.
+ * front back to it. This class does that as far as the read cache knows the keys, and `firstPossibleKey` for the rest.
  */
 import type { ReadCache } from "@weft/domain/BackendKit"
 import type { CommitRequest, Range, ReadReply, Reply } from "@weft/domain/core/commits/Commit"
@@ -14,33 +14,42 @@ import { sourceOf } from "@weft/domain/core/commits/Writes"
 import { channelOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 
-/** The server compares each front of a call with all keys that the process has missed. */
+/** The server compares each front of a call with the keys of all commits since its version. */
 const maxFronts = 64
 
-interface Front {
+/** The store had no key from the start of the range up to `key` at `version`. */
+export interface Front {
+  readonly key: Key
+  readonly version: Version
+}
+
+interface KnownFront {
   key: Key
   version: Version
+  /** Whether keys have left the range at its front. Only then is it worth the server's look at the log. */
+  readonly hasMoved: boolean
 }
 
 export class Fronts {
-  private readonly cache: Pick<ReadCache, "recentKeys">
+  private readonly cache: Pick<ReadCache, "recentKeys" | "version">
   /** By the start of the range. The last one is the newest. */
-  private readonly fronts = new Map<Key, Front>()
+  private readonly fronts = new Map<Key, KnownFront>()
 
   constructor(cache: Fronts["cache"]) {
     this.cache = cache
   }
 
-  /** Returns a key such that the store has none from `start` up to it, at the version `cached`. That may be `start`. */
-  at(start: Key, cached: Version): Key {
+  /** Returns the front of the range that begins at `start`. Its key may be `start` itself. */
+  readonly of = (start: Key): Front => {
     const front = this.fronts.get(start)
-    if (front === undefined) return start
-    if (front.version === cached) return front.key
+    const cached = this.cache.version()
+    if (front === undefined) return { key: start, version: cached }
+    if (front.version >= cached) return front
     const commits = this.cache.recentKeys(front.version, cached, [channelOf({ start, end: front.key })])
-    if (commits.length === 0) return start
+    if (commits.length === 0) return front.hasMoved ? front : { key: start, version: cached }
     for (const keys of commits) for (const key of keys) if (key < front.key && key >= start) front.key = key
     front.version = cached
-    return front.key
+    return front
   }
 
   addRead(ranges: ReadonlyArray<Range>, reply: ReadReply): void {
@@ -63,9 +72,10 @@ export class Fronts {
 
   private add(start: Key, key: Key, version: Version): void {
     const { fronts } = this
+    const before = fronts.get(start)
     fronts.delete(start)
     if (key <= start) return
     if (fronts.size >= maxFronts) fronts.delete(fronts.keys().next().value!)
-    fronts.set(start, { key, version })
+    fronts.set(start, { key, version, hasMoved: before !== undefined && (before.hasMoved || key > before.key) })
   }
 }

@@ -11,8 +11,9 @@ import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import { arrayText, bytesOf, cellOf, keyOf, commitKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import type { Backoff } from "./fastPath/Backoff.ts"
-import { changeParameters, type Changes, changesOf, type Knowledge, repliesOf } from "./fastPath/Changes.ts"
+import { changeParameters, changesOf, type Knowledge } from "./fastPath/Changes.ts"
 import { Fronts } from "./Fronts.ts"
+import { LargeValues } from "./largeValues.ts"
 import type { Notifier } from "./Notifier.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
@@ -45,7 +46,7 @@ interface Update {
   readonly missed_versions: Column<Version>
 }
 
-/** The result of `commit_batch`. */
+/** The result of each function that commits. */
 export interface CommitRow extends RepliesRow, Update {
   readonly change_keys: Column<Uint8Array>
   readonly change_versions: Column<Version>
@@ -90,10 +91,7 @@ export class PostgresStore {
   private readonly options: Options
   private readonly settings: string
   private readonly fronts = new Fronts(this.cache)
-  private readonly knowledge: Knowledge = {
-    cache: this.cache,
-    frontOf: (start) => this.fronts.at(start, this.cache.version())
-  }
+  private readonly knowledge: Knowledge = { cache: this.cache, frontOf: this.fronts.of }
   private readonly fastPath: Backoff
   /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
@@ -126,8 +124,9 @@ export class PostgresStore {
       const { limits } = this.options
       if (requests.length > limits.batchRequests)
         return Effect.succeed(requests.map(() => Limits.exceeded("batchRequests", limits, requests.length)))
-      const changes = this.changesOf(requests, this.knownClient.ofBatches)
-      return changes === undefined ? this.sendRequests(requests, this.seen) : this.sendChanges(requests, changes)
+      const large = new LargeValues()
+      const changes = this.changesOf(requests, this.knownClient.ofBatches, large)
+      return changes === undefined ? this.sendRequests(requests, this.seen) : this.sendChanges(requests, changes, large)
     })
 
   /** The server begins an epoch for a process that claims the last version of the one before. */
@@ -141,15 +140,15 @@ export class PostgresStore {
    * request for both paths.
    */
   encodeWithSql(request: Commit.CommitRequest): EncodedBatch {
-    const { seen } = this
-    const changes = this.changesOf([request], this.knownClient.withSql)
-    const { accept, asked, params } = this.encode([request], seen)
+    const large = new LargeValues()
+    const changes = this.changesOf([request], this.knownClient.withSql, large)
+    const { accept, params } = this.encode([request], this.seen, large)
     return {
-      params: [...params, ...(changes?.params ?? changeParameters.map(() => null))],
+      params: [...params, ...(changes ?? changeParameters.map(() => null))],
       accept: (row) => {
         this.knownClient.withSql = request.id?.client
-        if (row.replies === null) return this.acceptChanges([request], changes!, row, seen, asked)
-        if (changes !== undefined) this.fastPath.failed()
+        if (row.replies === null) this.fastPath.succeeded()
+        else if (changes !== undefined) this.fastPath.failed()
         return accept(row)
       }
     }
@@ -160,31 +159,29 @@ export class PostgresStore {
     return [`select * from ${this.schema}.${name}(${params.map((_, i) => `$${i + 1}`).join(", ")})`, params]
   }
 
-  /** Returns the changes if the fast path is worth a try. */
+  /** Returns the arguments for the fast path, if that is worth a try. */
   private changesOf(
     requests: ReadonlyArray<Commit.CommitRequest>,
-    knownClient: string | undefined
-  ): Changes | undefined {
+    knownClient: string | undefined,
+    large: LargeValues
+  ): ReadonlyArray<unknown> | undefined {
     const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.client === knownClient
-    return mayBeFast ? changesOf(requests, this.options.limits, this.knowledge) : undefined
+    return mayBeFast ? changesOf(requests, this.options.limits, this.knowledge, large) : undefined
   }
 
-  /** The first arguments of each function that commits. */
-  private commitParams(seen: Version, asked: CacheRequest): ReadonlyArray<unknown> {
-    return [this.namespace, String(seen), ...cacheParams(asked), this.settings]
-  }
-
+  /** Encodes a batch for `commit_batch`, or for `commit_changes` if it has `changes`. */
   private encode(
     requests: ReadonlyArray<Commit.CommitRequest>,
-    seen: Version
-  ): EncodedBatch & { readonly asked: CacheRequest } {
+    seen: Version,
+    large: LargeValues,
+    changes?: ReadonlyArray<unknown>
+  ): EncodedBatch {
     const { limits } = this.options
-    const refused = requests.map((request, i) => Limits.check(limits, request, i))
-    const batch = encodeBatch(requests, refused, this.knowledge.frontOf)
+    const refused = changes === undefined ? requests.map((request, i) => Limits.check(limits, request, i)) : []
+    const batch = changes ?? encodeBatch(requests, refused, this.fronts.of, large)
     const asked = this.cache.ask()
     return {
-      asked,
-      params: [...this.commitParams(seen, asked), ...batch],
+      params: [this.namespace, String(seen), ...cacheParams(asked), this.settings, ...large.params, ...batch],
       accept: (row) => {
         const replies = decodeReplies(row, requests, refused, limits)
         const own = commitKeysOf(row.change_keys, row.change_versions).map(({ keys }) => keys)
@@ -195,33 +192,26 @@ export class PostgresStore {
   }
 
   /** The fast path. */
-  private sendChanges(requests: ReadonlyArray<Commit.CommitRequest>, changes: Changes): Replies {
+  private sendChanges(
+    requests: ReadonlyArray<Commit.CommitRequest>,
+    changes: ReadonlyArray<unknown>,
+    large: LargeValues
+  ): Replies {
     const { seen } = this
-    const asked = this.cache.ask()
-    const call = this.statement("commit_changes", [...this.commitParams(seen, asked), ...changes.params])
-    return Effect.flatMap(this.send<Update>(requests, call, false), ({ isResent, rows }) => {
-      const row = rows[0]!
-      if (row.store_version !== null) return Effect.succeed(this.acceptChanges(requests, changes, row, seen, asked))
-      this.fastPath.failed()
-      return this.sendRequests(requests, seen, isResent)
+    const { accept, params } = this.encode(requests, seen, large, changes)
+    const call = this.statement("commit_changes", params)
+    return Effect.flatMap(this.send<CommitRow>(requests, call, false), ({ isResent, rows }) => {
+      if (rows[0]!.store_version === null) {
+        this.fastPath.failed()
+        return this.sendRequests(requests, seen, isResent)
+      }
+      this.fastPath.succeeded()
+      return Effect.succeed(accept(rows[0]!))
     })
   }
 
-  private acceptChanges(
-    requests: ReadonlyArray<Commit.CommitRequest>,
-    changes: Changes,
-    row: Update,
-    seen: Version,
-    asked: CacheRequest
-  ) {
-    this.fastPath.succeeded()
-    const replies = repliesOf(requests, row.store_version)
-    this.learn(requests, replies, row, changes.keys, seen, asked)
-    return replies
-  }
-
   private sendRequests(requests: ReadonlyArray<Commit.CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
-    const { accept, params } = this.encode(requests, seen)
+    const { accept, params } = this.encode(requests, seen, new LargeValues())
     const call = this.statement("commit_batch", params)
     return Effect.flatMap(this.send<CommitRow>(requests, call, mayBeCommitted), ({ isResent, rows }) => {
       const replies = accept(rows[0]!)
@@ -283,9 +273,11 @@ export class PostgresStore {
     // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
     const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
     const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
+    const fronts = ranges.map(({ start }) => this.fronts.of(start))
     const bounds = [
       ranges.map(({ start }) => bytesOf(start)),
-      ranges.map(({ start }) => bytesOf(this.fronts.at(start, asked.since))),
+      fronts.map(({ key }) => bytesOf(key)),
+      arrayText(fronts.map(({ version }) => version)),
       ranges.map(({ end }) => bytesOf(end))
     ]
     const params = [

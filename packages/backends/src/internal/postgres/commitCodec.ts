@@ -21,6 +21,48 @@ import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { existsAfter } from "../shared/existsAfter.ts"
 import { arrayText, bytesOf, keyOf, valueOf } from "./columns.ts"
+import type { Front } from "./Fronts.ts"
+import type { LargeValues } from "./largeValues.ts"
+
+type Columns = ReadonlyArray<readonly [name: string, type: string]>
+
+/** The first arguments of each function that commits. */
+export const commitParameters: Columns = Object.entries({
+  namespace: "text",
+  seen: "bigint",
+  cached: "bigint",
+  cached_channels: "bytea[]",
+  settings: "bigint[]",
+  large_references: "bytea[]",
+  large_values: "bytea[]"
+})
+
+/** The further arguments of `commit_batch`. */
+export const batchParameters: Columns = Object.entries({
+  keys: "bytea[]",
+  blobs: "bytea[]",
+  program: "bigint[]",
+  times: "float8[]"
+})
+
+/** The result of each function that commits. */
+export const commitResults: Columns = Object.entries({
+  store_version: "float8",
+  lowest_base: "float8",
+  replies: "float8[]",
+  missed_keys: "bytea[]",
+  missed_versions: "float8[]",
+  change_keys: "bytea[]",
+  change_versions: "float8[]",
+  taken_requests: "int[]",
+  taken_writes: "int[]",
+  taken_keys: "bytea[]",
+  taken_values: "bytea[]"
+})
+
+/** Returns the SQL that declares the arguments and results of a function. */
+export const declared = (parameters: Columns, results: Columns): string =>
+  [...parameters.map((each) => each.join(" ")), ...results.map((each) => `out ${each.join(" ")}`)].join(",\n  ")
 
 export const settingFields = [
   "outcomesPerClient",
@@ -52,7 +94,7 @@ export const readFields = ["slot", "version", "after"] as const
 export const rangeFields = ["start", "end", "version", "after", "entries", "entryCount", "writers"] as const
 
 /** `writeOperands` says what they mean for each kind. */
-export const writeFields = ["kind", "key", "value", "amount", "end", "suffix", "front"] as const
+export const writeFields = ["kind", "key", "value", "amount", "end", "suffix", "front", "frontVersion"] as const
 
 /** A `Set` or a `Delete` has only so many of them. */
 export const shortWriteLength = 3
@@ -88,15 +130,21 @@ export const field = <Name extends string>(array: string, start: string, names: 
 /** A version that is no whole number matches none. It must not fail the other requests of its batch. */
 const whole = (version: number): number => (Number.isSafeInteger(version) ? version : -1)
 
+type Operands =
+  | readonly [key: number, value: number]
+  | readonly [key: number, value: number, amount: number, end: number, suffix: number, front: number, version: number]
+
 class BatchWriter {
   readonly slots = new Map<Key, number>()
   readonly blobs: Array<Uint8Array> = []
   readonly program: Array<number> = []
   private readonly texts = new Map<string, number>()
   private readonly batch: ReadonlyArray<CommitRequest>
-  private readonly frontOf: (start: Key) => Key
+  private readonly frontOf: (start: Key) => Front
+  private readonly large: LargeValues
 
-  constructor(batch: ReadonlyArray<CommitRequest>, frontOf: (start: Key) => Key) {
+  constructor(batch: ReadonlyArray<CommitRequest>, frontOf: (start: Key) => Front, large: LargeValues) {
+    this.large = large
     this.batch = batch
     this.frontOf = frontOf
   }
@@ -127,42 +175,34 @@ class BatchWriter {
     this.program.push(writers.length, ...writers)
   }
 
-  private writeOperands(
-    write: Write,
-    writes: ReadonlyArray<Write>,
-    index: number
-  ):
-    | readonly [key: number, value: number]
-    | readonly [key: number, value: number, amount: number, end: number, suffix: number, front: number] {
+  private writeOperands(write: Write, writes: ReadonlyArray<Write>, index: number): Operands {
     switch (write._tag) {
       case "Set":
-        return [this.slot(write.key), this.blobs.push(write.value.bytes)]
+        return [this.slot(write.key), this.value(write.value)]
       case "Delete":
         return [this.slot(write.key), 0]
       case "Add":
-        return [this.slot(write.key), 0, write.delta, 0, 0, 0]
+        return [this.slot(write.key), 0, write.delta, 0, 0, 0, 0]
       case "Count": {
         let counted = 0
         Writes.totalOf(writes, index, () => ++counted > 0)
-        return [this.slot(write.key), counted, write.delta, 0, 0, 0]
+        return [this.slot(write.key), counted, write.delta, 0, 0, 0, 0]
       }
       case "Append":
-        return [this.text(write.prefix), this.blobs.push(write.value.bytes), write.index, 0, this.text(write.suffix), 0]
+        return [this.text(write.prefix), this.value(write.value), write.index, 0, this.text(write.suffix), 0, 0]
       case "DeleteRange":
-        return [this.text(write.start), 0, 0, this.text(write.end), 0, 0]
+        return [this.text(write.start), 0, 0, this.text(write.end), 0, 0, 0]
       case "Take": {
         const { from, limit, suffix } = write
-        const to = write.to === undefined ? 0 : this.text(write.to)
-        return [
-          this.text(from),
-          to,
-          limit,
-          this.text(prefixEnd(from)),
-          this.text(suffix),
-          this.text(this.frontOf(from))
-        ]
+        const [to, end] = [write.to === undefined ? 0 : this.text(write.to), this.text(prefixEnd(from))]
+        const front = this.frontOf(from)
+        return [this.text(from), to, limit, end, this.text(suffix), this.text(front.key), front.version]
       }
     }
+  }
+
+  private value(value: Value): number {
+    return this.blobs.push(this.large.store(value))
   }
 
   private slot(key: Key): number {
@@ -188,24 +228,27 @@ const joinEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array =>
 }
 
 /**
- * Returns the arguments `keys`, `blobs`, `program` and `times`. `refused[i]` is the reason why a request is not sent.
+ * Returns the arguments that `batchParameters` names. `refused[i]` is the reason why a request is not sent.
  * `frontOf` returns the front of a range (`Fronts.ts`).
  */
 export const encodeBatch = (
   batch: ReadonlyArray<CommitRequest>,
   refused: ReadonlyArray<Refused | undefined>,
-  frontOf: (start: Key) => Key
+  frontOf: (start: Key) => Front,
+  large: LargeValues
 ): ReadonlyArray<unknown> => {
-  const to = new BatchWriter(batch, frontOf)
+  const to = new BatchWriter(batch, frontOf, large)
   batch.forEach((request, i) => (refused[i] === undefined ? to.request(request) : to.program.push(1)))
   const times = batch.map(({ atMillis }) => atMillis)
   return [Array.from(to.slots.keys(), bytesOf), to.blobs, arrayText(to.program), arrayText(times)]
 }
 
-/** The part of the result of `commit_batch` that has the replies. The `taken` arrays have an element for each cell. */
+/** The part of `commitResults` that has the replies. The `taken` arrays have an element for each cell. */
 export interface RepliesRow {
+  readonly store_version: number
   readonly lowest_base: number
-  readonly replies: ReadonlyArray<number>
+  /** Null if each request was committed at a version of its own. */
+  readonly replies: ReadonlyArray<number> | null
   readonly taken_requests: ReadonlyArray<number> | null
   readonly taken_writes: ReadonlyArray<number> | null
   readonly taken_keys: ReadonlyArray<Uint8Array> | null
@@ -219,25 +262,37 @@ export const decodeReplies = (
   refused: ReadonlyArray<Refused | undefined>,
   limits: Limits.Limits
 ): ReadonlyArray<Reply> => {
+  const { replies, store_version: version } = row
+  const taken = takenOf(row)
+  const committed = (i: number, at: number) => readCommitted(row, batch[i]!, taken.get(i + 1), at)
+  if (replies === null) return batch.map((_, i) => committed(i, version - batch.length + 1 + i))
   let at = 0
-  const next = (): number => row.replies[at++]!
+  const next = (): number => replies[at++]!
   return batch.map((request, i): Reply => {
     if (refused[i] !== undefined) return refused[i]
     const kind = next()
     if (kind === replyKinds.repeated) return { _tag: "Committed", version: next() }
-    if (kind === replyKinds.committed) return readCommitted(row, request, i + 1, next())
+    if (kind === replyKinds.committed) return committed(i, next())
     if (kind === replyKinds.conflict) return readConflict(next, request)
     if (kind === replyKinds.tooOld) return tooOld(row.lowest_base, next())
     return readRefusal(kind, request.writes[next() - 1]!, next, row, limits)
   })
 }
 
-const readCommitted = (row: RepliesRow, { writes }: CommitRequest, request: number, version: number): Reply => {
+/** By the number of a request: where the `taken` arrays have its cells. */
+const takenOf = ({ taken_requests: requests }: RepliesRow): ReadonlyMap<number, ReadonlyArray<number>> =>
+  Map.groupBy(requests?.keys() ?? [], (i) => requests![i]!)
+
+const readCommitted = (
+  row: RepliesRow,
+  { writes }: CommitRequest,
+  cells: ReadonlyArray<number> | undefined,
+  version: number
+): Reply => {
   if (!writes.some(({ _tag }) => _tag === "Take")) return { _tag: "Committed", version }
   const taken = new Map<number, Array<Entry>>()
   writes.forEach(({ _tag }, i) => _tag === "Take" && taken.set(i + 1, []))
-  const requests = row.taken_requests ?? []
-  for (let i = requests.indexOf(request); requests[i] === request; i++) {
+  for (const i of cells ?? []) {
     const entry = { key: keyOf(row.taken_keys![i]!), cell: { value: valueOf(row.taken_values![i]!), version } }
     taken.get(row.taken_writes![i]!)!.push(entry)
   }

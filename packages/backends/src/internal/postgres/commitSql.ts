@@ -2,18 +2,30 @@
  * The SQL function that validates and applies a batch of requests in one call. It repeats the rules of
  * `core/commits/Apply.ts`, and `writesSql.ts` those of `Plan.ts`. The laws of the contract compare them.
  *
- * A statement that touches a table costs as much as a hundred that don't. So the function loads the cells of the batch
- * into arrays, works on these, and stores the result at the end. The index of a key in these arrays is its *slot*. A
- * function that changes an array of its caller would copy it, so the parts below are strings, and not functions.
+ * It works on cells in arrays (`slotsSql.ts`). A function that changes an array of its caller would copy it, so the parts
+ * below are strings, and not functions.
  *
  * `commitCodec.ts` writes the requests as a list of numbers, the *program*. It refers to keys by their slots, and to all
  * other bytes by their index in `blobs`.
  */
-import { field, rangeFields, readFields, replyKinds, requestFields, settingFields } from "./commitCodec.ts"
-import { appendToLog } from "./logSql.ts"
+import {
+  batchParameters,
+  commitParameters,
+  commitResults,
+  declared,
+  field,
+  rangeFields,
+  readFields,
+  replyKinds,
+  requestFields,
+  settingFields
+} from "./commitCodec.ts"
+import { resolveTakenValues } from "./largeValues.ts"
+import { appendToLog, logVariables } from "./logSql.ts"
 import { commitSettings, epochShift } from "./openSql.ts"
 import { loadMissedKeys } from "./readSql.ts"
-import { applyWrites, checkUntouched, loadCells, slotsInRange, writeVariables } from "./writesSql.ts"
+import { loadCells, saveCells, saveCellsFrom, slotVariables } from "./slotsSql.ts"
+import { applyWrites, undoWrites, writeVariables } from "./writesSql.ts"
 
 const request = field("program", "request_at", requestFields)
 const read = field("program", "read_at", readFields)
@@ -23,11 +35,6 @@ const setting = field("settings", "1", settingFields)
 const variables = (schema: string): string => `
   head ${schema}.heads := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
   current_version bigint := head.version;
-  -- By slot, beside "keys": the cells as the requests so far have left them. An absent one has 0 and null.
-  cell_versions bigint[];
-  cell_values bytea[];
-  -- Where the table has each cell, or null. No row moves while this transaction has the lock and uses the table.
-  cell_rows tid[];
   -- The request: its number from 1 on, and where it begins in the program. "cursor_at" moves through its parts.
   request int := 0;
   request_at int;
@@ -54,6 +61,10 @@ const variables = (schema: string): string => `
   is_changed boolean;
   start_key bytea;
   end_key bytea;
+  -- By the blob of a checked range's start: the blob of its end, and how many of the batch's first changes are outside it.
+  range_ends int[];
+  changes_outside int[];
+  outside_count int;
   -- The row for the log. "change_keys" and "change_versions" are also results.
   commit_count int := 0;
   commit_clients bytea[];
@@ -61,11 +72,9 @@ const variables = (schema: string): string => `
   commit_times float8[];
   change_count int := 0;
   change_requests int[];
-  change_slots int[];
   old_versions bigint[];
   old_values bytea[];
-  new_values bytea[];
-  log_bytes bigint;`
+  new_values bytea[];${logVariables}`
 
 /** Replaces the row of the client. */
 const saveClient = (schema: string): string => `
@@ -150,20 +159,30 @@ const checkReads = `
     cursor_at := cursor_at + ${request.reads} * ${readFields.length};`
 
 /**
- * Whether a range has other entries than were read. A range that depends on a request is compared with the store before
- * the batch. The entries are joined as `commitCodec.ts` joins them.
+ * Whether a range has other entries than were read. The table must have the batch's writes in it. A range that depends on a
+ * request is compared with the store before the batch. The entries are joined as `commitCodec.ts` joins them.
  */
 const hasOtherEntries = (schema: string): string => `${range.entries} = 0 or blobs[${range.entries}] <> (
-          with own as (select s from (${slotsInRange}) r where ${range.after} = 0)
           select coalesce(string_agg(int4send(length(e.key)) || e.key || float8send(e.version), '' order by e.key), '')
           from (
             (select key, version from ${schema}.cells
-              where store = head.id and key >= start_key and key < end_key and key not in (select keys[s] from own)
+              where store = head.id and key >= start_key and key < end_key and (${range.after} = 0 or version <= head.version)
               order by key limit ${range.entryCount} + 1)
             union all
-            select keys[s], cell_versions[s] from own where cell_versions[s] > 0
+            select change_keys[c], old_versions[c] from generate_series(1, change_count) c
+            where ${range.after} > 0 and old_versions[c] between 1 and head.version
+              and change_keys[c] >= start_key and change_keys[c] < end_key
           ) e
         )`
+
+/** Sets `outside_count`. Many requests may check the same range, so it goes on where it has stopped for the last of them. */
+const countChangesOutside = `
+          outside_count := case when range_ends[${range.start}] = ${range.end} then changes_outside[${range.start}] else 0 end;
+          while change_keys[outside_count + 1] < start_key or change_keys[outside_count + 1] >= end_key loop
+            outside_count := outside_count + 1;
+          end loop;
+          range_ends[${range.start}] := ${range.end};
+          changes_outside[${range.start}] := outside_count;`
 
 /** Rule 5 for ranges. */
 const checkRanges = (schema: string): string => `
@@ -174,7 +193,7 @@ const checkRanges = (schema: string): string => `
       expected := ${range.version};
       if expected < greatest(head.log_start, head.version - ${setting.recentCommits})
         or expected > (case when ${range.after} = 0 then current_version else head.version end)
-      then
+      then${saveCellsFrom(schema, "start_key")}
         is_changed := ${hasOtherEntries(schema)};
         expected := current_version;
       elsif expected < head.version then
@@ -196,8 +215,9 @@ const checkRanges = (schema: string): string => `
             exit within_batch;
           end if;
         end loop;
-        if ${range.after} = 0 then${checkUntouched(range.start, range.end)}
-          exit within_batch when is_untouched;
+        if ${range.after} = 0 then
+          exit within_batch when expected = current_version;${countChangesOutside}
+          exit within_batch when outside_count = change_count;
         end if;
         for c in reverse change_count .. 1 loop
           exit when case when ${range.after} = 0 then change_versions[c] <= expected else change_requests[c] <= ${range.after} end;
@@ -213,12 +233,11 @@ const checkRanges = (schema: string): string => `
 
 /** Rule 7: gives the written cells the next version, and adds them to the row for the log. */
 const commitWrites = `
-        for w in 1 .. written_count loop
+        for w in first_write .. written_count loop
           slot := written_slots[w];
-          continue when cell_values[slot] is null and cell_versions[slot] = 0;
+          continue when cell_versions[slot] = current_version + 1 or (cell_values[slot] is null and cell_versions[slot] = 0);
           change_count := change_count + 1;
           change_requests[change_count] := request;
-          change_slots[change_count] := slot;
           change_keys[change_count] := keys[slot];
           change_versions[change_count] := current_version + 1;
           old_versions[change_count] := cell_versions[slot];
@@ -252,29 +271,6 @@ const recordOutcome = `
       end if;
     end if;`
 
-/**
- * Stores the last change of each key. A row that was loaded needs no second search of the index. The key of an append was
- * not looked up, so it may have a row all the same.
- */
-const saveChanges = (schema: string): string => `
-    if array_position(new_values, null) is not null then
-      delete from ${schema}.cells where ctid = any (array(
-        select coalesce(cell_rows[s], (select ctid from ${schema}.cells where store = head.id and key = keys[s]))
-        from unnest(change_slots) s where cell_versions[s] = 0
-      ));
-    end if;
-    if 0 < any (old_versions) then
-      update ${schema}.cells t set version = change_versions[c], value = new_values[c]
-      from generate_series(1, change_count) c
-      where cell_versions[change_slots[c]] = change_versions[c] and t.ctid = cell_rows[change_slots[c]];
-    end if;
-    if 0 = any (old_versions) then
-      insert into ${schema}.cells
-      select head.id, change_keys[c], change_versions[c], new_values[c] from generate_series(1, change_count) c
-      where cell_versions[change_slots[c]] = change_versions[c] and cell_rows[change_slots[c]] is null
-      on conflict (store, key) do update set version = excluded.version, value = excluded.value;
-    end if;`
-
 /** The version watermark must not exceed the version, or new clients could not commit at all. */
 const forgetClients = (schema: string): string => `
   if head.client_count > ${setting.clients} then
@@ -293,13 +289,9 @@ const forgetClients = (schema: string): string => `
 export const commitSql = (schema: string): string => `
 -- Validates and applies a batch of requests. The rules have the numbers that docs/internals/CONTRACT.md gives them.
 create or replace function ${schema}.commit_batch(
-  namespace text, seen bigint, cached bigint, cached_channels bytea[], settings bigint[], keys bytea[], blobs bytea[], program bigint[], times float8[],
-  out store_version float8, out lowest_base float8, out replies float8[],
-  out missed_keys bytea[], out missed_versions float8[], out change_keys bytea[], out change_versions float8[],
-  out taken_requests int[], out taken_writes int[], out taken_keys bytea[], out taken_values bytea[]
+  ${declared([...commitParameters, ...batchParameters], commitResults)}
 ) language plpgsql ${commitSettings} as $$
-declare
-  all_missed_keys bytea[];${variables(schema)}${writeVariables}
+declare${variables(schema)}${slotVariables}${writeVariables}
 begin
   replies := '{}';
   ${loadMissedKeys(schema)}
@@ -328,18 +320,18 @@ begin
     else
       -- Rules 6 and 7: the writes.${applyWrites(schema)}
       if refusal is null then${commitWrites}
-      else
-        for w in 1 .. written_count loop
-          cell_values[written_slots[w]] := overwritten[w];
-        end loop;
+      else${undoWrites}
         replies := replies || refusal::float8[];
         refusal := null;
       end if;
+      first_write := written_count + 1;
     end if;${recordOutcome}
   end loop;
   ${saveClient(schema)}
-  if change_count > 0 then${saveChanges(schema)}${appendToLog(schema)}
-  end if;${forgetClients(schema)}
+  if written_count > saved_count then${saveCells(schema)}
+  end if;
+  if change_count > 0 then${appendToLog(schema, "cell_values")}
+  end if;${resolveTakenValues(schema)}${forgetClients(schema)}
   store_version := current_version;
   lowest_base := head.version_watermark;
 end $$;

@@ -1,5 +1,6 @@
 /** The SQL that appends the row of a batch to the log, and trims the log. Both functions that commit end with it. */
 import { field, settingFields } from "./commitCodec.ts"
+import { deleteLargeValues, saveLargeValues } from "./largeValues.ts"
 import { tagSql } from "./tags.ts"
 
 const setting = field("settings", "1", settingFields)
@@ -25,7 +26,9 @@ const trimLog = (schema: string): string => `
             and l.total_bytes > head.total_bytes + log_bytes - ${setting.recentBytes}
           order by l.version limit 1
         )
-        returning version
+        returning version, freed
+      ), released as (
+        ${deleteLargeValues(schema, "select unnest(freed) from trimmed")}
       )
       update ${schema}.stores set log_start = t.version from (select max(version) as version from trimmed) t
       where id = head.id and t.version is not null;
@@ -40,11 +43,19 @@ const tellListeners = (schema: string): string => `
       perform pg_notify('${schema.slice(1, -1)}', ${tagSql("namespace")} || ':' || current_version);
     end if;`
 
-/** Needs a variable for each column, and `log_bytes`. */
-export const appendToLog = (schema: string): string => `
+export const logVariables = `
+  freed_references bytea[];
+  freed_bytes bigint;
+  log_bytes bigint;`
+
+/**
+ * Needs `logVariables`, and a variable for each further column. `remaining` has the values of the changed cells after the
+ * batch. A large value counts for the row that frees it, because only the log keeps it from then on.
+ */
+export const appendToLog = (schema: string, remaining: string): string => `${saveLargeValues(schema, remaining)}
     log_bytes := cardinality(change_keys) * ${changeBytes} + pg_column_size(change_keys)::bigint
-      + pg_column_size(old_values) + pg_column_size(new_values);
+      + pg_column_size(old_values) + pg_column_size(new_values) + coalesce(freed_bytes, 0);
     insert into ${schema}.log values (
       head.id, current_version, head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
-      change_keys, change_versions, old_versions, old_values, new_values
+      change_keys, change_versions, old_versions, old_values, new_values, freed_references
     );${trimLog(schema)}${tellListeners(schema)}`

@@ -1,5 +1,6 @@
 /** The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost. */
 import { cycleMillis, maxEpoch, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
+import { deleteLargeValues, largeStoreOf, unusedReferences } from "./largeValues.ts"
 
 /** The SQLSTATEs that the functions raise. */
 export const sqlStates = {
@@ -73,8 +74,16 @@ const requireOwnTables = (schema: string): string => {
   end if;`
 }
 
-/** Replaces the log and the witness of the store `head` by those of the epoch that begins at `first_version`. */
-const startEpoch = (schema: string): string => `delete from ${schema}.log where store = head.id;
+/**
+ * Replaces the log and the witness of the store `head` by those of the epoch that begins at `first_version`. If the log was
+ * emptied, only the cells can tell which large values it has kept.
+ */
+const startEpoch = (schema: string): string => `if head.has_log then
+      with dropped as (delete from ${schema}.log where store = head.id returning freed)
+      ${deleteLargeValues(schema, "select unnest(freed) from dropped")};
+    else
+      ${deleteLargeValues(schema, unusedReferences(schema))};
+    end if;
     insert into ${schema}.log values (head.id, first_version, 0, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}');
     insert into ${schema}.cells values (0, convert_to(namespace, 'UTF8'), first_version, convert_to(head.id::text, 'UTF8'))
     on conflict (store, key) do update set version = excluded.version;
@@ -136,7 +145,7 @@ begin
   else
     while head.id is null loop
       insert into ${schema}.stores (id, name, epoch_start, log_start)
-      values (hashtext(gen_random_uuid()::text) | 1, namespace, first_version, first_version)
+      values (hashtext(gen_random_uuid()::text) | 3, namespace, first_version, first_version)
       on conflict (id) do nothing returning id into head.id;
     end loop;
     ${startEpoch(schema)}
@@ -162,6 +171,7 @@ begin
   delete from ${schema}.stores where name = namespace returning id into dropped;
   delete from ${schema}.cells where ${witnessOf("namespace")} returning convert_from(value, 'UTF8')::int into witnessed;
 ${storeTables.map((table) => `  delete from ${schema}.${table} where store in (dropped, witnessed);`).join("\n")}
+  delete from ${schema}.cells where store in (${largeStoreOf("dropped")}, ${largeStoreOf("witnessed")});
   return coalesce(dropped, witnessed) is not null;
 end $$;
 `

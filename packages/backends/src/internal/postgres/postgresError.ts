@@ -6,7 +6,7 @@
 import * as Data from "effect/Data"
 import type { SqlError } from "effect/sql/SqlError"
 import { maxEpoch } from "@weft/domain/core/commits/Version"
-import { denied, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import { corrupt, denied, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { sqlStates } from "./openSql.ts"
 
@@ -16,7 +16,7 @@ import { sqlStates } from "./openSql.ts"
  * - `busy`: refused for the moment
  * - `missing`, `restoring`, `incomplete`: the schema lacks tables, their primary keys, or the rows of some of them
  */
-type Kind = keyof typeof outages | keyof typeof refusals | "tooLarge" | "epochsUsedUp"
+type Kind = keyof typeof outages | keyof typeof refusals | "tooLarge" | "epochsUsedUp" | "corrupt"
 
 /** One attempt of a call has failed. */
 export class CallFailed extends Data.TaggedError("CallFailed")<{
@@ -53,6 +53,7 @@ const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
   [/^25006/, "standby"],
   [missingStates, "missing"],
   [/^54000/, "tooLarge"],
+  [/^XX00[12]/, "corrupt"],
   [new RegExp(`^${sqlStates.epochsUsedUp}`), "epochsUsedUp"],
   [new RegExp(`^${sqlStates.subscriber}`), "subscriber"],
   [new RegExp(`^${sqlStates.incomplete}`), "incomplete"],
@@ -100,6 +101,8 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
       const [what, advice] = refusals[kind]
       return denied(text(what, said.includes("permission denied") ? migrationAdvice : advice))
     }
+    case "corrupt":
+      return corrupt(text("PostgreSQL has corrupted data for", "Keep a copy of the database, and restore a backup."))
     case "tooLarge": {
       const message = text("A call is too large for", "Read or change less data at once.")
       const limit = { limit: "maxRowBytes", max: maxRowBytes, actual: maxRowBytes + 1 }

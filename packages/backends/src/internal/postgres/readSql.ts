@@ -6,6 +6,7 @@
  */
 import { signalBytes } from "@weft/domain/core/keys/Signals"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
+import { valueOf } from "./largeValues.ts"
 import { isIntact, isWhole, readSettings } from "./openSql.ts"
 
 /** Most keys that a response brings for the read cache of its process. */
@@ -22,31 +23,39 @@ const isOn = (key: string, channels: string): string => {
         or substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${channels}))`
 }
 
+/** Whether the log has the commits after a version, and they are few enough to look at. */
+const isRecent = (version: string): string =>
+  `${version} between greatest(head.log_start, head.version - ${maxRecentCommits}) and head.version - 1`
+
+/** The changes of the batches after a version. It stops at one more than `maxMissedKeys`. */
+const changesAfter = (schema: string, version: string, columns: string): string => `
+        select ${columns} from ${schema}.log l
+        where l.store = head.id and l.version > ${version} order by l.version limit ${maxMissedKeys + 1}`
+
 /**
- * Sets `all_missed_keys` to the changes after the version `cached`. `missed_keys` and `missed_versions` get those that the
- * read cache has asked for. All stay null if there are no changes, or if they are forgotten or too many.
+ * Sets `missed_keys` and `missed_versions` to the changes after the version `cached` that the read cache has asked for. Both
+ * stay null if there are no changes at all, or if they are forgotten or too many.
  */
 export const loadMissedKeys = (schema: string): string => `
-  if cached < head.version and cached >= greatest(head.log_start, head.version - ${maxRecentCommits}) then
-    select array_agg(m.key), coalesce(array_agg(m.key) filter (where m.is_asked), '{}'), array_agg(m.version) filter (where m.is_asked)
-    into all_missed_keys, missed_keys, missed_versions
+  if ${isRecent("cached")} then
+    select coalesce(array_agg(m.key) filter (where m.is_asked), '{}'), array_agg(m.version) filter (where m.is_asked)
+    into missed_keys, missed_versions
     from (
       select u.key, u.version, ${isOn("u.key", "cached_channels")} as is_asked
-      from (
-        select unnest(l.keys) as key, unnest(l.versions) as version from ${schema}.log l
-        where l.store = head.id and l.version > cached order by l.version limit ${maxMissedKeys + 1}
+      from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version")}
       ) u
     ) m having count(*) between 1 and ${maxMissedKeys};
   end if;`
 
-/**
- * Where to begin the scan of a range whose `front` the process has sent (`Fronts.ts`). That holds at the version `cached`,
- * so it needs the missed keys.
- */
-export const firstPossibleKey = (start: string, front: string): string => `case
-        when ${front} > ${start} and all_missed_keys is not null
-          then least(${front}, (select k from unnest(all_missed_keys) k where k >= ${start} order by k limit 1))
-        when cached = head.version then ${front}
+/** Where to begin the scan of a range whose `front` at a `version` the process has sent (`Fronts.ts`). */
+export const firstPossibleKey = (schema: string, start: string, front: string, version: string): string => `case
+        when ${version} = head.version then ${front}
+        when ${front} > ${start} and ${isRecent(version)} then (
+          select case when count(*) > ${maxMissedKeys} then ${start}
+            else coalesce((array_agg(m.key order by m.key) filter (where m.key >= ${start} and m.key < ${front}))[1], ${front}) end
+          from (${changesAfter(schema, version, "unnest(l.keys) as key")}
+          ) m
+        )
         else ${start} end`
 
 const readCells = (schema: string): string => `
@@ -54,12 +63,11 @@ const readCells = (schema: string): string => `
 -- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
 create or replace function ${schema}.read_cells(
   namespace text, seen bigint, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
-  starts bytea[], fronts bytea[], ends bytea[], limits bigint[],
+  starts bytea[], fronts bytea[], front_versions bigint[], ends bytea[], limits bigint[],
   out store_version float8, out missed_keys bytea[], out missed_versions float8[],
   out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
 ) language plpgsql stable ${readSettings} as $$
 declare
-  all_missed_keys bytea[];
   head ${schema}.heads;
 begin
   select * into head from ${schema}.heads where name = namespace;
@@ -70,18 +78,19 @@ begin
   ${loadMissedKeys(schema)}
   if cardinality(wanted) > 0 then
     select array_agg(w.position), array_agg(null::bytea), array_agg(c.version),
-      array_agg(case when c.version is distinct from known_versions[w.position] then c.value end)
+      array_agg(case when c.version is distinct from known_versions[w.position] then ${valueOf(schema, "c.value")} end)
     into found_positions, found_keys, found_versions, found_values
     from unnest(wanted) with ordinality w(key, position),
       lateral (select version, value from ${schema}.cells where store = head.id and key = w.key limit 1) c;
   end if;
   if cardinality(starts) > 0 then
     select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
-      found_versions || array_agg(c.version::float8), found_values || array_agg(c.value)
+      found_versions || array_agg(c.version::float8), found_values || array_agg(${valueOf(schema, "c.value")})
     into found_positions, found_keys, found_versions, found_values
-    from unnest(starts, fronts, ends, limits) with ordinality r(start_key, front, end_key, most, position), lateral (
+    from unnest(starts, fronts, front_versions, ends, limits)
+      with ordinality r(start_key, front, front_version, end_key, most, position), lateral (
       (select * from ${schema}.cells where r.most > 0 and store = head.id and key < r.end_key
-        and key >= ${firstPossibleKey("r.start_key", "r.front")}
+        and key >= ${firstPossibleKey(schema, "r.start_key", "r.front", "r.front_version")}
         order by key limit abs(r.most))
       union all
       (select * from ${schema}.cells where r.most < 0 and store = head.id and key >= r.start_key and key < r.end_key
@@ -120,7 +129,8 @@ begin
     loop
       last_version := batch.version;
       select array_agg(c.key), array_agg(c.version), array_agg(c.old_version),
-        array_agg(case when c.has_values then c.old_value end), array_agg(case when c.has_values then c.new_value end)
+        array_agg(case when c.has_values then ${valueOf(schema, "c.old_value")} end),
+        array_agg(case when c.has_values then ${valueOf(schema, "c.new_value")} end)
       into keys, versions, old_versions, old_values, new_values
       from (
         select u.*, ${isOn("u.key", "value_channels")} as has_values

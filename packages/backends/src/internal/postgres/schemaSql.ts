@@ -4,6 +4,7 @@
  */
 import { commitSql } from "./commitSql.ts"
 import { changesSql } from "./fastPath/changesSql.ts"
+import { lostValueSql } from "./largeValues.ts"
 import { dropSql, openSql, witnessOf } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
 import { commitWithSql } from "./withSql/commitWithSql.ts"
@@ -17,9 +18,34 @@ export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"
 /** Dead rows after which a table is vacuumed. The default, a share of the table, lets a queue fill up with them. */
 const vacuumOften = "autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 5000"
 
-/** Rows of arrays stay in their page while they fit, and are not compressed. */
-const uncompressed = (table: string, columns: ReadonlyArray<string>): string =>
-  `alter table ${table}\n  ${columns.map((column) => `alter ${column} set storage external`).join(",\n  ")};`
+const alterColumns = (table: string, columns: ReadonlyArray<string>, change: string): string =>
+  `alter table ${table}\n  ${columns.map((column) => `alter ${column} set ${change}`).join(",\n  ")};`
+
+const logColumns = [
+  "clients",
+  "sequences",
+  "times",
+  "keys",
+  "versions",
+  "old_versions",
+  "old_values",
+  "new_values",
+  "freed"
+]
+
+/**
+ * The keys and values of a batch resemble each other, so a row of the log above 2 kB shrinks to a fraction. It stays in its
+ * page while it fits. PostgreSQL's own method is too slow for that, because the batch holds the lock of its store.
+ */
+const compressionSql = (schema: string): string => `
+begin
+${alterColumns(`${schema}.cells`, ["value"], "compression lz4")}
+${alterColumns(`${schema}.log`, logColumns, "compression lz4")}
+${alterColumns(`${schema}.log`, logColumns, "storage main")}
+exception when feature_not_supported then
+alter table ${schema}.log set (toast_tuple_target = 8160);
+${alterColumns(`${schema}.log`, logColumns, "storage external")}
+end;`
 
 /** What each call reads first: the version of its store, and the signs of a loss. */
 const headsSql = (schema: string): string => `
@@ -68,7 +94,8 @@ create table ${schema}.stores (
 );
 
 -- Each store also has a witness here, under the store 0: its name, the start of its epoch, and its id. The witness tells
--- an empty store from one whose cells were removed.
+-- an empty store from one whose cells were removed. A value that begins with the byte 255 is a reference: the key of a row
+-- under the number before that of the store, which has the value itself.
 create table ${schema}.cells (
   store int not null,
   key bytea not null,
@@ -93,9 +120,10 @@ create table ${schema}.log (
   old_versions bigint[] not null,
   old_values bytea[] not null,
   new_values bytea[] not null,
+  freed bytea[],               -- the references of the large values that no cell has after this batch
   primary key (store, version)
-) with (toast_tuple_target = 8160, ${vacuumOften});
-${uncompressed(`${schema}.log`, ["clients", "sequences", "times", "keys", "versions", "old_versions", "old_values", "new_values"])}
+) with (${vacuumOften});
+${compressionSql(schema)}
 
 -- The outcomes of each client's requests. A batch replaces the row by one of the next revision, for the same reason.
 create table ${schema}.clients (
@@ -110,11 +138,11 @@ create table ${schema}.clients (
   outcomes bigint[] not null,         -- v + 1: committed at version v. -1: rejected
   primary key (store, name, revision)
 ) with (toast_tuple_target = 8160, ${vacuumOften});
-${uncompressed(`${schema}.clients`, ["sequences", "outcomes"])}
+${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external")}
 ${headsSql(schema)}`
 
 const functionsSql = (schema: string): string =>
-  [openSql, dropSql, readSql, commitSql, changesSql, commitWithSql].map((each) => each(schema)).join("")
+  [openSql, dropSql, lostValueSql, readSql, commitSql, changesSql, commitWithSql].map((each) => each(schema)).join("")
 
 /** Lists the tables, views and functions that some SQL creates. */
 const createdBy = (sql: string): string =>

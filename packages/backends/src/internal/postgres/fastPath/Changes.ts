@@ -1,19 +1,22 @@
 /**
- * Works out the changes of a simple batch from the read cache, as the arguments of `commit_changes`. Pure.
+ * Lists the changes of a simple batch, as the arguments of `commit_changes`. Pure.
  *
- * It repeats a part of `core/commits/Apply.ts`. `test/postgres/fastPath.laws.test.ts` compares the two.
+ * In a simple batch, no request depends on another, so the server can check and store all of them at once.
+ * `test/postgres/fastPath.laws.test.ts` compares the result with that of `core/commits/Apply.ts`.
  */
 import type { ReadCache } from "@weft/domain/BackendKit"
-import type { Cell, CommitRequest, ReadCheck, RecentKeys, Reply, Write } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest, Count, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
-import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { totalOf } from "@weft/domain/core/commits/Writes"
-import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import type { Key } from "@weft/domain/core/keys/Key"
 import type { Value } from "@weft/domain/core/values/Value"
 import { arrayText, bytesOf } from "../columns.ts"
+import type { Front } from "../Fronts.ts"
+import type { LargeValues } from "../largeValues.ts"
+import { takeParameters, Takes } from "./Takes.ts"
 
-/** For each change of a counter: the index of the change, that of the counter, and all that the batch has added so far. */
-export const additionFields = ["change", "counter", "sum"] as const
+/** For each change of a counter: its index, that of the counter's change before it or 0, and the amount. */
+export const additionFields = ["change", "previous", "delta"] as const
 
 /** The names and types of the arguments that describe the changes. */
 export const changeParameters = Object.entries({
@@ -22,65 +25,55 @@ export const changeParameters = Object.entries({
   commit_times: "float8[]",
   resolved_below: "bigint",
   min_base: "bigint",
-  change_keys: "bytea[]",
-  change_versions: "bigint[]",
-  old_versions: "bigint[]",
-  old_values: "bytea[]",
-  new_values: "bytea[]",
-  last_changes: "int[]",
-  assumed_keys: "bytea[]",
+  max_base: "bigint",
+  // The key of each change, and then the keys that are only read. A counter is named at its first change.
+  named_keys: "bytea[]",
   assumed_versions: "bigint[]",
-  counter_count: "int",
-  additions: "bigint[]"
+  change_requests: "int[]",
+  new_values: "bytea[]",
+  additions: "bigint[]",
+  ...takeParameters
 })
 
-/** No sum is unsafe while a counter, and all that its batch adds to counters, are each below this. */
-export const maxCounter = 2 ** 52
+/** What may be assumed of a key, besides its version. */
+export const assumptions = { absent: 0, present: -1, nothing: -2 } as const
 
-/** The log needs each overwritten value. Above so many bytes, it costs more to send one than to let the server find it. */
-const maxOldValueBytes = 4096
-
-/** What a process knows of its store, at the version of the cache. */
+/** What a process knows of its store. The server checks whatever follows from it. */
 export interface Knowledge {
-  readonly cache: Pick<ReadCache, "cell" | "version">
-  /** Returns a key such that the store has none from `start` up to it. */
-  readonly frontOf: (start: Key) => Key
-}
-
-export interface Changes {
-  /** The arguments of `commit_changes` that `changeParameters` names. */
-  readonly params: ReadonlyArray<unknown>
-  /** The keys that each request changes. */
-  readonly keys: RecentKeys
+  readonly cache: Pick<ReadCache, "cell">
+  readonly frontOf: (start: Key) => Front
 }
 
 /**
- * Returns `undefined` unless the batch is *simple*:
- * - Its requests have consecutive ids of one client. Each changes a cell, and none has a conflict in the cache.
- * - They read only cached keys, and no range. They set, delete, add, count, or take from an empty range.
+ * Returns the arguments that `changeParameters` names, or `undefined` unless the batch is *simple*:
+ * - Its requests have consecutive ids of one client. Each sets, deletes or adds, and none has a conflict in the cache.
+ * - They read no range. They only set, delete, add, count and take.
  * - None reads or writes a key that was written before in the batch, except to add to it again.
+ * - None names a key that a take may move, or move a cell to.
  *
  * Cost: O(batch).
  */
 export const changesOf = (
   batch: ReadonlyArray<CommitRequest>,
   limits: Limits.Limits,
-  knowledge: Knowledge
-): Changes | undefined => {
+  knowledge: Knowledge,
+  large: LargeValues
+): ReadonlyArray<unknown> | undefined => {
   if (!hasConsecutiveIds(batch, limits)) return undefined
   const list = new ChangeList(knowledge)
-  const isSimple = batch.every((request, i) => list.request(request) && Limits.check(limits, request, i) === undefined)
-  if (!isSimple || list.writesInEmptyRange()) return undefined
-  return { params: list.params(batch, limits), keys: list.keysByRequest }
+  const isSimple = batch.every((request, i) => Limits.check(limits, request, i) === undefined && list.request(request))
+  if (!isSimple || list.meetsTakes()) return undefined
+  const bases = batch.map(({ base }) => base)
+  return [
+    bytesOf(batch[0]!.id!.client),
+    arrayText(batch.map(({ id }) => id!.sequence)),
+    arrayText(batch.map(({ atMillis }) => atMillis)),
+    String(watermarkOf(batch, limits)),
+    String(bases.reduce((a, b) => Math.min(a, b))),
+    String(bases.reduce((a, b) => Math.max(a, b))),
+    ...list.params(large)
+  ]
 }
-
-/** The replies to a simple batch that has brought the store to `version`. */
-export const repliesOf = (batch: ReadonlyArray<CommitRequest>, version: Version): ReadonlyArray<Reply> =>
-  batch.map(({ writes }, i): Reply => {
-    const reply = { _tag: "Committed", version: version - batch.length + 1 + i } as const
-    const takes = writes.filter(({ _tag }) => _tag === "Take")
-    return takes.length === 0 ? reply : { ...reply, taken: takes.map(() => []) }
-  })
 
 /** Also false if the store may forget one of their outcomes at once. */
 const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): boolean => {
@@ -98,90 +91,68 @@ const watermarkOf = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits)
     batch[0]!.id!.sequence + batch.length - limits.outcomesPerClient
   )
 
-interface Counter {
-  /** Its place among the counters. */
-  readonly index: number
-  sum: number
-  lastChange: number
-}
+const isVersion = (version: number): boolean => Number.isSafeInteger(version) && version >= 0
 
 /** Collects the changes of a batch. Each method that adds to it returns whether the batch is still simple. */
 class ChangeList {
-  readonly keysByRequest: Array<Array<Key>> = []
   private readonly knowledge: Knowledge
-  private readonly cached: Version
-  /** That of the current request, if no other process has committed since `cached`. */
-  private version: Version
-  // By change, as the log has them. The server fills in the values of counters.
-  private readonly keys: Array<Uint8Array> = []
-  private readonly versions: Array<Version> = []
-  private readonly oldVersions: Array<Version> = []
-  private readonly oldValues: Array<Uint8Array | null> = []
-  private readonly newValues: Array<Uint8Array | null> = []
-  /** The change of each key that is set or deleted. Indexes count from 1, as in SQL. */
-  private readonly written = new Map<Key, number>()
-  private readonly counters = new Map<Key, Counter>()
+  /** That of the current request. Numbers and indexes count from 1, as in SQL. */
+  private number = 0
+  // By change. The server fills in the values of counters.
+  private readonly keys: Array<Key | undefined> = []
+  private readonly requests: Array<number> = []
+  private readonly values: Array<Value | undefined> = []
+  /** The keys that are set or deleted. */
+  private readonly written = new Set<Key>()
+  /** The last change of each counter. */
+  private readonly counters = new Map<Key, number>()
   private readonly additions: Array<number> = []
-  private totalAdded = 0
-  // What the server has to check: the versions of keys, and the starts and ends of ranges.
-  private readonly assumed = new Map<Key, Version>()
-  private readonly emptyRanges = new Map<Key, Key>()
+  private readonly takes = new Takes()
+  /** What the server has to check: a version, or one of `assumptions`. */
+  private readonly assumed = new Map<Key, number>()
 
   constructor(knowledge: Knowledge) {
     this.knowledge = knowledge
-    this.version = this.cached = knowledge.cache.version()
   }
 
   request({ base, ranges, reads, seal, writes }: CommitRequest): boolean {
-    const { cached } = this
-    if (seal === true || ranges.length > 0) return false
-    if (!(Number.isSafeInteger(base) && base >= 0 && base <= cached && epochOf(base) === epochOf(cached))) return false
-    this.version++
-    const changed: Array<Key> = []
-    this.keysByRequest.push(changed)
-    return reads.every((read) => this.read(read)) && writes.every((_, i) => this.write(writes, i)) && changed.length > 0
+    if (seal === true || ranges.length > 0 || !isVersion(base)) return false
+    this.number++
+    const isSimple = reads.every((read) => this.read(read)) && writes.every((_, i) => this.write(writes, i))
+    return isSimple && this.requests.at(-1) === this.number
   }
 
-  /** Whether a take may find a cell that the batch has written. */
-  writesInEmptyRange(): boolean {
-    for (const [start, end] of this.emptyRanges)
-      if (this.keysByRequest.some((keys) => keys.some((key) => start <= key && key < end))) return true
-    return false
+  /** A take that would overwrite a cell fails the call. So a key that is assumed to be present can't be a target. */
+  meetsTakes(): boolean {
+    const { assumed, takes } = this
+    const mayBeAbsent = (key: Key) => (assumed.get(key) ?? assumptions.absent) === assumptions.absent
+    return takes.overlap() || takes.meet(this.namedKeys(), mayBeAbsent)
   }
 
-  params(batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): ReadonlyArray<unknown> {
-    const { assumed, counters, emptyRanges } = this
-    const lastChanges = [...this.written.values()]
-    const assumedKeys = Array.from(assumed.keys(), bytesOf)
-    for (const [key, { lastChange }] of counters) {
-      assumedKeys.push(bytesOf(key))
-      lastChanges.push(lastChange)
-    }
-    for (const [start, end] of emptyRanges) assumedKeys.push(bytesOf(start), bytesOf(end))
-    const minBase = batch.reduce((min, { base }) => Math.min(min, base), Infinity)
+  params(large: LargeValues): ReadonlyArray<unknown> {
+    const { assumed } = this
+    const named = this.namedKeys()
     return [
-      bytesOf(batch[0]!.id!.client),
-      arrayText(batch.map(({ id }) => id!.sequence)),
-      arrayText(batch.map(({ atMillis }) => atMillis)),
-      String(watermarkOf(batch, limits)),
-      String(minBase),
-      this.keys,
-      arrayText(this.versions),
-      arrayText(this.oldVersions),
-      this.oldValues,
-      this.newValues,
-      arrayText(lastChanges),
-      assumedKeys,
-      arrayText([...assumed.values()]),
-      counters.size,
-      arrayText(this.additions)
+      named.map((key) => (key === undefined ? null : bytesOf(key))),
+      arrayText(named.map((key) => (key === undefined ? undefined : assumed.get(key)) ?? assumptions.nothing)),
+      arrayText(this.requests),
+      this.values.map((value) => (value === undefined ? null : large.store(value))),
+      arrayText(this.additions),
+      ...this.takes.params(this.knowledge.frontOf)
     ]
+  }
+
+  private namedKeys(): ReadonlyArray<Key | undefined> {
+    const named = [...this.keys]
+    for (const key of this.assumed.keys()) if (!this.isChanged(key)) named.push(key)
+    return named
   }
 
   private read({ after, key, version }: ReadCheck): boolean {
     const cell = this.knowledge.cache.cell(key)
+    const known = this.assumed.get(key) ?? (cell === "unknown" ? version : (cell?.version ?? 0))
     this.assumed.set(key, version)
-    return after === undefined && !this.isChanged(key) && cell !== "unknown" && (cell?.version ?? 0) === version
+    return after === undefined && !this.isChanged(key) && known === version && isVersion(version)
   }
 
   private write(writes: ReadonlyArray<Write>, index: number): boolean {
@@ -194,46 +165,40 @@ class ChangeList {
       case "Add":
         return this.add(write.key, write.delta)
       case "Count": {
-        // The writes that it counts come next, and say what they assume of their keys.
-        const delta = totalOf(writes, index, (key) => typeof this.knowledge.cache.cell(key) !== "object")
+        const delta = totalOf(writes, index, (key) => this.assumeAbsent(key, write))
         return delta === 0 || this.add(write.key, delta)
       }
       case "Take":
-        return this.takeNothing(write.from)
+        return this.takes.add(write, this.number, index + 1)
       default:
         return false
     }
   }
 
+  /** A key that the cache has never seen is usually new, unless it is counted for its deletion. */
+  private assumeAbsent(key: Key, { delta }: Count): boolean {
+    if (!this.assumed.has(key)) {
+      const cell = this.knowledge.cache.cell(key)
+      const isAbsent = cell === "unknown" ? delta >= 0 : cell === undefined
+      this.assumed.set(key, isAbsent ? assumptions.absent : assumptions.present)
+    }
+    return this.assumed.get(key) === assumptions.absent
+  }
+
   private put(key: Key, value: Value | undefined): boolean {
     if (this.isChanged(key)) return false
-    const cached = this.knowledge.cache.cell(key)
-    // A key that the cache has never seen is usually new, such as that of a job.
-    const before = cached === "unknown" ? undefined : cached
-    if (before === undefined ? value === undefined : before.value.size > maxOldValueBytes) return false
-    this.written.set(key, this.change(key, before, value))
-    this.assumed.set(key, before?.version ?? 0)
+    this.written.add(key)
+    this.change(key, value)
     return true
   }
 
-  /** Other processes add to the same counters all the time. So it assumes nothing of them, and the server reads them. */
   private add(key: Key, delta: number): boolean {
-    let counter = this.counters.get(key)
-    if (counter === undefined)
-      this.counters.set(key, (counter = { index: this.counters.size + 1, sum: 0, lastChange: 0 }))
-    if (this.written.has(key) || this.versions[counter.lastChange - 1] === this.version) return false
-    counter.sum += delta
-    counter.lastChange = this.change(key, undefined, undefined)
-    this.additions.push(counter.lastChange, counter.index, counter.sum)
-    this.totalAdded += Math.abs(delta)
-    return this.totalAdded < maxCounter
-  }
-
-  private takeNothing(prefix: Key): boolean {
-    if (this.emptyRanges.has(prefix)) return true
-    const end = prefixEnd(prefix)
-    this.emptyRanges.set(prefix, end)
-    return this.knowledge.frontOf(prefix) >= end
+    const previous = this.counters.get(key) ?? 0
+    if (this.written.has(key) || this.requests[previous - 1] === this.number) return false
+    const change = this.change(previous === 0 ? key : undefined, undefined)
+    this.counters.set(key, change)
+    this.additions.push(change, previous, delta)
+    return true
   }
 
   private isChanged(key: Key): boolean {
@@ -241,12 +206,9 @@ class ChangeList {
   }
 
   /** Returns the index of the new change. */
-  private change(key: Key, before: Cell | undefined, value: Value | undefined): number {
-    this.keysByRequest.at(-1)!.push(key)
-    this.versions.push(this.version)
-    this.oldVersions.push(before?.version ?? 0)
-    this.oldValues.push(before?.value.bytes ?? null)
-    this.newValues.push(value?.bytes ?? null)
-    return this.keys.push(bytesOf(key))
+  private change(key: Key | undefined, value: Value | undefined): number {
+    this.requests.push(this.number)
+    this.values.push(value)
+    return this.keys.push(key)
   }
 }

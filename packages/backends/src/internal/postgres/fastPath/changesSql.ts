@@ -1,67 +1,128 @@
 /**
- * The SQL function that stores the changes of a simple batch, which the process has worked out (`Changes.ts`). It only
- * checks what the process has assumed. If that does not hold, it writes nothing and returns no version.
+ * The SQL function that stores a simple batch (`Changes.ts`) with a few statements, however many cells it has. If a request
+ * would not be committed at a version of its own, the function writes nothing and returns no version.
  */
-import { field, settingFields } from "../commitCodec.ts"
-import { appendToLog } from "../logSql.ts"
-import { commitSettings } from "../openSql.ts"
-import { loadMissedKeys } from "../readSql.ts"
-import { counterValue, isNoCounter, loadCells, readCounter } from "../writesSql.ts"
-import { additionFields, changeParameters, maxCounter } from "./Changes.ts"
+import { maxTakenBytes } from "@weft/domain/core/commits/Limits"
+import { commitParameters, commitResults, declared, field, settingFields } from "../commitCodec.ts"
+import { resolveTakenValues, sizeOf } from "../largeValues.ts"
+import { appendToLog, logVariables } from "../logSql.ts"
+import { commitSettings, epochShift } from "../openSql.ts"
+import { firstPossibleKey, loadMissedKeys } from "../readSql.ts"
+import { counterValue, isNoCounter, readCounter } from "../writesSql.ts"
+import { additionFields, assumptions, changeParameters } from "./Changes.ts"
+import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
 
 const setting = field("settings", "1", settingFields)
 const addition = field("additions", "addition_at", additionFields)
+const rangeKey = field("range_keys", `r * ${rangeKeyFields.length} + 1`, rangeKeyFields)
+const rangeNumber = field("range_numbers", `r * ${rangeNumberFields.length} + 1`, rangeNumberFields)
+const take = field("takes", `(c.take - 1) * ${takeFields.length} + 1`, takeFields)
 
-/** `assumed_keys` has a key for each of `assumed_versions`, then the counters, then the start and end of each range. */
-const lastChecked = "cardinality(assumed_versions)"
-const lastCounter = `${lastChecked} + counter_count`
+/** In `cell_rows`: a later change of the batch replaces this one. No row has this address. */
+const replaced = "'(0,0)'::tid"
 
-/** The commits that the process has missed must have left its ranges empty. Its changes then come after them. */
-const checkMissed = (schema: string): string => `
-  if cached <> head.version then
-    if cached not between head.epoch_start and head.version then
-      return;
-    end if;${loadMissedKeys(schema)}
-    for range_at in ${lastCounter} + 1 .. cardinality(assumed_keys) by 2 loop
-      if all_missed_keys is null
-        or exists (select from unnest(all_missed_keys) k where k >= assumed_keys[range_at] and k < assumed_keys[range_at + 1])
-      then
-        return;
-      end if;
-    end loop;
-    change_versions := array(select v + head.version - cached from unnest(change_versions) v);
-  end if;`
-
-/** The missed keys would tell this without a lookup. But after a restore that nobody has noticed, only the cells do. */
-const checkVersions = (schema: string): string => `
-  if exists (
-    select from generate_series(1, ${lastChecked}) i
-    where assumed_versions[i] <> coalesce((select version from ${schema}.cells where store = head.id and key = assumed_keys[i]), 0)
-  ) then
+const checkBases = `
+  if max_base > head.version or min_base >> ${epochShift} <> head.version >> ${epochShift} then
     return;
   end if;`
 
-/** Fills in the changes of counters. `commit_batch` decides about a sum that may be refused. */
-const addToCounters = (schema: string): string => `
-  if counter_count > 0 then${loadCells(schema, `unnest(assumed_keys[${lastChecked} + 1 : ${lastCounter}]) k(key)`, "cell")}
-    for slot in 1 .. cardinality(cell_versions) loop
-      if ${isNoCounter} then
-        return;
-      end if;${readCounter}
-      if abs(counter) >= ${maxCounter} then
-        return;
-      end if;
-      counters[slot] := counter;
-    end loop;
-    for addition_at in 1 .. cardinality(additions) by ${additionFields.length} loop
-      change := ${addition.change};
-      slot := ${addition.counter};
-      old_versions[change] := cell_versions[slot];
-      old_values[change] := cell_values[slot];
-      cell_versions[slot] := change_versions[change];
-      cell_values[slot] := ${counterValue(`counters[slot] + ${addition.sum}`)};
-      new_values[change] := cell_values[slot];
-    end loop;
+/** Checks what the process has assumed, and loads the cell before each change. */
+const loadCells = (schema: string): string => `
+  select array_agg(coalesce(c.version, 0)) filter (where k.request > 0), array_agg(c.value) filter (where k.request > 0),
+    array_agg(c.ctid) filter (where k.request > 0), array_agg(head.version + k.request) filter (where k.request > 0),
+    bool_and(case k.assumed
+      when ${assumptions.nothing} then true when ${assumptions.present} then c.version is not null
+      else k.assumed = coalesce(c.version, 0) end),
+    count(*) filter (where k.request > 0 and c.version is null and k.value is null)
+  into old_versions, old_values, cell_rows, change_versions, is_simple, empty_changes
+  from (
+    select unnest(named_keys) as key, unnest(assumed_versions) as assumed, unnest(change_requests) as request,
+      unnest(new_values) as value
+  ) k left join lateral (select version, value, ctid from ${schema}.cells where store = head.id and key = k.key limit 1) c on true;
+  if not is_simple then
+    return;
+  end if;
+  change_keys := named_keys[: cardinality(change_requests)];`
+
+/** Fills in the changes of counters. `commit_batch` refuses a sum that is none, or too large. */
+const addToCounters = `
+  for addition_at in 1 .. cardinality(additions) by ${additionFields.length} loop
+    change := ${addition.change};
+    previous := ${addition.previous};
+    if old_values[change] is null then
+      empty_changes := empty_changes - 1;
+    end if;
+    if previous > 0 then
+      counter := counters[previous];
+      change_keys[change] := change_keys[previous];
+      old_versions[change] := change_versions[previous];
+      old_values[change] := new_values[previous];
+      cell_rows[change] := cell_rows[previous];
+      cell_rows[previous] := ${replaced};
+    elsif ${isNoCounter("old_values[change]")} then
+      return;
+    else${readCounter("old_values[change]")}
+    end if;
+    counters[change] := counter + ${addition.delta};
+    if abs(counters[change]) > ${Number.MAX_SAFE_INTEGER} then
+      return;
+    end if;
+    new_values[change] := ${counterValue("counters[change]")};
+  end loop;`
+
+/** The cells that the takes find, in the order of the takes. */
+const takenCells = (schema: string): string => `
+      select c.key, c.version, c.value, c.ctid, ${take.request} as request, ${take.write} as write,
+        ${rangeKey.to} || substr(c.key, length(${rangeKey.start}) + 1) || take_suffixes[c.take] as target
+      from generate_series(0, cardinality(range_keys) / ${rangeKeyFields.length} - 1) r, lateral (
+        select f.*, width_bucket(${rangeNumber.offset} + row_number() over (order by f.key rows unbounded preceding), take_positions) as take
+        from (
+          select key, version, value, ctid from ${schema}.cells
+          where store = head.id and key < ${rangeKey.end}
+            and key >= ${firstPossibleKey(schema, rangeKey.start, rangeKey.front, rangeNumber.frontVersion)}
+          order by key limit ${rangeNumber.limit}
+        ) f
+      ) c order by c.take, c.key`
+
+/**
+ * Adds the changes of the takes. `commit_batch` deals with a take that overwrites a cell, or may reach a limit. An `exists`
+ * for the targets could get a plan that reads the whole store.
+ */
+const takeCells = (schema: string): string => `
+  if cardinality(takes) > 0 and empty_at <> head.version then
+    select array_agg(t.request), array_agg(t.write), array_agg(coalesce(t.target, t.key)), array_agg(t.value),
+      change_keys || array_agg(t.key) || array_agg(t.target) filter (where t.target is not null),
+      change_versions || array_agg(head.version + t.request) || array_agg(head.version + t.request) filter (where t.target is not null),
+      old_versions || array_agg(t.version) || array_agg(0::bigint) filter (where t.target is not null),
+      old_values || array_agg(t.value) || array_agg(null::bytea) filter (where t.target is not null),
+      new_values || array_agg(null::bytea) || array_agg(t.value) filter (where t.target is not null),
+      cell_rows || array_agg(t.ctid) || array_agg(null::tid) filter (where t.target is not null),
+      max(length(coalesce(t.target, t.key))) <= ${setting.keyBytes}
+        and sum(length(coalesce(t.target, t.key)) + ${sizeOf("t.value")}) <= ${maxTakenBytes}
+        and count((select 1 from ${schema}.cells where store = head.id and key = t.target)) = 0
+    into taken_requests, taken_writes, taken_keys, taken_values,
+      change_keys, change_versions, old_versions, old_values, new_values, cell_rows, is_simple
+    from (${takenCells(schema)}
+    ) t;
+    if taken_keys is not null and not is_simple then
+      return;
+    end if;
+  end if;`
+
+/** The log has the changes in the order of their commits, and no deletion of an absent key. */
+const sortChanges = `
+  if empty_changes > 0 or (taken_keys is not null and cardinality(commit_sequences) > 1) then
+    select array_agg(c.key), array_agg(c.version), array_agg(c.old_version), array_agg(c.old_value), array_agg(c.new_value),
+      array_agg(c.address), count(distinct c.version) = cardinality(commit_sequences)
+    into change_keys, change_versions, old_versions, old_values, new_values, cell_rows, is_simple
+    from (
+      select * from unnest(change_keys, change_versions, old_versions, old_values, new_values, cell_rows)
+        u(key, version, old_version, old_value, new_value, address)
+      where u.old_version > 0 or u.new_value is not null order by u.version
+    ) c;
+    if not is_simple then
+      return;
+    end if;
   end if;`
 
 /**
@@ -91,49 +152,49 @@ const saveClient = (schema: string): string => `
     return;
   end if;`
 
-/** A counter that the batch has changed twice has an old version, but may have no row. */
 const saveChanges = (schema: string): string => `
   if array_position(new_values, null) is not null then
     delete from ${schema}.cells where ctid = any (array(
-      select (select ctid from ${schema}.cells where store = head.id and key = change_keys[c])
-      from unnest(last_changes) c where new_values[c] is null
+      select c.address from (select unnest(cell_rows) as address, unnest(new_values) as value) c where c.value is null
     ));
   end if;
   if 0 < any (old_versions) then
-    insert into ${schema}.cells
-    select head.id, change_keys[c], change_versions[c], new_values[c] from unnest(last_changes) c
-    where old_versions[c] > 0 and new_values[c] is not null
-    on conflict (store, key) do update set version = excluded.version, value = excluded.value;
+    update ${schema}.cells t set version = c.version, value = c.value
+    from (select unnest(cell_rows) as address, unnest(change_versions) as version, unnest(new_values) as value) c
+    where c.value is not null and c.address <> ${replaced} and t.ctid = c.address;
   end if;
   if 0 = any (old_versions) then
     insert into ${schema}.cells
-    select head.id, change_keys[c], change_versions[c], new_values[c] from unnest(last_changes) c where old_versions[c] = 0;
+    select head.id, c.key, c.version, c.value from (
+      select unnest(cell_rows) as address, unnest(change_keys) as key, unnest(change_versions) as version, unnest(new_values) as value
+    ) c where c.address is null;
   end if;
   commit_clients := array_fill(client_name, array[cardinality(commit_sequences)]);`
 
 export const changesSql = (schema: string): string => `
--- Stores changes that a process has worked out at the version "cached", if what it has assumed still holds. Otherwise it
--- returns no version, and the process calls commit_batch. The "change", "old" and "new" arrays are those of the log.
+-- Stores a batch whose requests don't depend on each other, and returns no "replies". If one of them would not be committed
+-- at a version of its own, it writes nothing and returns no version. The process then calls commit_batch.
 create or replace function ${schema}.commit_changes(
-  namespace text, seen bigint, cached bigint, cached_channels bytea[], settings bigint[],
-  ${changeParameters.map(([name, type]) => `${name} ${type}`).join(",\n  ")},
-  out store_version float8, out missed_keys bytea[], out missed_versions float8[]
+  ${declared([...commitParameters, ...changeParameters], commitResults)}
 ) language plpgsql ${commitSettings} as $$
 declare
-  all_missed_keys bytea[];
   head ${schema}.heads := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
   current_version bigint;
+  is_simple boolean;
+  -- The row for the log. "new_values" is an argument, and "change_keys" and "change_versions" are results.
   commit_clients bytea[];
-  log_bytes bigint;
-  -- By slot, as in commit_batch: the cells of the counters, and their numbers before the batch.
-  cell_versions bigint[];
-  cell_values bytea[];
+  old_versions bigint[];
+  old_values bytea[];${logVariables}
+  -- By change: where the table has the cell, and the number that a counter gets.
   cell_rows tid[];
   counters bigint[];
+  -- How many changes have a value neither before nor after them.
+  empty_changes int;
   counter bigint;
-  slot int;
   change int;
-begin${checkMissed(schema)}${checkVersions(schema)}${addToCounters(schema)}${saveClient(schema)}${saveChanges(schema)}${appendToLog(schema)}
+  previous int;
+begin${checkBases}${loadCells(schema)}${addToCounters}${takeCells(schema)}${sortChanges}${saveClient(schema)}
+  ${loadMissedKeys(schema)}${saveChanges(schema)}${appendToLog(schema, "new_values")}${resolveTakenValues(schema)}
   store_version := current_version;
 end $$;
 `

@@ -1,5 +1,5 @@
 /** The SQL function that commits one request as the last statement of a user's transaction. */
-import { replyKinds } from "../commitCodec.ts"
+import { batchParameters, commitParameters, commitResults, declared, replyKinds } from "../commitCodec.ts"
 import { changeParameters } from "../fastPath/Changes.ts"
 
 /** The SQLSTATEs that it raises. The detail of `notAccepted` is a `NotAccepted` as JSON. */
@@ -15,17 +15,16 @@ export interface NotAccepted {
 /** Tells a database from all others, also from its copies. It changes when the server restarts. */
 export const databaseIdSql = `current_database() || '@' || extract(epoch from pg_postmaster_start_time())`
 
+const fastParameters = changeParameters.map(([name, type]) => [`fast_${name}`, type] as const)
+
+const names = (...columns: ReadonlyArray<readonly [string, string]>): string => columns.map(([name]) => name).join(", ")
+
 export const commitWithSql = (schema: string): string => `
 -- Like commit_batch for one request, but it aborts the transaction unless the request is accepted. COMMIT follows in the
 -- same message, so the lock of the store is never held while the server waits for a client.
 -- The "fast" arguments are those of commit_changes, or null. If that commits the request, the result has no replies.
 create or replace function ${schema}.commit_with_sql(
-  namespace text, seen bigint, cached bigint, cached_channels bytea[], settings bigint[], keys bytea[], blobs bytea[], program bigint[], times float8[],
-  ${changeParameters.map(([name, type]) => `fast_${name} ${type}`).join(",\n  ")},
-  database_id text,
-  out store_version float8, out lowest_base float8, out replies float8[],
-  out missed_keys bytea[], out missed_versions float8[], out change_keys bytea[], out change_versions float8[],
-  out taken_requests int[], out taken_writes int[], out taken_keys bytea[], out taken_values bytea[]
+  ${declared([...commitParameters, ...batchParameters, ...fastParameters, ["database_id", "text"]], commitResults)}
 ) language plpgsql as $$
 begin
   if database_id <> ${databaseIdSql} then
@@ -34,16 +33,14 @@ begin
   -- The user's deferred checks may be slow, or wait for other transactions. They must not hold the lock meanwhile.
   set constraints all immediate;
   if fast_client_name is not null then
-    select * into store_version, missed_keys, missed_versions from ${schema}.commit_changes(
-      namespace, seen, cached, cached_channels, settings, ${changeParameters.map(([name]) => `fast_${name}`).join(", ")}
-    );
+    select * into ${names(...commitResults)}
+    from ${schema}.commit_changes(${names(...commitParameters, ...fastParameters)});
     if store_version is not null then
       return;
     end if;
   end if;
-  select * into store_version, lowest_base, replies, missed_keys, missed_versions, change_keys, change_versions,
-    taken_requests, taken_writes, taken_keys, taken_values
-  from ${schema}.commit_batch(namespace, seen, cached, cached_channels, settings, keys, blobs, program, times);
+  select * into ${names(...commitResults)}
+  from ${schema}.commit_batch(${names(...commitParameters, ...batchParameters)});
   if replies[1] <> ${replyKinds.committed} then
     raise 'The store of Weft has not accepted this transaction, usually because of a conflict' using
       errcode = '${withSqlStates.notAccepted}',

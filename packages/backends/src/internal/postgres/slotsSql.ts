@@ -1,0 +1,124 @@
+/**
+ * The part of `commit_batch` (`commitSql.ts`) that keeps the cells of a batch in arrays.
+ *
+ * A statement that touches a table costs as much as a hundred that don't. So the function loads the cells that the batch
+ * names, works on these, and saves them at the end. The index of a key in the arrays is its *slot*. The arrays have no order,
+ * and a search of them for each range would make a batch quadratic. So the function saves them early instead, and then asks
+ * the table for the range.
+ */
+
+/** The function looks at so many unsaved writes to find out that none is in a range. It saves a larger number. */
+const maxUnsavedWrites = 32
+
+export const slotVariables = `
+  -- By slot, beside "keys": the cells as the requests so far have left them. An absent one has 0 and null.
+  cell_versions bigint[];
+  cell_values bytea[];
+  -- Where the table has each cell. Null if it has none, or if the cell was saved. No other transaction moves a row meanwhile.
+  cell_rows tid[];
+  slot int;
+  -- By write of the batch: its slot, and the value before it. By slot: its last write.
+  written_count int := 0;
+  written_slots int[];
+  overwritten bytea[];
+  last_writes int[];
+  -- The first write of the current request, and the last write that the table has.
+  first_write int := 1;
+  saved_count int := 0;
+  must_save boolean;
+  deleted_slots int[];
+  updated_slots int[];
+  inserted_slots int[];
+  -- A hash table of the first "hashed_count" keys: the first slot of each bucket, and by slot the next one.
+  new_key bytea;
+  hashed_count int := 0;
+  bucket int;
+  buckets int[];
+  next_in_bucket int[];
+  -- Cells that have no slot yet.
+  loaded_keys bytea[];
+  loaded_versions bigint[];
+  loaded_values bytea[];
+  loaded_rows tid[];`
+
+/** Loads the cell of each key `k.key` of a query, into the arrays whose names begin with `into`. */
+export const loadCells = (schema: string, wanted: string, into: "cell" | "loaded"): string => `
+  select array_agg(coalesce(c.version, 0)), array_agg(c.value), array_agg(c.ctid)
+  into ${into}_versions, ${into}_values, ${into}_rows
+  from ${wanted}
+  left join lateral (select version, value, ctid from ${schema}.cells where store = head.id and key = k.key limit 1) c on true;`
+
+/** Writes a value, or null, to a slot. */
+export const put = (slot: string, value: string): string => `
+            written_count := written_count + 1;
+            written_slots[written_count] := ${slot};
+            overwritten[written_count] := cell_values[${slot}];
+            last_writes[${slot}] := written_count;
+            cell_values[${slot}] := ${value};`
+
+const bucketOf = (key: string): string => `hashtext(encode(${key}, 'hex')) & 4095`
+
+/** Sets `slot` to that of `new_key`, or to null. A search of all keys would make a request of many appends quadratic. */
+export const findSlot = `
+            while hashed_count < cardinality(keys) loop
+              hashed_count := hashed_count + 1;
+              bucket := ${bucketOf("keys[hashed_count]")};
+              next_in_bucket[hashed_count] := buckets[bucket];
+              buckets[bucket] := hashed_count;
+            end loop;
+            slot := buckets[${bucketOf("new_key")}];
+            while keys[slot] <> new_key loop
+              slot := next_in_bucket[slot];
+            end loop;`
+
+/** Sets `slot` to a further one for `new_key`, whose cell is absent. */
+export const addSlot = (version = "0"): string => `
+              keys := array_append(keys, new_key);
+              slot := cardinality(keys);
+              cell_versions[slot] := ${version};`
+
+/** Sets `slot` to that of `new_key`. If the key has none yet, its cell is the one that was loaded as number `n`. */
+export const slotOfLoaded = `${findSlot}
+            if slot is null then${addSlot("loaded_versions[n]")}
+              cell_values[slot] := loaded_values[n];
+              cell_rows[slot] := loaded_rows[n];
+            end if;`
+
+/** A cell that the current request has written gets its version only when that request is committed. */
+const savedVersion = "case when last_writes[s] >= first_write then current_version + 1 else cell_versions[s] end"
+
+/** Saves the last write of each slot. A row that was loaded needs no second search of the index. */
+export const saveCells = (schema: string): string => `
+    select array_agg(s) filter (where cell_values[s] is null),
+      array_agg(s) filter (where cell_values[s] is not null and cell_rows[s] is not null),
+      array_agg(s) filter (where cell_values[s] is not null and cell_rows[s] is null)
+    into deleted_slots, updated_slots, inserted_slots
+    from (select w, written_slots[w] as s from generate_series(saved_count + 1, written_count) w) u where last_writes[s] = w;
+    if deleted_slots is not null then
+      delete from ${schema}.cells where ctid = any (array(
+        select coalesce(cell_rows[s], (select ctid from ${schema}.cells where store = head.id and key = keys[s]))
+        from unnest(deleted_slots) s
+      ));
+    end if;
+    if updated_slots is not null then
+      update ${schema}.cells t set version = ${savedVersion}, value = cell_values[s]
+      from unnest(updated_slots) s where t.ctid = cell_rows[s];
+    end if;
+    if inserted_slots is not null then
+      insert into ${schema}.cells select head.id, keys[s], ${savedVersion}, cell_values[s] from unnest(inserted_slots) s
+      on conflict (store, key) do update set version = excluded.version, value = excluded.value;
+    end if;`
+
+/** Makes sure that the table has all writes so far from the key `first` up to `end_key`. */
+export const saveCellsFrom = (schema: string, first: string): string => `
+          must_save := written_count - saved_count > ${maxUnsavedWrites};
+          for w in saved_count + 1 .. written_count loop
+            exit when must_save;
+            must_save := keys[written_slots[w]] >= ${first} and keys[written_slots[w]] < end_key;
+          end loop;
+          if must_save then${saveCells(schema)}
+            for w in saved_count + 1 .. written_count loop
+              cell_rows[written_slots[w]] := null;
+            end loop;
+            saved_count := written_count;
+          end if;`

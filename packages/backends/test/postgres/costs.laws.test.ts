@@ -1,0 +1,147 @@
+/** What jobs cost a PostgreSQL server, in bytes of WAL, statements and rows, and what becomes of large values. */
+import { createHash } from "node:crypto"
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer, Schedule, Schema, Stream } from "effect"
+import { DJobs, Store } from "@weft/domain"
+import type { Write } from "@weft/domain/core/commits/Commit"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { textOf, value } from "../file/support.ts"
+import { onPostgres, withPostgres } from "../services/onPostgres.ts"
+import { apart, ask, open, serverOf } from "./operations/support.ts"
+
+/** Text that can't be compressed. */
+const noise = (seed: number, length: number): string =>
+  createHash("shake256", { outputLength: length }).update(`${seed}`).digest("base64").slice(0, length)
+
+const statistics = { shared_preload_libraries: "pg_stat_statements", "pg_stat_statements.track": "all" }
+
+/** A server, and a function that sums up the statements that an effect has caused, also those within functions. */
+const counting = Effect.gen(function* () {
+  // After a checkpoint, the first change of each page would write all of it.
+  const server = yield* serverOf({ ...statistics, autovacuum: "off", full_page_writes: "off" })
+  yield* ask(server, "create extension pg_stat_statements")
+  const costOf = Effect.fnUntraced(function* <E, R>(effect: Effect.Effect<unknown, E, R>) {
+    yield* ask(server, "select pg_stat_statements_reset()")
+    yield* effect
+    const [sums] = yield* ask<Record<"walBytes" | "pages" | "statements" | "fast" | "slow", number>>(
+      server,
+      `select sum(wal_bytes) filter (where toplevel)::int as "walBytes", sum(calls) filter (where not toplevel)::int as statements,
+         sum(shared_blks_hit + shared_blks_read) filter (where toplevel)::int as pages,
+         coalesce(sum(calls) filter (where query like '%commit_changes(%'), 0)::int as fast,
+         coalesce(sum(calls) filter (where query like '%commit_batch(%'), 0)::int as slow
+       from pg_stat_statements where userid = 'weft'::regrole`
+    )
+    return sums!
+  })
+  return { server, costOf }
+})
+
+const mails = DJobs.make("mails", { value: Schema.String })
+
+const runAll = Effect.scoped(
+  Effect.andThen(
+    Effect.forkScoped(mails.worker(() => Effect.void, { concurrency: 32 })),
+    Effect.repeat(mails.counts, { until: (it) => it.waiting + it.active === 0, schedule: Schedule.spaced(200) })
+  )
+)
+
+withPostgres("what PostgreSQL does for Weft", () => {
+  it.live("a job writes its value about once, and its round is a few statements on the fast path", () =>
+    Effect.gen(function* () {
+      const { costOf, server } = yield* counting
+      const count = 640
+      // pg-boss writes 1.7 kB for a job of 100 bytes, and 5.9 kB for one of 1.5 kB.
+      for (const [bytes, maxWalBytes] of [
+        [100, 2800],
+        [1500, 5500]
+      ] as const) {
+        const store = yield* Layer.build(
+          Store.layer(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })))
+        )
+        const jobs = Array.from({ length: count }, (_, i) => ({ value: noise(i, bytes) }))
+        const added = yield* costOf(Effect.provide(mails.addMany(jobs), store))
+        const run = yield* costOf(Effect.provide(runAll, store))
+        assert.isBelow((added.walBytes + run.walBytes) / count, maxWalBytes)
+        assert.isAtLeast(run.fast, count / 32 - 2)
+      }
+    })
+  )
+
+  it.live("a round of 200 cells is a few statements, and the pages of a take don't grow with its batch", () =>
+    Effect.gen(function* () {
+      const { costOf, server } = yield* counting
+      const client = yield* open(server.url, { maxConnections: 1 })
+      const base = yield* client.version
+      const costOfBatch = (batch: ReadonlyArray<ReadonlyArray<Write>>) =>
+        costOf(client.store.commit(batch.map((writes) => client.request(base, writes))))
+      const keys = (prefix: string, count: number) => Array.from({ length: count }, (_, i) => `${prefix}${10_000 + i}`)
+      const take = (limit: number, suffix = "!"): Write => ({ _tag: "Take", from: "w", to: "a", suffix, limit })
+      yield* costOfBatch([keys("w", 2000).map((key) => ({ _tag: "Set", key, value: value("job") }))])
+      yield* costOfBatch([[take(200, "?")]])
+      const deletions = keys("a", 200).map((key): Write => ({ _tag: "Delete", key: `${key}?` }))
+      const round = yield* costOfBatch([[...deletions, { _tag: "Add", key: "done", delta: 200 }, take(200)]])
+      assert.deepInclude(round, { fast: 1, slow: 0 })
+      // Two more if it trims the log.
+      assert.isAtMost(round.statements, 9 + 2)
+
+      const pagesOfTakes = (count: number) =>
+        Effect.map(costOfBatch(Array.from({ length: count }, () => [take(1)])), ({ pages }) => pages / count)
+      assert.isBelow(yield* pagesOfTakes(1000), 1.5 * (yield* pagesOfTakes(100)))
+    })
+  )
+})
+
+onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
+  const setUp = Effect.gen(function* () {
+    const { schema } = fresh()
+    const client = yield* open(url(), { schema, limits: { recentCommits: 4 } })
+    const stored = Effect.map(
+      ask(server(), `select from ${schema}.cells where length(value) > 1000`),
+      ({ length }) => length
+    )
+    return { client, schema, stored }
+  })
+
+  it.live("stay as long as a cell or the log has them, also when they move", () =>
+    Effect.gen(function* () {
+      const { client, stored } = yield* setUp
+      const from = yield* client.version
+      yield* client.set("a1", noise(1, 1000))
+      yield* client.commit({ _tag: "Take", from: "a", to: "b", suffix: "", limit: 1 })
+      yield* client.set("b1", noise(2, 1000))
+      assert.strictEqual(yield* stored, 2)
+      const commits = yield* Stream.runCollect(Stream.take(client.store.changes({ from, values: true }), 3))
+      const changes = commits.flatMap((each) => (each._tag === "Commit" ? each.changes : []))
+      const [first, second] = [noise(1, 1000), noise(2, 1000)]
+      assert.deepStrictEqual(
+        changes.flatMap(({ after, before }) => [textOf(before?.value), textOf(after?.value)]),
+        [undefined, first, first, undefined, undefined, first, first, second]
+      )
+      yield* Effect.replicateEffect(client.set("other", "1"), 6)
+      assert.strictEqual(yield* stored, 1)
+    })
+  )
+
+  it.live("go with an epoch, with an emptied log, and with their store", () =>
+    Effect.gen(function* () {
+      const { client, schema, stored } = yield* setUp
+      const overwrite = Effect.forEach([1, 2], (seed) => client.set("a", noise(seed, 1000)))
+      yield* Effect.andThen(overwrite, client.store.raiseEpoch!(yield* client.version))
+      assert.strictEqual(yield* stored, 1)
+      yield* Effect.all([overwrite, ask(server(), `truncate ${schema}.log`), client.version])
+      assert.deepStrictEqual([yield* stored, yield* client.get("a")], [1, noise(2, 1000)])
+      yield* ask(server(), `select ${schema}.drop_store('default')`)
+      assert.strictEqual(yield* stored, 0)
+    })
+  )
+
+  it.live("one whose row is gone is reported as corrupt", () =>
+    Effect.gen(function* () {
+      const { client, schema } = yield* setUp
+      yield* client.set("a", noise(1, 1000))
+      yield* ask(server(), `delete from ${schema}.cells where length(value) > 1000`)
+      const other = yield* open(url(), { schema })
+      assert.strictEqual((yield* Effect.flip(other.get("a"))).reason._tag, "Corrupt")
+    })
+  )
+})
