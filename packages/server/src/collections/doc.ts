@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { Change } from "@weft/domain/Changes"
@@ -15,6 +16,7 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { KnownFields, knownField } from "./KnownFields.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 type Path = ReadonlyArray<string>
@@ -31,13 +33,25 @@ const part = { value: Schema.optionalKey(Schema.Json) }
 /** Converts the parts of a document to JSON and back. */
 class PartCodec {
   readonly #root: DocNode
+  readonly #fields = new WeakMap<DocNode, KnownFields>()
 
   constructor(schema: Schema.Constraint) {
     this.#root = new DocNode(schema.ast)
   }
 
+  #node(keys: Path): DocNode | undefined {
+    return keys.reduce<DocNode | undefined>((above, key) => above?.child(key), this.#root)
+  }
+
+  /** The fields of a part that the document has. */
+  fieldsOf(keys: Path): KnownFields {
+    const node = this.#node(keys)!
+    if (!this.#fields.has(node)) this.#fields.set(node, new KnownFields(node.schema))
+    return this.#fields.get(node)!
+  }
+
   #codec(keys: Path): Schema.Codec<unknown, Schema.Json, any, any> | undefined {
-    const node = keys.reduce<DocNode | undefined>((above, key) => above?.child(key), this.#root)
+    const node = this.#node(keys)
     return node && JsonCodec.of(node.schema)
   }
 
@@ -97,7 +111,7 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
     // Writes only if the part is still as it was read.
     replace: rpc(
       "write",
-      { ...path, ...part, before: Schema.Struct(part) },
+      { ...path, ...part, before: Schema.Struct(part), ...knownField },
       Schema.Boolean,
       ({ before, ...p }) =>
         withPart(p, (doc, value) =>
@@ -105,7 +119,12 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
             Effect.flatMap(parts.toJson(p.path, now), (json) =>
               Equal.equals(json, before)
                 ? Effect.as(
-                    doc.update(() => value),
+                    parts.fieldsOf(p.path).guard(
+                      h.name,
+                      p,
+                      () => Effect.succeed(Option.fromUndefinedOr(now)),
+                      doc.update(() => value)
+                    ),
                     true
                   )
                 : Effect.succeed(false)
@@ -151,7 +170,7 @@ const docHandle = (caller: Caller<DocTable>, local: AnyDoc, parts: PartCodec): D
         Effect.gen(function* () {
           const before = yield* get
           const next = yield* sent(f(yield* parts.fromJson(keys, before)))
-          return yield* ifWritten(send("replace", { ...next, before }), undefined)
+          return yield* ifWritten(send("replace", { ...next, before, known: parts.fieldsOf(keys).paths }), undefined)
         })
       ),
     changes: (options) =>

@@ -6,14 +6,22 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { KnownFields, knownField } from "./KnownFields.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const at = { index: Schema.Int }
   const many = { values: Schema.Array(value) }
+  const fields = new KnownFields(value)
   const bound = omittable(Schema.Int)
   return {
     get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index)),
-    set: rpc("write", { ...at, value }, Schema.Option(value), (p) => h.set(p.index, p.value)),
+    set: rpc(
+      "write",
+      { ...at, value, ...knownField },
+      Schema.Option(value),
+      (p) => fields.guard(h.name, p, () => h.get(p.index), h.set(p.index, p.value)),
+      { runs: "transaction" }
+    ),
     appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values)),
     prependAll: rpc("write", many, Schema.Void, (p) => h.prependAll(p.values)),
     insert: rpc("write", { ...at, value }, Schema.Boolean, (p) => h.insert(p.index, p.value)),
@@ -30,7 +38,10 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
 
 type ListTable<A> = ReturnType<typeof listTable<A>>
 
-const listHandle = <A>({ listen, name, send }: Caller<ListTable<A>>): DList<A, Remote> => {
+const listHandle = <A>(
+  { listen, name, send }: Caller<ListTable<A>>,
+  { paths: known }: KnownFields
+): DList<A, Remote> => {
   const appendAll = (values: Iterable<A>) => send("appendAll", { values: Array.from(values) })
   const prependAll = (values: Iterable<A>) => send("prependAll", { values: Array.from(values) })
   const remove = (index: number) => send("remove", { index })
@@ -38,7 +49,7 @@ const listHandle = <A>({ listen, name, send }: Caller<ListTable<A>>): DList<A, R
   return {
     name,
     get: (index) => send("get", { index }),
-    set: (index, value) => send("set", { index, value }),
+    set: (index, value) => send("set", { index, value, known }),
     append: (value) => appendAll([value]),
     appendAll,
     prepend: (value) => prependAll([value]),
@@ -64,5 +75,5 @@ export interface ListKind extends KindTypes {
 
 export const listKind = collectionKind<ListKind>(["DList"], (handle, { value }) => ({
   table: listTable(handle, wire(value!)),
-  client: listHandle
+  client: (caller) => listHandle(caller, new KnownFields(value!))
 }))

@@ -20,6 +20,7 @@ import {
 import { changesFeed, withoutStart } from "./changes.ts"
 import * as Fields from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { KnownFields, knownField } from "./KnownFields.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 /** The Schemas of what a map or an index returns for a range. */
@@ -42,37 +43,49 @@ const pageOf = <K>({ cursor, range }: { readonly range?: Range<K>; readonly curs
   cursor
 })
 
-const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
-  const { entry, page, results } = listsOf(k, v)
-  const range = { range: Schema.optionalKey(rangeOf(k)) }
-  const at = { key: k, value: v, ...timeToLive }
+/** The operations that change an entry whose value the client has seen, or gets. */
+const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
+  const update = { key: k, value: v, ...timeToLive, ...knownField }
+  const fields = new KnownFields(v)
+  const guarded = <A>(
+    p: { readonly key: K; readonly known?: ReadonlyArray<string> },
+    write: Effect.Effect<A, StoreError, any>
+  ) => fields.guard(h.name, p, () => h.get(p.key), write)
   const isAt = (key: K, version: number) =>
     Effect.map(
       h.getVersioned(key),
       Option.exists((found) => found.version === version)
     )
   return {
-    get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key)),
-    getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (p) => h.getMany(p.keys)),
-    has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key)),
-    getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Fields.Version })), (p) =>
-      h.getVersioned(p.key)
+    getAndSet: rpc(
+      "write",
+      update,
+      Schema.Option(v),
+      (p) => guarded(p, h.getAndSet(p.key, p.value, Fields.optionsOf(p))),
+      { runs: "transaction" }
     ),
-    set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, Fields.optionsOf(p))),
-    getAndSet: rpc("write", at, Schema.Option(v), (p) => h.getAndSet(p.key, p.value, Fields.optionsOf(p))),
-    setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (p) =>
-      h.setMany(p.entries, Fields.optionsOf(p))
-    ),
-    getOrSet: rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, Fields.optionsOf(p))),
-    compareAndSet: rpc("write", { ...at, expected: Fields.Expected }, Schema.Boolean, (p) =>
-      h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
+    compareAndSet: rpc(
+      "write",
+      { ...update, expected: Fields.Expected },
+      Schema.Boolean,
+      (p) => {
+        const write = h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
+        return p.expected === "empty" ? write : guarded(p, write)
+      },
+      { runs: "transaction" }
     ),
     /** Replaces the value if it is at `version`. Keeps its expiry time, unless there is a time to live. */
     replace: rpc(
       "write",
-      { ...at, version: Fields.Version },
+      { ...update, version: Fields.Version },
       Schema.Boolean,
-      (p) => Fields.onlyIf(isAt(p.key, p.version), () => h.modify(p.key, () => p.value, Fields.optionsOf(p))),
+      (p) =>
+        Fields.onlyIf(isAt(p.key, p.version), () =>
+          guarded(
+            p,
+            h.modify(p.key, () => p.value, Fields.optionsOf(p))
+          )
+        ),
       { runs: "transaction" }
     ),
     compareAndRemove: rpc(
@@ -81,7 +94,27 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
       Schema.Boolean,
       (p) => Fields.onlyIf(isAt(p.key, p.version), () => h.remove(p.key)),
       { runs: "transaction" }
+    )
+  }
+}
+
+const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
+  const { entry, page, results } = listsOf(k, v)
+  const range = { range: Schema.optionalKey(rangeOf(k)) }
+  const at = { key: k, value: v, ...timeToLive }
+  return {
+    get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key)),
+    getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (p) => h.getMany(p.keys)),
+    has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key)),
+    getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Fields.Version })), (p) =>
+      h.getVersioned(p.key)
     ),
+    set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, Fields.optionsOf(p))),
+    setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (p) =>
+      h.setMany(p.entries, Fields.optionsOf(p))
+    ),
+    getOrSet: rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, Fields.optionsOf(p))),
+    ...updateTable(h, k, v),
     remove: rpc("take", { key: k }, Schema.Option(v), (p) => h.remove(p.key)),
     removeMany: rpc("write", { keys: Schema.Array(k) }, Schema.Int, (p) => h.removeMany(p.keys)),
     entries: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
@@ -102,7 +135,10 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
 
 type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
 
-const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K, V, Remote> => {
+const mapHandle = <K, V>(
+  { listen, name, send }: Caller<MapTable<K, V>>,
+  { paths: known }: KnownFields
+): DMap<K, V, Remote> => {
   const getVersioned = (key: K) => send("getVersioned", { key })
   const entries = (range?: Range<K>) => send("entries", Fields.rangePayload(range))
   return {
@@ -112,14 +148,14 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
     has: (key) => send("has", { key }),
     getVersioned,
     set: (key, value, options) => send("set", { key, value }, options),
-    getAndSet: (key, value, options) => send("getAndSet", { key, value }, options),
+    getAndSet: (key, value, options) => send("getAndSet", { key, value, known }, options),
     setMany: (given, options) => send("setMany", { entries: Array.from(given) }, options),
     // Reads first, because `value` must not be called for a key that is present.
     getOrSet: (key, value, options) =>
       Effect.flatMap(send("get", { key }), (found) =>
         Option.isSome(found) ? Effect.succeed(found.value) : send("getOrSet", { key, value: value() }, options)
       ),
-    compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value }, options),
+    compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value, known }, options),
     remove: (key) => send("remove", { key }),
     removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
     modify: (key, f, options) =>
@@ -130,7 +166,7 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
             ? Effect.succeedSome(Option.none())
             : Effect.suspend(() => {
                 const { value, version } = seen.value
-                return ifWritten(send("replace", { key, version, value: f(value) }, options), Option.some(value))
+                return ifWritten(send("replace", { key, version, value: f(value), known }, options), Option.some(value))
               })
         )
       ),
@@ -145,7 +181,7 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
           }
           const { version } = seen.value
           if (Option.isNone(next)) return ifWritten(send("compareAndRemove", { key, version }), undefined)
-          return ifWritten(send("replace", { key, version, value: next.value }, options), undefined)
+          return ifWritten(send("replace", { key, version, value: next.value, known }, options), undefined)
         })
       ),
     entries,
@@ -156,7 +192,7 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
     first: (range) => send("first", Fields.firstPayload(range)),
     takeFirst: (range) => send("takeFirst", Fields.firstPayload(range)),
     size: send("size", {}),
-    isEmpty: Effect.map(send("first", {}), Option.isNone),
+    isEmpty: Effect.map(send("keys", { range: { limit: 1 } }), ({ length }) => length === 0),
     clear: send("clear", {}),
     evictExpired: (limit) => send("evictExpired", Fields.limitPayload(limit)),
     changes: (options = {}) => withoutStart(listen("changes", options)),
@@ -210,7 +246,8 @@ export interface MapKind extends KindTypes {
 export const mapKind = collectionKind<MapKind>(["DMap"], (handle, { indexes, key, value }) => {
   const [k, v] = [wire(key!), wire(value!)]
   const table = mapTable(handle, k, v)
-  if (indexes === undefined) return { table, client: mapHandle }
+  const fields = new KnownFields(v)
+  if (indexes === undefined) return { table, client: (caller) => mapHandle(caller, fields) }
   const ofIndexes = Object.entries(indexes).flatMap(([index, schema]) =>
     Object.entries(indexTable(handle?.by[index], wire(schema), k, v)).map(([name, call]) => [`${name}.${index}`, call])
   )
@@ -223,7 +260,7 @@ export const mapKind = collectionKind<MapKind>(["DMap"], (handle, { indexes, key
   return {
     table: { ...table, ...Object.fromEntries(ofIndexes) },
     client: (caller) => ({
-      ...mapHandle(caller),
+      ...mapHandle(caller, fields),
       by: Object.fromEntries(Object.keys(indexes).map((index) => [index, by(caller, index)]))
     })
   }

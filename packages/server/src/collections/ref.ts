@@ -3,29 +3,50 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { SetOptions } from "@weft/domain/DMap"
 import type { DRef } from "@weft/domain/DRef"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { KnownFields, knownField } from "./KnownFields.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
+  const fields = new KnownFields(value)
+  const guarded = <B>(p: { readonly known?: ReadonlyArray<string> }, write: Effect.Effect<B, StoreError, any>) =>
+    fields.guard(h.name, p, () => Effect.asSome(h.get), write)
   const isAt = (version: number) => Effect.map(h.getVersioned, (found) => found.version === version)
   return {
     get: rpc("read", {}, value, () => h.get),
     getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned),
     set: rpc("write", { value, ...timeToLive }, Schema.Void, (p) => h.set(p.value, optionsOf(p))),
-    getAndSet: rpc("write", { value, ...timeToLive }, value, (p) => h.getAndSet(p.value, optionsOf(p))),
-    compareAndSet: rpc("write", { value, expected: Expected, ...timeToLive }, Schema.Boolean, (p) =>
-      h.compareAndSet(p.expected, p.value, optionsOf(p))
+    getAndSet: rpc(
+      "write",
+      { value, ...knownField, ...timeToLive },
+      value,
+      (p) => guarded(p, h.getAndSet(p.value, optionsOf(p))),
+      { runs: "transaction" }
+    ),
+    compareAndSet: rpc(
+      "write",
+      { value, expected: Expected, ...knownField, ...timeToLive },
+      Schema.Boolean,
+      (p) => guarded(p, h.compareAndSet(p.expected, p.value, optionsOf(p))),
+      { runs: "transaction" }
     ),
     /** Replaces the value that `getVersioned` returned with `version`, including the initial value. */
     replace: rpc(
       "write",
-      { value, version: Version },
+      { value, version: Version, ...knownField },
       Schema.Boolean,
-      (p) => onlyIf(isAt(p.version), () => h.update(() => p.value)),
+      (p) =>
+        onlyIf(isAt(p.version), () =>
+          guarded(
+            p,
+            h.update(() => p.value)
+          )
+        ),
       { runs: "transaction" }
     ),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
@@ -35,13 +56,13 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
 
 type RefTable<A> = ReturnType<typeof refTable<A>>
 
-const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>): DRef<A, Remote> => {
+const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>, { paths: known }: KnownFields): DRef<A, Remote> => {
   const update = <B>(f: (value: A) => readonly [B, A]) =>
     retryUntilWritten<B>(
       name,
       Effect.flatMap(send("getVersioned", {}), ({ value, version }) => {
         const [result, next] = f(value)
-        return ifWritten(send("replace", { version, value: next }), result)
+        return ifWritten(send("replace", { version, value: next, known }), result)
       })
     )
   return {
@@ -49,7 +70,7 @@ const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>): DRef<A, Remo
     get: send("get", {}),
     getVersioned: send("getVersioned", {}),
     set: (value, options?: SetOptions) => send("set", { value }, options),
-    getAndSet: (value, options) => send("getAndSet", { value }, options),
+    getAndSet: (value, options) => send("getAndSet", { value, known }, options),
     update: (f) => update((value) => [undefined, f(value)]),
     updateAndGet: (f) =>
       update((value) => {
@@ -58,7 +79,7 @@ const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>): DRef<A, Remo
       }),
     getAndUpdate: (f) => update((value) => [value, f(value)]),
     modify: update,
-    compareAndSet: (expected, value, options) => send("compareAndSet", { expected, value }, options),
+    compareAndSet: (expected, value, options) => send("compareAndSet", { expected, value, known }, options),
     reset: send("reset", {}),
     changes: (options = {}) => withoutStart(listen("changes", options))
   }
@@ -70,5 +91,5 @@ export interface RefKind extends KindTypes {
 
 export const refKind = collectionKind<RefKind>(["DRef"], (handle, { value }) => ({
   table: refTable(handle, wire(value!)),
-  client: refHandle
+  client: (caller) => refHandle(caller, new KnownFields(value!))
 }))

@@ -10,6 +10,7 @@ import { changeOf, mapValues, wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { KnownFields, knownField } from "./KnownFields.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 /** A part of a struct with one field. */
@@ -19,20 +20,25 @@ const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct
   const optional = Object.entries(fields).map(([name, schema]) => [name, Schema.optionalKey(schema)] as const)
   const some = wire<Partial<A>>(Schema.Struct(Object.fromEntries(optional)))
   const equal = Schema.toEquivalence(some)
-  const has = (expected: Partial<A>) =>
-    Effect.map(h.get, (whole: any) => {
-      const found: any = Object.fromEntries(Object.keys(expected).map((name) => [name, whole[name]]))
-      return equal(found, expected)
-    })
+  const known = new KnownFields(some)
+  const current = (expected: Partial<A>) =>
+    Effect.map(h.get, (whole: any): any => Object.fromEntries(Object.keys(expected).map((name) => [name, whole[name]])))
+  const has = (expected: Partial<A>) => Effect.map(current(expected), (found) => equal(found, expected))
   return {
     get: rpc("read", {}, wire<A>(Schema.Struct(fields)), () => h.get),
     patch: rpc("write", { fields: some }, Schema.Void, (p) => h.patch(p.fields)),
     /** Sets `fields` if the fields of `expected` have these values. */
     patchIf: rpc(
       "write",
-      { expected: some, fields: some },
+      { expected: some, fields: some, ...knownField },
       Schema.Boolean,
-      (p) => onlyIf(has(p.expected), () => h.patch(p.fields)),
+      (p) =>
+        known.guard(
+          h.name,
+          p,
+          () => Effect.asSome(current(p.expected)),
+          onlyIf(has(p.expected), () => h.patch(p.fields))
+        ),
       { runs: "transaction" }
     ),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
@@ -47,8 +53,10 @@ type StructTable<A extends object> = ReturnType<typeof structTable<A>>
 
 const structHandle = <A extends object>(
   { listen, name, send }: Caller<StructTable<A>>,
-  known: ReadonlyArray<string>
+  schemas: Schema.Struct.Fields
 ): DStruct<A, Remote> => {
+  const known = Object.keys(schemas)
+  const { paths } = new KnownFields(Schema.Struct(schemas))
   const get = send("get", {})
   // The Schema of a call would drop an unknown field without an error.
   const ifKnown = <B, E>(
@@ -80,7 +88,11 @@ const structHandle = <A extends object>(
         name,
         Effect.flatMap(getField(field), (value) =>
           ifWritten(
-            send("patchIf", { expected: partWith<A>(field, value), fields: partWith<A>(field, f(value)) }),
+            send("patchIf", {
+              expected: partWith<A>(field, value),
+              fields: partWith<A>(field, f(value)),
+              known: paths
+            }),
             value
           )
         )
@@ -101,5 +113,5 @@ export interface StructKind extends KindTypes {
 
 export const structKind = collectionKind<StructKind>(["DStruct"], (handle, { fields }) => ({
   table: structTable(handle, fields!),
-  client: (caller: Caller<StructTable<any>>) => structHandle(caller, Object.keys(fields!))
+  client: (caller: Caller<StructTable<any>>) => structHandle(caller, fields!)
 }))

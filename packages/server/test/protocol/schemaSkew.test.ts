@@ -7,8 +7,10 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
-import { DMap } from "@weft/domain"
+import { DDoc, DList, DMap, DRef, DStruct } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Remote } from "../../src/client/Remote.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -39,6 +41,63 @@ it.each(cases)("over TCP: %s", (_, ofServer, ofClient, value, fits) => {
       expect(Exit.isSuccess(yield* Effect.exit(set))).toBe(fits)
       const stored = yield* Effect.provide(Collections.remote(theirs).notes.get("k"), Client.layer(theirs, url))
       expect(stored).toEqual(fits ? Option.some(value) : Option.none())
+    })
+  )
+})
+
+it("a client that lacks a field can't lose it by an update, and updates values without it", () => {
+  const recordOf = (address: Schema.Codec<any>) => {
+    const value = Struct({ homes: Schema.Record(String, address) })
+    const initial = { homes: {} }
+    return {
+      map: DMap.make("map", { key: String, value }),
+      ref: DRef.make("ref", { value, initial }),
+      list: DList.make("list", { value }),
+      struct: DStruct.make("struct", { fields: value.fields, initial }),
+      doc: DDoc.make("doc", { value, initial })
+    }
+  }
+  const [theirs, ours] = [
+    recordOf(Struct({ city: String, zip: optionalKey(String) })),
+    recordOf(Struct({ city: String }))
+  ]
+  const [newer, older] = [Collections.remote(theirs), Collections.remote(ours)]
+  const [withZip, moved] = [{ homes: { main: { city: "Oslo", zip: "1" } } }, { homes: { main: { city: "Rome" } } }]
+  const setAll = (value: typeof moved) =>
+    Effect.all([
+      newer.map.set("k", value),
+      newer.ref.set(value),
+      newer.list.prepend(value),
+      newer.struct.patch(value),
+      newer.doc.set(value)
+    ])
+  const updates: ReadonlyArray<Effect.Effect<unknown, StoreError, Remote>> = [
+    older.map.modify("k", () => moved),
+    older.map.modifyAt("k", () => Option.some(moved)),
+    older.map.getAndSet("k", moved),
+    Effect.flatMap(older.map.getVersioned("k"), (seen) =>
+      older.map.compareAndSet("k", Option.getOrThrow(seen).version, moved)
+    ),
+    older.ref.update(() => moved),
+    older.ref.getAndSet(moved),
+    Effect.flatMap(older.ref.getVersioned, ({ version }) => older.ref.compareAndSet(version, moved)),
+    older.list.set(0, moved),
+    older.struct.modifyField("homes", () => moved.homes),
+    older.doc.at("homes").update(() => moved.homes)
+  ]
+  return run(
+    Effect.gen(function* () {
+      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), MemoryBackend.layer())
+      const { address } = Context.get(yield* Layer.build(served), SocketServer)
+      const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
+      const asOlder = Effect.provideContext(yield* Layer.build(Client.layer(ours, url)))
+      const asNewer = Effect.provideContext(yield* Layer.build(Client.layer(theirs, url)))
+      yield* asNewer(setAll(withZip))
+      for (const update of updates)
+        expect((yield* asOlder(Effect.flip(update))).message).toMatch(/zip, which this client/)
+      yield* asNewer(setAll({ homes: { main: { city: "Oslo" } } }))
+      yield* asOlder(Effect.all(updates))
+      expect(yield* asNewer(newer.doc.get)).toEqual(moved)
     })
   )
 })
