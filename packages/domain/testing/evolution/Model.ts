@@ -3,7 +3,7 @@
  * Schema came about, and never compares Schemas or looks at the store.
  */
 import { exactText, textWithout } from "../schemas/exactText.ts"
-import { convert, isAllowed, type Ranks, type Release, type Version, versionsAfter } from "./releases.ts"
+import { convert, convertBack, isAllowed, type Ranks, type Release, type Version, versionsAfter } from "./releases.ts"
 
 /** A value, and the version that it is stored under. */
 export interface Stored {
@@ -21,11 +21,13 @@ export interface Entry {
 /** What a release may get when it reads a stored value. */
 export interface Reading {
   readonly stored: Stored
-  readonly how: "as written" | "as written, by another Schema" | "without new fields" | "migrated"
+  readonly how: "as written" | "as written, by another Schema" | "without new fields" | "migrated" | "migrated back"
   /** The `exactText` of the result. */
   readonly text: string
-  /** The value under the reader's version. For `without new fields`, that is the stored one. */
+  /** The value under the reader's version. If the reader sees only a part of it, that is the stored one. */
   readonly rewritten: Stored
+  /** Whether the reader sees only a part of the value, and has not allowed its loss. */
+  readonly isPartial: boolean
   /** Whether the read must succeed. */
   readonly isPromised: boolean
 }
@@ -39,16 +41,30 @@ const migrationFor = ({ migrations }: Release, version: Version): Version | unde
 const unknownFields = (release: Release, { fields }: Version) =>
   fields.filter((name) => !release.version.fields.includes(name))
 
+/** Whether the migration back of a release may convert the values of a version, because they mean the same as its own. */
+const leadsBackFrom = ({ back }: Release, version: Version): boolean => version.era === back?.from.era
+
+const readingBack = ({ back, version: own }: Release, stored: Stored): Reading => {
+  const { allows, from } = back!
+  const value = convertBack(stored.value, from, own)
+  const survives = allows === "up" && exactText(convert(value, own, from)) === exactText(stored.value)
+  const isPartial = allows !== "allowLoss" && !survives
+  const rewritten = isPartial ? stored : { value, version: own }
+  const isPromised = between(from, stored.version).every(({ edge }) => edge === "reordered")
+  return { stored, how: "migrated back", text: exactText(value), rewritten, isPartial, isPromised }
+}
+
 /** Returns `undefined` if the read must fail. */
 export const readingOf = (release: Release, stored: Stored): Reading | undefined => {
   const { value, version } = stored
   const own = release.version
+  if (leadsBackFrom(release, version)) return readingBack(release, stored)
   if (version.era !== own.era) {
     const from = migrationFor(release, version)
     if (from === undefined) return undefined
     const converted = convert(value, from, own)
     const rewritten = { value: converted, version: own }
-    return { stored, how: "migrated", text: exactText(converted), rewritten, isPromised: true }
+    return { stored, how: "migrated", text: exactText(converted), rewritten, isPartial: false, isPromised: true }
   }
   const isPromised = between(version, own).every((each) =>
     version.number < own.number ? isAllowed(each) : each.edge === "extended" || each.edge === "reordered"
@@ -56,9 +72,9 @@ export const readingOf = (release: Release, stored: Stored): Reading | undefined
   const whole = exactText(value)
   const unknown = unknownFields(release, version)
   const text = unknown.length === 0 ? whole : textWithout(unknown, value)
-  if (text !== whole) return { stored, how: "without new fields", text, rewritten: stored, isPromised }
+  if (text !== whole) return { stored, how: "without new fields", text, rewritten: stored, isPartial: true, isPromised }
   const how = version === own ? "as written" : "as written, by another Schema"
-  return { stored, how, text, rewritten: { value, version: own }, isPromised }
+  return { stored, how, text, rewritten: { value, version: own }, isPartial: false, isPromised }
 }
 
 export const readingsOf = (release: Release, { candidates }: Entry): ReadonlyArray<Reading> =>
@@ -86,6 +102,19 @@ export const merged = (release: Release, next: unknown, before: ReadonlyArray<St
   return [...new Set([...before.map(({ version }) => version), release.version])].map((version) => ({ value, version }))
 }
 
+/** An entry after a call of `migrate`. If the call is not complete, the value may be rewritten or not. */
+export const afterMigrate = (release: Release, entry: Entry, isComplete: boolean): Entry => {
+  const own = release.version
+  const candidates = entry.candidates.flatMap((stored) => {
+    const reading = readingOf(release, stored)
+    if (reading === undefined || stored.version === own || reading.rewritten === stored) return [stored]
+    // Values of a newer program stay, unless there is a migration back.
+    if (reading.isPromised && stored.version.number > own.number && reading.how !== "migrated back") return [stored]
+    return isComplete && reading.isPromised ? [reading.rewritten] : [stored, reading.rewritten]
+  })
+  return { ...entry, candidates }
+}
+
 /** One collection, from its first write until it is dropped. */
 export class Model {
   /** By key, in the order of their first write. Kinds without keys get numbers. */
@@ -96,6 +125,18 @@ export class Model {
   readonly #retired = new Set<Version>()
   /** The releases whose migrations the store must remember. */
   readonly writers = new Set<Release>()
+  /** The releases that have called `migrate`. */
+  readonly #migrators = new Set<Release>()
+  /** Whether only `migrate` runs migrations, so that a release can't use the collection before it. */
+  readonly #mustMigrateFirst: boolean
+
+  constructor(mustMigrateFirst = false) {
+    this.#mustMigrateFirst = mustMigrateFirst
+  }
+
+  hasWritten({ version }: Release): boolean {
+    return this.#written.has(version) && !this.#retired.has(version)
+  }
 
   noteWrite(release: Release): void {
     this.#written.add(release.version)
@@ -104,7 +145,7 @@ export class Model {
   }
 
   /** Whether the release must be able to use the collection. Otherwise any operation may fail with `SchemaMismatch`. */
-  admits(release: Release): boolean {
+  admits(release: Release, isToMigrate = false): boolean {
     const own = release.version
     const written = [...this.#written]
     return written.every((version, position) => {
@@ -114,8 +155,17 @@ export class Model {
         return wasFirst || between(own, version).every(isAllowed)
       }
       if (version.era === own.era) return between(version, own).every(isAllowed)
-      return migrationFor(release, version) !== undefined || this.#retired.has(version)
+      const isConverted = migrationFor(release, version) !== undefined && (isToMigrate || !this.#mustMigrateFirst)
+      return isConverted || this.#retired.has(version)
     })
+  }
+
+  /** Whether the release must be able to write. `migrate` fences off the versions whose values it converts. */
+  admitsWrites(release: Release, isToMigrate = false): boolean {
+    const { version } = release
+    const mayHaveFenced = ({ back, version: own }: Release) =>
+      (version.number < own.number || back !== undefined) && !between(version, own).every(isAllowed)
+    return this.admits(release, isToMigrate) && ![...this.#migrators].some(mayHaveFenced)
   }
 
   /** Whether every read of these entries must succeed. Default: all entries. */
@@ -123,18 +173,22 @@ export class Model {
     return this.admits(release) && [...entries].every((entry) => isReadable(release, entry))
   }
 
+  /** Whether `migrate` must succeed. It refuses a value of which a migration back would lose a part. */
+  promisesToMigrate(release: Release): boolean {
+    const isLossy = ({ how, isPartial }: Reading) => how === "migrated back" && isPartial
+    const isConvertible = (entry: Entry) => isReadable(release, entry) && !readingsOf(release, entry).some(isLossy)
+    return this.admitsWrites(release, true) && [...this.entries.values()].every(isConvertible)
+  }
+
   /** Applies a call of `migrate`. If it is not complete, each value may be rewritten or not. */
   migrate(release: Release, isComplete: boolean): void {
     const own = release.version
-    for (const [key, entry] of this.entries) {
-      const candidates = entry.candidates.flatMap((stored) => {
-        const reading = readingOf(release, stored)
-        if (reading === undefined || stored.version === own || reading.rewritten === stored) return [stored]
-        // Values of a newer program stay.
-        if (reading.isPromised && stored.version.number > own.number) return [stored]
-        return isComplete && reading.isPromised ? [reading.rewritten] : [stored, reading.rewritten]
-      })
-      this.entries.set(key, { ...entry, candidates })
+    this.#migrators.add(release)
+    for (const [key, entry] of this.entries) this.entries.set(key, afterMigrate(release, entry, isComplete))
+    // It registers its Schema again, unless it fails first.
+    if ([...this.#written].some((version) => leadsBackFrom(release, version))) {
+      this.#written.add(own)
+      this.#retired.delete(own)
     }
     const older = [...this.#written].filter((version) => version.number < own.number)
     if (older.length > 0 || !this.promises(release)) this.#written.add(own)

@@ -31,6 +31,8 @@ export type Backends = readonly [current: Backend["Service"], other: Backend["Se
 /** What an operation may fail with if its success is not promised. */
 const refusals: ReadonlyArray<string> = ["SchemaMismatch", "Undecodable"]
 
+const mapKeys = ["a", "b", "c", "d", "e"]
+
 export class World {
   readonly random: Prng
   readonly name: string
@@ -38,7 +40,7 @@ export class World {
   readonly #counts: Counts
   backends: Backends
   kind: Kind
-  model = new Model()
+  model: Model
   /** The oldest first. */
   releases: Array<Release> = []
   processes: Array<Process> = []
@@ -50,6 +52,7 @@ export class World {
     this.random = random
     this.name = `history ${random.seed}`
     this.kind = kind
+    this.model = new Model(kind.mustMigrateFirst)
     this.backends = backends
     this.#counts = counts
   }
@@ -87,8 +90,15 @@ export class World {
   /** The entries of the model, in the order of the collection. */
   get entries(): ReadonlyArray<Target & Entry> {
     const keys = [...this.model.entries.keys()]
-    if (this.kind.layout === "keyed") keys.sort()
+    if (this.kind.layout === "keyed" || this.kind.layout === "set") keys.sort()
     return keys.map((key, position) => ({ ...this.model.entries.get(key)!, key, position }))
+  }
+
+  /** The key for a new value. */
+  keyFor(value: unknown): string {
+    const { layout } = this.kind
+    if (layout === "keyed") return this.random.pick(mapKeys)
+    return layout === "single" ? "it" : layout === "set" ? exactText(value) : `${this.serial()}`
   }
 
   /** Runs an operation. Throws if it fails although it is promised, unless the error is one of `alsoAllowed`. */
@@ -118,6 +128,7 @@ export class World {
     if (matching.length > 0) {
       this.count(`read: ${matching[0]!.how}`)
       if (matching[0]!.how === "migrated") this.count(`migrated: ${this.kind.name}`)
+      if (matching[0]!.how === "migrated back") this.count(`migrated back: ${this.kind.name}`)
       return matching
     }
     const stored = entry.candidates.map((each) => `V${each.version.number} ${exactText(each.value)}`).join(" or ")

@@ -2,7 +2,9 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
 import { make as storeError, type StoreError, Undecodable } from "../../src/backend/StoreError.ts"
+import type * as Changes from "../../src/collections/base/Changes.ts"
 import * as DDoc from "../../src/collections/doc/DDoc.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as DList from "../../src/collections/DList.ts"
@@ -10,14 +12,26 @@ import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DPriorityQueue from "../../src/collections/queue/DPriorityQueue.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as DRef from "../../src/collections/DRef.ts"
+import * as DSet from "../../src/collections/DSet.ts"
 import * as DStruct from "../../src/collections/DStruct.ts"
 import * as DTopic from "../../src/collections/topic/DTopic.ts"
-import { migration } from "../../src/admin/migrate/Migrations.ts"
+import { migration, migrationBack } from "../../src/admin/migrate/Migrations.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { Prng } from "../Prng.ts"
+import { exactText } from "../schemas/exactText.ts"
 import type { Built } from "../schemas/Plan.ts"
-import { convert, indexFields, indexKeys, type Ranks, type Release, type Root, type Version } from "./releases.ts"
+import {
+  type Back,
+  convert,
+  convertBack,
+  indexFields,
+  indexKeys,
+  type Ranks,
+  type Release,
+  type Root,
+  type Version
+} from "./releases.ts"
 
 export type Operation<A> = Effect.Effect<A, StoreError, Store>
 
@@ -38,21 +52,44 @@ export interface Handle {
   readonly take?: (target: Target) => Operation<unknown>
   /** Removes a value, also one that this release can't read. */
   readonly remove?: (target: Target) => Operation<unknown>
+  /** Sets the field `group` of the value, without reading it. */
+  readonly setGroup?: (group: number) => Operation<unknown>
+  /** Removes all values without reading them. */
+  readonly clear?: Operation<unknown>
+  /** The key of an element of a set is its value. */
+  readonly follow?: Stream.Stream<Changes.Followed<unknown, unknown>, StoreError, Store>
   readonly map?: DMap.DMap<string, unknown>
   readonly index?: DMap.MapIndex<unknown, string, unknown>
 }
 
 export interface Kind {
   readonly name: string
-  /** `keyed`: ordered by key. `sequence`: ordered by write. `queue`: also takes only its first value. `single`: one value. */
-  readonly layout: "keyed" | "sequence" | "queue" | "single"
+  /**
+   * `keyed`: ordered by key. `sequence`: ordered by write. `queue`: also takes only its first value. `single`: one
+   * value. `set`: ordered by the text of the values.
+   */
+  readonly layout: "keyed" | "sequence" | "queue" | "single" | "set"
   readonly root: Root
+  /** Whether only `migrate` runs migrations, as in a tuple space. Such a kind has no migrations back, and no export. */
+  readonly mustMigrateFirst?: boolean
   readonly make: (name: string, release: Release) => Handle
 }
 
-const optionsOf = ({ migrations, version }: Release) => ({
+const backOptions = ({ allows, from }: Back, own: Version) => ({
+  up: allows === "up" ? (value: unknown): any => convert(value, own, from) : undefined,
+  allowLoss: allows === "allowLoss"
+})
+
+const optionsOf = ({ back, migrations, version }: Release) => ({
   value: version.schema,
-  migrations: migrations.map((from) => migration(from.schema, (value) => convert(value, from, version)))
+  migrations: [
+    ...migrations.map((from) => migration(from.schema, (value) => convert(value, from, version))),
+    ...(back === undefined
+      ? []
+      : [
+          migrationBack(back.from.schema, (value) => convertBack(value, back.from, version), backOptions(back, version))
+        ])
+  ]
 })
 
 const initialOf = (version: Version) => version.drawValue(new Prng(0))
@@ -60,7 +97,7 @@ const initialOf = (version: Version) => version.drawValue(new Prng(0))
 /** Stands for `None`. It equals no value of the model. */
 const absent = Symbol("absent")
 
-const present = <A>(read: Operation<Option.Option<A>>): Operation<unknown> =>
+export const present = <A>(read: Operation<Option.Option<A>>): Operation<unknown> =>
   Effect.map(
     read,
     Option.getOrElse(() => absent)
@@ -74,7 +111,9 @@ const mapHandle = (map: DMap.DMap<string, unknown>): Handle => ({
   get: ({ key }) => present(map.get(key)),
   update: ({ key }, f) => map.modify(key, f),
   take: ({ key }) => present(map.remove(key)),
-  remove: ({ key }) => map.removeMany([key])
+  remove: ({ key }) => map.removeMany([key]),
+  clear: map.clear,
+  follow: map.follow()
 })
 
 export const mapKind: Kind = {
@@ -97,7 +136,8 @@ const queueHandle = (queue: DQueue.DQueue<unknown>): Handle => ({
   collection: queue,
   write: (_, value) => queue.offer(value),
   values: queue.values(),
-  take: () => present(queue.poll)
+  take: () => present(queue.poll),
+  clear: queue.clear
 })
 
 const unreadableJob = storeError(new Undecodable({ message: "The job has no value", key: "job" }))
@@ -112,19 +152,31 @@ const recordOf = (version: Version) => ({
 
 type Fields = Readonly<Record<string, unknown>>
 
-const structHandle = (name: string, { migrations, version }: Release): Handle => {
+const structHandle = (name: string, { back, migrations, version }: Release): Handle => {
   const struct = DStruct.make(name, {
     ...recordOf(version),
-    migrations: migrations.map((from) =>
-      DStruct.migration(recordOf(from), (old) => convert(old, from, version) as Fields)
-    )
+    migrations: [
+      ...migrations.map((from) => DStruct.migration(recordOf(from), (old) => convert(old, from, version) as Fields)),
+      ...(back === undefined
+        ? []
+        : [
+            DStruct.migrationBack(
+              recordOf(back.from),
+              (later) => convertBack(later, back.from, version) as Fields,
+              backOptions(back, version)
+            )
+          ])
+    ]
   })
   return {
     collection: struct,
     // After a migration, that is how an old process can replace the record.
     write: (_, value) => Tx.transact(Effect.andThen(struct.reset, struct.patch(value as Fields))),
     values: Effect.map(struct.get, (value) => [value]),
-    get: () => struct.get
+    get: () => struct.get,
+    update: (_, f) => Tx.transact(Effect.flatMap(struct.get, (value) => struct.patch(f(value) as Fields))),
+    setGroup: (group) => struct.setField("group", group),
+    clear: struct.reset
   }
 }
 
@@ -140,7 +192,10 @@ export const otherKinds: ReadonlyArray<Kind> = [
       write: (_, value) => list.append(value),
       values: list.values(),
       get: ({ position }) => present(list.get(position)),
-      take: ({ position }) => present(list.remove(position))
+      take: ({ position }) => present(list.remove(position)),
+      update: ({ position }, f) =>
+        Tx.transact(Effect.flatMap(present(list.get(position)), (value) => list.set(position, f(value)))),
+      clear: list.clear
     }
   }),
   kind("DTopic", "sequence", (name, release) => {
@@ -166,15 +221,41 @@ export const otherKinds: ReadonlyArray<Kind> = [
     make: (name, release) =>
       singleHandle(DRef.make(name, { ...optionsOf(release), initial: initialOf(release.version) }))
   },
-  { name: "DStruct", layout: "single", root: "fixed", make: structHandle },
+  { name: "DStruct", layout: "single", root: "record", make: structHandle },
   {
     name: "DDoc",
     layout: "single",
     root: "document",
-    make: (name, release) =>
-      singleHandle(DDoc.make(name, { ...optionsOf(release), initial: initialOf(release.version) }))
+    make: (name, release) => {
+      const doc = DDoc.make(name, { ...optionsOf(release), initial: initialOf(release.version) })
+      return { ...singleHandle(doc), setGroup: (doc as DDoc.DDoc<any>).at("group").set }
+    }
   }
 ]
+
+export const setKind: Kind = {
+  name: "DSet",
+  layout: "set",
+  root: "key",
+  make: (name, { version }) => {
+    // The root "key" gives only Schemas that a set accepts.
+    const set = DSet.make(name, { value: version.schema as Schema.Codec<any, string> })
+    const byText = (a: unknown, b: unknown) => (exactText(a) < exactText(b) ? -1 : 1)
+    return {
+      collection: set,
+      write: (_, value) => set.add(value),
+      values: Effect.map(set.values(), (values) => values.toSorted(byText)),
+      clear: set.clear,
+      follow: set.follow()
+    }
+  }
+}
+
+/** Draws one of the kinds of this package. Maps have the most operations, and parts the most rules. */
+export const drawKind = (random: Prng): Kind => {
+  if (random.chance(0.45)) return mapKind
+  return random.pick([...otherKinds, ...otherKinds.filter(({ root }) => root !== "any"), setKind])
+}
 
 const singleHandle = (single: DRef.DRef<unknown> | DDoc.DDoc<unknown>): Handle => ({
   collection: single,

@@ -7,7 +7,7 @@ import * as Archive from "../../src/admin/archive/Archive.ts"
 import * as Catalog from "../../src/admin/Catalog.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as Migrations from "../../src/admin/migrate/Migrations.ts"
-import { mapKind, otherKinds } from "./kinds.ts"
+import { drawKind, mapKind } from "./kinds.ts"
 import { Model, readingOf } from "./Model.ts"
 import {
   drawMigrations,
@@ -46,7 +46,19 @@ const changeSchema = Effect.fnUntraced(function* (world: World) {
   const isKnown = versionsAfter(oldest?.previous, last.version).every((each) => written.has(each))
   const migrations = drawMigrations(random, version.edge === "unpromised" || !isKnown ? all[0] : oldest, version)
   world.count(`Schema: ${version.edge}`)
-  yield* world.deploy({ ...last, version, migrations })
+  if (version.edge === "migrated" && kind.mustMigrateFirst !== true && random.chance(0.5)) {
+    const allows = random.pick(["nothing", "up", "up", "allowLoss"] as const)
+    yield* world.deploy({ ...last, back: { from: version, allows } })
+  }
+  const process = yield* world.deploy({ ...last, version, migrations, back: undefined })
+  // The most happens in a deploy when the previous release meets the first values of the new one.
+  const previous = world.processes.findLast(({ release }) => release.version === last.version)
+  if (previous === undefined || random.chance(0.4)) return
+  yield* valueSteps.write(world, process)
+  yield* random.pick([valueSteps.update, valueSteps.writePart, valueSteps.writePart, valueSteps.remove])(
+    world,
+    previous
+  )
 })
 
 const changeIndex = Effect.fnUntraced(function* (world: World) {
@@ -87,7 +99,7 @@ const migrate = Effect.fnUntraced(function* (world: World) {
     onProgress: ({ rewritten }) => (rewritten >= stopsAfter ? Effect.fail("stopped" as const) : Effect.void)
   }).pipe(Effect.catchIf((error) => error === "stopped", Effect.succeed))
   const text = stopsAfter === Infinity ? "migrate" : `migrate, stopped after ${stopsAfter} values`
-  const result = yield* world.attempt(process, text, call, model.promises(release))
+  const result = yield* world.attempt(process, text, call, model.promisesToMigrate(release))
   const isComplete = Result.isSuccess(result) && result.success !== "stopped"
   if (Result.isSuccess(result)) world.count(`migrate: ${isComplete ? "complete" : "interrupted"}`)
   const left = world.entries.find(({ candidates }) =>
@@ -109,7 +121,7 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
 const dropIndexes = Effect.fnUntraced(function* (world: World, process: Process) {
   const { map } = process.handle
   if (map === undefined) return
-  const isPromised = world.model.admits(process.release)
+  const isPromised = world.model.admitsWrites(process.release)
   const result = yield* world.attempt(process, "dropUnusedIndexes", DMap.dropUnusedIndexes(map), isPromised)
   if (Result.isSuccess(result) && result.success.length > 0) world.count("index change: unused ones dropped")
 })
@@ -125,6 +137,7 @@ const exportByCatalog = Effect.fnUntraced(function* (name: string) {
 /** Exports the collection, imports it into the other store, and goes on there. The model stays as it is. */
 const move = Effect.fnUntraced(function* (world: World, process: Process) {
   const { backends, model, name, random } = world
+  if (world.kind.mustMigrateFirst === true) return yield* migrate(world)
   const [byProgram, replace] = [random.chance(0.5), world.copied === model && random.chance(0.5)]
   const exported = byProgram ? linesOf(process.handle.collection) : exportByCatalog(name)
   const text = `export: by ${byProgram ? "the program" : "the catalog"}`
@@ -159,9 +172,9 @@ const drop = Effect.fnUntraced(function* (world: World, process: Process) {
   if (!existed) throw new Error("drop has not found the collection")
   const isSame = random.chance(0.5)
   world.count(`name reused: ${isSame ? "same Schema" : "other Schema"}`)
-  if (!isSame && random.chance(0.5)) world.kind = random.pick([mapKind, ...otherKinds])
+  if (!isSame && random.chance(0.5)) world.kind = drawKind(random)
   const version = isSame ? restarted(random.pick(world.releases).version) : firstVersion(random, world.kind.root)
-  world.model = new Model()
+  world.model = new Model(world.kind.mustMigrateFirst)
   world.releases = []
   world.processes = []
   yield* begin(world, version)

@@ -4,17 +4,27 @@ import * as Schema from "effect/Schema"
 import { fits, isSame } from "../../src/core/values/Lineage.ts"
 import * as Shape from "../../src/core/values/Shape.ts"
 import { Prng } from "../Prng.ts"
-import { drawAllowedChange, drawOtherChange } from "../schemas/changes.ts"
+import { drawAllowedChange, drawNewLiteral, drawOtherChange } from "../schemas/changes.ts"
 import { exactText } from "../schemas/exactText.ts"
-import { build, type Built, drawPlan, drawStruct, fieldNames, formatPlan, leaf, type Plan } from "../schemas/Plan.ts"
+import {
+  build,
+  type Built,
+  drawPlan,
+  drawStruct,
+  fieldNames,
+  formatPlan,
+  leaf,
+  type Plan,
+  type StructPlan
+} from "../schemas/Plan.ts"
 
 /**
  * How a Schema follows from the one before it.
- * - `reordered`, `extended` (a new optional field) and `widened` need no migration, by the guide.
+ * - `reordered`, `extended` (a new optional field), `new literal` and `widened` need no migration, by the guide.
  * - `migrated`: any change, with a migration.
  * - `unpromised`: a change that the guide does not allow, without a migration.
  */
-export type Edge = "reordered" | "extended" | "widened" | "migrated" | "unpromised"
+export type Edge = "reordered" | "extended" | "new literal" | "widened" | "migrated" | "unpromised"
 
 export interface Version extends Built {
   /** One more than that of the previous version. */
@@ -61,15 +71,25 @@ export interface Index {
   readonly unique: boolean
 }
 
+/** A migration back from a later version. `allows` says with which option it lets its process update later values. */
+export interface Back {
+  readonly from: Version
+  readonly allows: "nothing" | "up" | "allowLoss"
+}
+
 export interface Release {
   readonly version: Version
   /** The versions that it has a migration from, the oldest first. */
   readonly migrations: ReadonlyArray<Version>
+  readonly back?: Back | undefined
   readonly index: Index | undefined
 }
 
-/** What a kind of collection requires of the root of its Schema. `document`: a struct. `fixed`: one whose fields stay. */
-export type Root = "any" | "document" | "fixed"
+/**
+ * What a kind of collection requires of the root of its Schema. `document`: a struct. `record`: one with only required
+ * fields, which only a migration changes. `key`: literals in a tuple, which have no migrations.
+ */
+export type Root = "any" | "document" | "record" | "key"
 
 /** Returns the versions after `older`, up to and including `newer`. */
 export const versionsAfter = (older: Version | undefined, newer: Version | undefined): ReadonlyArray<Version> =>
@@ -113,7 +133,11 @@ const versionOf = (drawn: Plan, root: Root, hasRanks: boolean, previous?: Versio
   const { drawValue: draw, schema } = build(plan)
   const drawValue = root === "document" ? (random: Prng) => withoutEmptyObjects(plan, draw(random)).value : draw
   const era = (previous?.era ?? 0) + Number(edge === "migrated")
-  return { schema, drawValue, number, era, edge, previous, plan, shape: Shape.of(schema), hasRanks, fields }
+  // The store knows the fields of a record as optional ones.
+  const optional = (struct: StructPlan) =>
+    struct.fields.map((field) => ({ ...field, presence: "optionalKey" }) as const)
+  const stored = root === "record" ? build({ t: "struct", fields: optional(plan as StructPlan) }).schema : schema
+  return { schema, drawValue, number, era, edge, previous, plan, shape: Shape.of(stored), hasRanks, fields }
 }
 
 /** A document stores the only member of an optional union as a branch, so a second member would need a migration. */
@@ -127,11 +151,14 @@ const int = leaf("int")
 const rankFields = ["id", "group"].map((name) => ({ name, presence: "required", plan: int }) as const)
 
 export const firstVersion = (random: Prng, root: Root): Version => {
+  const literals: Plan = { t: "literals", values: random.pick([["a", "007"], [10]]) }
+  if (root === "key") return versionOf({ t: "tuple", of: random.shuffle([literals, int]) }, root, false)
   if (root === "any" && random.chance(0.25)) return versionOf(drawPlan(random, 2), root, false)
   const drawn = drawStruct(random, random.chance(0.3) ? 2 : 1)
   if (root === "document" && hasLoneBranch(drawn)) return firstVersion(random, root)
   const fields = drawn.fields.filter(({ name }) => name !== "next")
-  const own = root === "fixed" ? fields.map((field) => ({ ...field, presence: "required" }) as const) : fields
+  if (random.chance(0.4)) fields.push({ name: "f", presence: "required", plan: literals })
+  const own = root === "record" ? fields.map((field) => ({ ...field, presence: "required" }) as const) : fields
   return versionOf(
     { t: "struct", fields: [...own, ...rankFields], isClass: root === "any" && drawn.isClass },
     root,
@@ -142,27 +169,33 @@ export const firstVersion = (random: Prng, root: Root): Version => {
 /** The same Schema, as the first version of a new collection. It keeps its number, which is in the names of new fields. */
 export const restarted = (version: Version): Version => ({ ...version, era: 0, edge: undefined, previous: undefined })
 
-const keepsRoot = (plan: Plan, { hasRanks, plan: before }: Version, root: Root): boolean => {
+const keepsRoot = (plan: Plan, { hasRanks, plan: before }: Version, root: Root, isMigrated: boolean): boolean => {
   if (!hasRanks) return true
   if (root === "document" && hasLoneBranch(plan)) return false
   if (plan.t !== "struct" || before.t !== "struct" || (root !== "any" && plan.isClass === true)) return false
-  const kept = root === "fixed" ? before.fields : rankFields
+  const kept = root === "record" ? (isMigrated ? plan : before).fields : rankFields
   return (
-    (root !== "fixed" || plan.fields.length === kept.length) &&
+    (root !== "record" || plan.fields.length === kept.length) &&
     kept.every(({ name }) => plan.fields.some((field) => field.name === name && field.presence === "required")) &&
     rankFields.every(({ name }) => plan.fields.some((field) => field.name === name && field.plan === int))
   )
 }
 
-const edgeOfKind: Readonly<Record<string, Edge>> = { "new optional field": "extended", "fields reordered": "reordered" }
+const edgeOfKind: Readonly<Record<string, Edge>> = {
+  "new optional field": "extended",
+  "new literal of the same type": "new literal",
+  "fields reordered": "reordered"
+}
 
 /** Draws the next version. Half of the migrations come with a change that old values still fit. */
 export const nextVersion = (random: Prng, last: Version, root: Root): Version | undefined => {
-  const how = random.pick(["allowed", "allowed", "migrated", "migrated", "unpromised"] as const)
+  const how =
+    root === "key" ? "allowed" : random.pick(["allowed", "allowed", "migrated", "migrated", "unpromised"] as const)
   const draw = how === "allowed" || (how === "migrated" && random.chance(0.5)) ? drawAllowedChange : drawOtherChange
+  const prefersLiteral = root === "key" || (how === "allowed" && random.chance(0.4))
   for (let attempt = 0; attempt < 6; attempt++) {
-    const change = draw(random, last.plan)
-    if (change === undefined || !keepsRoot(change.plan, last, root)) continue
+    const change = (prefersLiteral ? drawNewLiteral(random, last.plan) : undefined) ?? draw(random, last.plan)
+    if (change === undefined || !keepsRoot(change.plan, last, root, how === "migrated")) continue
     // In a document, that needs a migration if the field is an object that may be empty.
     if (how === "allowed" && root === "document" && change.kind === "field becomes optionalKey") continue
     const edge = how === "allowed" ? (edgeOfKind[change.kind] ?? "widened") : how
@@ -193,6 +226,21 @@ export const convert = (value: unknown, from: Version, to: Version): unknown => 
   return to.hasRanks ? Object.assign(converted as object, shifted(value as Ranks, to.era - from.era)) : converted
 }
 
+/** A few values of a version, with given ranks. Migrations back return them, so their conversions survive the way back. */
+export const survivorsOf = (version: Version, ranks: Ranks | undefined): ReadonlyArray<unknown> =>
+  [1, 2].map((seed) => {
+    const value = version.drawValue(new Prng(seed))
+    return ranks === undefined ? value : Object.assign(value as object, ranks)
+  })
+
+/** What a migration back makes of a value. It undoes `convert` for `survivorsOf`, and loses everything of other values. */
+export const convertBack = (value: unknown, from: Version, to: Version): unknown => {
+  const text = exactText(value)
+  const survivors = survivorsOf(to, to.hasRanks ? shifted(value as Ranks, to.era - from.era) : undefined)
+  const position = survivors.findIndex((each) => exactText(convert(each, to, from)) === text)
+  return position < 0 ? convert(value, from, to) : survivors[position]
+}
+
 export const shifted = ({ group, id }: Ranks, eras: number): Ranks => ({
   id: id + eras * eraOffset,
   group: group + eras * eraOffset
@@ -211,9 +259,10 @@ export const nextIndex = (random: Prng, index: Index | undefined, version: numbe
   ])
 }
 
-export const formatRelease = ({ index, migrations, version }: Release): string =>
+export const formatRelease = ({ back, index, migrations, version }: Release): string =>
   [
     `V${version.number} (${version.edge ?? "first"}) ${formatPlan(version.plan)}`,
     ...(migrations.length === 0 ? [] : [`migrations from ${migrations.map(({ number }) => `V${number}`).join(" ")}`]),
+    ...(back === undefined ? [] : [`migration back from V${back.from.number}, which allows ${back.allows}`]),
     ...(index === undefined ? [] : [`index ${JSON.stringify(index)}`])
   ].join(", ")

@@ -184,5 +184,9 @@ const drawChange = (random: Prng, whole: Plan, edits: Readonly<Record<string, Ed
 export const drawAllowedChange = (random: Prng, plan: Plan): Change | undefined =>
   drawChange(random, plan, allowedEdits)
 
+/** Adds a literal to a part that has literals. Returns `undefined` if there is none. */
+export const drawNewLiteral = (random: Prng, plan: Plan): Change | undefined =>
+  drawChange(random, plan, { "new literal of the same type": newLiteral(true) })
+
 /** Draws a change that is not promised to work. Most need a migration: `differences` says which. */
 export const drawOtherChange = (random: Prng, plan: Plan): Change | undefined => drawChange(random, plan, otherEdits)

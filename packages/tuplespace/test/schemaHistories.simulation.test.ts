@@ -1,0 +1,40 @@
+/** Generated histories of Schema changes, for a tuple space whose tuples have one generated field. */
+import { Effect, Option, Schema } from "effect"
+import { Migrations } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { type Kind, present } from "@weft/domain/testing/evolution/kinds"
+import { convert, type Version } from "@weft/domain/testing/evolution/releases"
+import * as SchemaHistories from "@weft/domain/testing/SchemaHistories"
+import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
+import { any } from "../src/TupleSpace.ts"
+
+const tupleOf = ({ schema }: Version) => Schema.Tuple([Schema.String, schema])
+
+const kind: Kind = {
+  name: "TupleSpace",
+  layout: "queue",
+  root: "any",
+  mustMigrateFirst: true,
+  make: (name, { migrations, version }) => {
+    const space = StoreTupleSpace.make(name, {
+      tuple: tupleOf(version),
+      migrations: migrations.map((from) =>
+        Migrations.migration(tupleOf(from), ([, value]) => ["value", convert(value, from, version)] as const)
+      )
+    })
+    return {
+      collection: space,
+      write: (_, value) => space.out(["value", value]),
+      values: Effect.map(space.readAll(["value", any]), (tuples) => tuples.map(([, value]) => value)),
+      take: () =>
+        present(
+          Effect.map(
+            space.takeIfPresent(["value", any]),
+            Option.map(([, value]) => value)
+          )
+        )
+    }
+  }
+}
+
+SchemaHistories.suite("a tuple space in memory", { layer: () => MemoryBackend.layer(), histories: 60, kind })
