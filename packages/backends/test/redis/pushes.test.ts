@@ -9,7 +9,7 @@ import { until } from "@weft/domain/testing/until"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { nameOf } from "../../src/internal/redis/Pushes.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
-import { ask, type Client, open as openClient, serverOf } from "./support.ts"
+import { addressOf, ask, type Client, follow, open as openClient, serverOf } from "./support.ts"
 
 const jobs = DJobs.make("mails", { value: Schema.Int })
 
@@ -125,4 +125,29 @@ it.live.each(["resetchannels", "-publish", "-pubsub"])(
       yield* limited.set(`${mails}3`, "")
       assert.deepStrictEqual(yield* next, [`${mails}3`])
     })
+)
+
+it.live("a stream misses nothing if only its subscription has stayed with a primary that became a replica", () =>
+  Effect.gen(function* () {
+    const [first, second] = [yield* serverOf(), yield* serverOf()]
+    for (const each of [first, second]) yield* ask(each, "CONFIG", "SET", "repl-diskless-sync-delay", 0)
+    const limits = { recentCommits: 40 }
+    let primary = first
+    const reader = yield* openClient({ url: yield* addressOf(() => primary), limits })
+    const next = yield* following(reader, yield* openClient({ url: first.url, limits }))
+    yield* follow(second, first)
+    yield* ask(second, "REPLICAOF", "NO", "ONE")
+    primary = second
+    yield* ask(first, "CLIENT", "KILL", "TYPE", "normal")
+    yield* follow(first, second)
+    const writer = yield* openClient({ url: second.url, limits })
+    assert.isFalse(yield* next, "a gap")
+    yield* writer.set(`${mails}1`, "")
+    assert.deepStrictEqual(yield* next, [`${mails}1`])
+    // The primary counts no subscriber on its replica, but the replica gets the version after each quarter of the log.
+    yield* writer.set(`${mails}2`, "")
+    for (let i = 0; i < 10; i++) yield* writer.set("other", `${i}`)
+    yield* writer.set(`${mails}3`, "")
+    assert.deepStrictEqual(yield* next, [`${mails}2`])
+  })
 )

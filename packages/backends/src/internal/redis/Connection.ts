@@ -122,6 +122,11 @@ export class Connection {
     return found
   }
 
+  /** Called with the `master_replid` of a server that has answered, unless the last response had the same. */
+  notice(serverId: string): void {
+    this.options.route.primary().notice(serverId)
+  }
+
   /** Connects again. The address may lead to another server now. */
   reconnect(): void {
     this.options.topology.reconnect()

@@ -32,6 +32,7 @@ export class Primary {
   readonly health: Health
   private readonly open: () => Client
   private readonly subscriber: Client
+  private serverId: string | undefined
   private readonly readers: Array<Client> = []
   private readonly freeReaders: Array<Client> = []
 
@@ -44,6 +45,17 @@ export class Primary {
   }
 
   readonly subscribe: Subscribe = (...given) => this.subscriber.subscribe(...given)
+
+  /**
+   * Called with the server that has answered a store. After a failover, subscriptions may have stayed with the former
+   * primary. As a replica it passes on what is published, but the new primary publishes only on channels of which it has
+   * subscribers itself. Streams would miss commits without a sign, so the subscriptions begin anew.
+   */
+  notice(serverId: string): void {
+    if (serverId !== (this.serverId ?? serverId)) this.reconnect()
+    this.serverId = serverId
+    this.health.notice(serverId)
+  }
 
   /** Sends a command that blocks its connection. Returns `undefined` if all such connections are in use. */
   block(command: Args): Promise<unknown> | undefined {

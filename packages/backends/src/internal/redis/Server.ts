@@ -199,7 +199,7 @@ export class Server {
     const id = reply.text()
     if (id !== this.id) {
       this.id = id
-      this.connection.health.notice(id)
+      this.connection.notice(id)
     }
     return [code, reply]
   }
