@@ -7,6 +7,7 @@ import { expect, it } from "vitest"
 import { Codec } from "@weft/domain/extension"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
+import { UnflushedCells } from "../../src/internal/file/UnflushedCells.ts"
 import { type Batch, decodeBatch, LogWriter } from "../../src/internal/shared/logCodec.ts"
 
 const seed = Prng.chooseSeed()
@@ -115,5 +116,11 @@ it("neither a cached value nor the writer keeps a large row in memory", () => {
   const row = Buffer.from(rowOf(writer, batch(change("a", 10), change("b", 20_000_000))), "hex")
   const [small] = decodeBatch(row).commits[0]!.changes
   expect(small!.after!.value.bytes.buffer.byteLength).toBe(10)
+  // The value of another process is copied only when this one reads it.
+  const [view] = decodeBatch(row, "views").commits[0]!.changes
+  expect(view!.after!.value.bytes.buffer).toBe(row.buffer)
+  const unflushed = new UnflushedCells(10)
+  unflushed.apply(view!, true)
+  expect(unflushed.get("a")!.value.bytes.buffer.byteLength).toBe(10)
   expect(writer.encode([]).buffer.byteLength).toBeLessThan(1_000_000)
 })

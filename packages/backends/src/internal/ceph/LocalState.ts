@@ -14,7 +14,7 @@ import { successor, type Key } from "@weft/domain/core/keys/Key"
 import { KnownRows } from "@weft/domain/core/machine/KnownRows"
 import { Outcomes } from "@weft/domain/core/machine/Outcomes"
 import { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
-import { decodeBatch } from "../shared/logCodec.ts"
+import { decodeBatch, detached } from "../shared/logCodec.ts"
 import { LogIndex } from "../shared/LogIndex.ts"
 import type { Rows } from "./Head.ts"
 import type { Head, LogRow, Shard } from "./headCodec.ts"
@@ -241,24 +241,29 @@ export class LocalState implements Apply.View {
       this.recent = this.recentAfter(version)
       this.version = version
     }
-    const { commits, outcomes } = decodeBatch(body)
+    const { commits, outcomes } = decodeBatch(body, "views")
     for (const commit of commits) {
       const { id, resolvedBelow, version } = commit
-      if (version > this.version) this.applyCommit(commit, seq)
+      // The values stay in their row, which only `recent` and `unflushed` keep, and both for a limited time.
+      if (version > this.version) this.applyCommit(commit, seq, detached)
       this.outcomes.record(id.client, id.sequence, resolvedBelow, true, version, true)
     }
     this.recordOutcomes(outcomes)
     this.endRow(seq, version, body.length)
   }
 
-  private applyCommit({ atMillis, changes, id, version }: CommitRecord, seq: number): void {
+  private applyCommit(
+    { atMillis, changes, id, version }: CommitRecord,
+    seq: number,
+    keep = (cell: Cell) => cell
+  ): void {
     this.recent.push(id, atMillis, changes)
     this.version = version
     for (const change of changes) {
       const { after, key } = change
       if (seq > this.head.flushedTo) this.unflushed.apply(change, seq)
       if (after === undefined) this.known.delete(key)
-      else this.known.set({ key, cell: after })
+      else if (this.known.has(key)) this.known.set({ key, cell: keep(after) })
     }
   }
 
@@ -284,7 +289,8 @@ export class LocalState implements Apply.View {
   /** Flushed cells stay in memory as if they had been read. */
   private cacheFlushed(changes: ReadonlyArray<CellChange>): void {
     for (const { cell, key } of changes) {
-      if (!this.known.has(key)) this.addRead(key, successor(key), cell === undefined ? [] : [{ key, cell }])
+      if (!this.known.has(key))
+        this.addRead(key, successor(key), cell === undefined ? [] : [{ key, cell: detached(cell) }])
     }
     this.unflushed.bytes = 0
   }

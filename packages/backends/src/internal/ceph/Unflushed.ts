@@ -7,6 +7,7 @@
 import type { Cell, Entry, KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { OrderedKeys } from "@weft/domain/core/keys/OrderedKeys"
+import { detached } from "../shared/logCodec.ts"
 
 /** The latest change of one cell. */
 export interface CellChange {
@@ -69,7 +70,7 @@ export class Unflushed {
     this.order.forEach(start, end, ({ cell, key }) => {
       while (next < rows.length && rows[next]!.key < key) merged.push(rows[next++]!)
       if (rows[next]?.key === key) next++
-      if (cell !== undefined) merged.push({ key, cell })
+      if (cell !== undefined) merged.push({ key, cell: detached(cell) })
       return true
     })
     return next === 0 && merged.length === 0 ? rows : merged.concat(rows.slice(next))

@@ -105,10 +105,11 @@ export class CellTable {
 
   /** Call it when these cells were written to the table. */
   noticeWrites(writes: ReadonlyArray<CellWrite>): void {
-    for (const { cell, key } of writes) {
+    for (const write of writes) {
+      const { key } = write
       this.blocks.forget(key)
       // Cells that were never read stay out of the cache, so a bulk load does not fill it.
-      if (this.cells.has(key)) this.cells.set(key, cell)
+      if (this.cells.has(key)) this.cells.set(key, write.cell)
     }
   }
 

@@ -327,7 +327,7 @@ export class FileStore implements Apply.View {
       const rows = this.database.logAfter(this.seq, rowsPerQueryWhenOpening)
       for (const row of rows) {
         // The read cache has no older cells that flushed rows could change, so their keys are enough.
-        this.applyLogRow(row, row.seq > this.flushedTo ? "cells" : row.seq <= lastOldSeq ? "ids" : "keys")
+        this.applyLogRow(row, row.seq > this.flushedTo ? "views" : row.seq <= lastOldSeq ? "ids" : "keys")
         if (row.seq === lastOldSeq) this.recent = this.recentAfter(row.version)
       }
       if (rows.length < rowsPerQueryWhenOpening) break
@@ -375,7 +375,7 @@ export class FileStore implements Apply.View {
   }
 
   /** Applies a log row to the read cache. */
-  private applyLogRow(row: LogRow, detail: DecodeDetail = "cells"): void {
+  private applyLogRow(row: LogRow, detail: DecodeDetail = "views"): void {
     const isFlush = row.flushedTo === row.seq && row.seq > this.flushedTo
     // Throws if the format is unknown. The read cache must not pass over such a row.
     const { commits, outcomes } = decodeBatch(row.body, isFlush ? "keys" : detail)
@@ -384,9 +384,9 @@ export class FileStore implements Apply.View {
     if (Version.epochOf(row.version) !== Version.epochOf(this.version)) this.restartAt(row.version)
     for (const { atMillis, changes, id, resolvedBelow, version } of commits) {
       this.version = version
-      if (detail === "cells") {
+      if (detail === "views") {
         // The table has the new cells of a flush. Its row may not.
-        for (const change of changes) if (isFlush || this.unflushed.apply(change)) this.table.forget(change.key)
+        for (const change of changes) if (isFlush || this.unflushed.apply(change, true)) this.table.forget(change.key)
       }
       if (detail !== "ids") this.recent.pushKeys(id, atMillis, changes)
       this.outcomes.record(id.client, id.sequence, resolvedBelow, true, version, true)
@@ -396,7 +396,7 @@ export class FileStore implements Apply.View {
     }
     this.recent.trim()
     this.outcomes.trim(this.version)
-    if (detail !== "cells") return
+    if (detail !== "views") return
     if (row.endOfStep !== undefined) this.table.noticeWrites(this.unflushed.entriesOfStep(row.endOfStep))
     this.noticeFlush(row)
   }

@@ -14,7 +14,7 @@
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { OrderedKeys } from "@weft/domain/core/keys/OrderedKeys"
-import type { LoggedChange } from "../shared/logCodec.ts"
+import { detached, type LoggedChange } from "../shared/logCodec.ts"
 import { afterAllKeys } from "./Block.ts"
 
 /** Default of `flushCells`. The more cells a flush has, the more of them share the cost of rewriting a block. */
@@ -29,13 +29,26 @@ export const maxUnflushedBytes = 8 * 1024 * 1024
 /** `shortLived.ts` says why this is a class. */
 class UnflushedCell implements Entry {
   readonly key: Key
-  cell: Cell
   readonly isInTable: boolean
+  private current: Cell
+  /** Whether the value is still a part of another process's log row. Most of these are never read here. */
+  private isView: boolean
 
-  constructor(key: Key, cell: Cell, isInTable: boolean) {
+  constructor(key: Key, cell: Cell, isView: boolean, isInTable: boolean) {
     this.key = key
-    this.cell = cell
+    this.current = cell
+    this.isView = isView
     this.isInTable = isInTable
+  }
+
+  get cell(): Cell {
+    if (this.isView) this.set(detached(this.current), false)
+    return this.current
+  }
+
+  set(cell: Cell, isView: boolean): void {
+    this.current = cell
+    this.isView = isView
   }
 }
 
@@ -106,19 +119,19 @@ export class UnflushedCells {
 
   /**
    * Applies a change. Returns true if it changes the table: the key must be deleted there now, or the log omits its new
-   * value because it is there.
+   * value because it is there. `isView`: the change was decoded as `"views"`.
    */
-  apply({ after, before, key, omittedBytes }: LoggedChange): boolean {
+  apply({ after, before, key, omittedBytes }: LoggedChange, isView = false): boolean {
     const unflushed = this.cells.get(key)
     if (after === undefined) {
       this.remove(key)
       return omittedBytes !== undefined || (unflushed?.isInTable ?? before !== undefined)
     }
     if (unflushed === undefined) {
-      const made = new UnflushedCell(key, after, before !== undefined)
+      const made = new UnflushedCell(key, after, isView, before !== undefined)
       this.cells.set(key, made)
       this.order.insert(key, made)
-    } else unflushed.cell = after
+    } else unflushed.set(after, isView)
     return false
   }
 

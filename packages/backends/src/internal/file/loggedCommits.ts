@@ -10,7 +10,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import { select } from "@weft/domain/core/machine/MachineReads"
 import { corrupt } from "@weft/domain/internal/errors"
-import { decodeBatch, type LoggedChange } from "../shared/logCodec.ts"
+import { decodeBatch, detachedChange, type LoggedChange } from "../shared/logCodec.ts"
 import type { Database } from "./Database.ts"
 
 /**
@@ -48,10 +48,11 @@ const readStep = (database: Database, seq: number, from: Version, request: Chang
   let bytes = 0
   let left = maxStepRows
   for (const row of database.logFrom(seq)) {
-    for (const { resolvedBelow: _, ...record } of decodeBatch(row.body).commits) {
+    for (const { resolvedBelow: _, ...record } of decodeBatch(row.body, "views").commits) {
       if (record.version <= from) continue
       const selected = select(record, request)
-      if (selected !== undefined) records.push(selected)
+      if (selected !== undefined)
+        records.push(request.values ? { ...selected, changes: selected.changes.map(detachedChange) } : selected)
       for (const change of record.changes) bytes += bytesOf(change)
       if (bytes > maxStepBytes) return { records, to: record.version }
     }

@@ -12,7 +12,7 @@
  * Numbers without a width are float64, which holds every safe integer exactly.
  */
 import { Value } from "@weft/domain/core/values/Value"
-import type { CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
+import type { Cell, CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Delta, OutcomeRecord } from "@weft/domain/core/commits/Apply"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { asBuffer, ByteReader, ByteWriter } from "./bytes.ts"
@@ -122,10 +122,10 @@ export class LogWriter {
 }
 
 /**
- * How much of a row to decode: whole cells, only keys, or only the outcomes of requests. Each costs a fraction of the
- * one before.
+ * How much of a row to decode: whole cells, cells whose values stay in the row (see `detached`), only keys, or only the
+ * outcomes of requests. Each costs less than the one before.
  */
-export type DecodeDetail = "cells" | "keys" | "ids"
+export type DecodeDetail = "cells" | "views" | "keys" | "ids"
 
 /** Decodes a row whose checksum was verified. Throws `RangeError` if the format is unknown. */
 export const decodeBatch = (row: Uint8Array, detail: DecodeDetail = "cells"): Batch => {
@@ -139,7 +139,8 @@ export const decodeBatch = (row: Uint8Array, detail: DecodeDetail = "cells"): Ba
     const resolvedBelow = from.f64()
     const changes: Array<LoggedChange> = []
     for (let m = from.u32(); m > 0; m--) {
-      if (detail === "cells") changes.push(readChange(from, version))
+      if (detail === "cells") changes.push(detachedChange(readChange(from, version)))
+      else if (detail === "views") changes.push(readChange(from, version))
       else {
         if (detail === "keys") changes.push({ key: from.key() })
         else from.skipKey()
@@ -164,11 +165,19 @@ const readChange = (from: ByteReader, version: Version): LoggedChange => {
   return { key, before, after: flags & Flag.after ? { version, value: readValue(from) } : undefined }
 }
 
-const readValue = (from: ByteReader): Value => {
-  const part = from.view(from.varint())
-  // Without a copy, a small value in a cache would keep its whole row in memory.
-  return new Value(from.bytes.length > Math.max(maxSharedBytes, 2 * part.length) ? part.slice() : part)
+const readValue = (from: ByteReader): Value => new Value(from.view(from.varint()))
+
+/** Returns a cell of `"views"` that may be kept. Without a copy, a small value would keep its whole row in memory. */
+export const detached = (cell: Cell): Cell => {
+  const { bytes } = cell.value
+  const isSmall = bytes.buffer.byteLength > Math.max(maxSharedBytes, 2 * bytes.length)
+  return isSmall ? { version: cell.version, value: new Value(bytes.slice()) } : cell
 }
+
+export const detachedChange = ({ after, before, key, omittedBytes }: LoggedChange): LoggedChange =>
+  omittedBytes === undefined
+    ? { key, before: before && detached(before), after: after && detached(after) }
+    : { key, before: before && detached(before), omittedBytes }
 
 const skipCells = (from: ByteReader): void => {
   const flags = from.u8()
