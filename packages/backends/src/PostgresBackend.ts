@@ -198,9 +198,17 @@ export const make = Effect.fnUntraced(function* (given: Options) {
 const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): ChangeReader.ChangeSource => ({
   readLog: (from, interests) => store.readLog(from, interests),
   listen: Effect.fnUntraced(function* ({ version, wake }) {
-    store.onNewVersion = wake
+    const followed = new Set<ChangeReader.Interest>()
+    // Without this filter, a busy process that also waits would read the log after each of its calls.
+    store.onNewVersion = (own) => {
+      if (own === "all" || !notifier.isListening() || [...followed].some(({ channel }) => own.has(channel))) wake()
+    }
     const listenTo = yield* notifier.watch({ namespace: store.namespace, version, wake })
-    return ({ channel }) => listenTo(channel)
+    return Effect.fnUntraced(function* (interest) {
+      yield* Effect.addFinalizer(() => Effect.sync(() => followed.delete(interest)))
+      followed.add(interest)
+      yield* listenTo(interest.channel)
+    })
   }),
   isTransient: () => false
 })

@@ -9,11 +9,12 @@ import { listenNameOf, tagOf } from "../../src/internal/postgres/tags.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
+import { Wiretap } from "./wiretap.ts"
 
 const [mails, users] = [encode(["mails"]), encode(["users"])]
 const namespace = "t\u00e9nant"
 
-onPostgres("notifications", ({ fresh }) => {
+onPostgres("notifications", ({ fresh, url }) => {
   it.live(
     "a stream hears of commits on its channels without a poll, also of those that it begins to follow later",
     () =>
@@ -33,6 +34,28 @@ onPostgres("notifications", ({ fresh }) => {
           }
         }
       })
+  )
+
+  it.live("a process that waits does not read the log after each of its commits on other channels", () =>
+    Effect.gen(function* () {
+      const tap = new Wiretap(url())
+      const client = new Client(
+        yield* PostgresBackend.make({ ...tap.options, schema: fresh().schema, pollMillis: 3_600_000 })
+      )
+      const ranges = [{ start: users, end: prefixEnd(users) }]
+      const commits = yield* client.store.changes({ from: yield* client.version, ranges, values: false }).pipe(
+        Stream.filter((change) => change._tag !== "Progress"),
+        Stream.toQueue({ capacity: "unbounded" })
+      )
+      const reads = Effect.gen(function* () {
+        tap.calls.length = 0
+        for (let i = 0; i < 20; i++) yield* client.set(mails, `${i}`)
+        yield* Effect.andThen(client.set(users, ""), Queue.take(commits))
+        return tap.calls.filter((call) => call === "read_log").length
+      })
+      // At first the process does not listen yet.
+      yield* until(reads, (count) => count <= 3)
+    })
   )
 
   it.live.each([

@@ -43,6 +43,8 @@ export interface Watcher {
 export interface Notifier {
   /** Tells the processes that listen to these channels soon that a store has reached a version. `"all"` tells every one. */
   readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
+  /** Whether notifications arrive. Otherwise watchers depend on the poll. */
+  readonly isListening: () => boolean
   /**
    * Wakes the watcher when its store has a new epoch, and now and then when it has another version. The result also wakes
    * it for each commit on a channel. Both last until their scope closes.
@@ -249,6 +251,7 @@ export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Re
   const running = yield* withRealClock(RcRef.make({ acquire: withRealClock(start), idleTimeToLive: lingerMillis }))
   return {
     announce: yield* makeAnnouncer(options),
+    isListening: () => watchers.isListening,
     watch: Effect.fnUntraced(function* (watcher) {
       yield* inScope(() => watchers.add(watcher))
       yield* withRealClock(RcRef.get(running))

@@ -4,11 +4,11 @@ import { type CacheRequest, type CacheUpdate, epochAfter, ReadCache } from "@wef
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
-import { channelsOf } from "@weft/domain/core/keys/Channels"
+import { type Channel, channelsOf } from "@weft/domain/core/keys/Channels"
 import { closedError, commitUnknown } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Interest, LogPage } from "../shared/ChangeReader.ts"
-import { arrayText, bytesOf, cellOf, keyOf, commitKeysOf } from "./columns.ts"
+import { arrayText, bytesOf, cellOf, channelParams, keyOf, commitKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import type { Backoff } from "./fastPath/Backoff.ts"
 import { changeParameters, changesOf, type Knowledge } from "./fastPath/Changes.ts"
@@ -85,8 +85,8 @@ export interface EncodedBatch {
 export class PostgresStore {
   readonly namespace: string
   readonly cache = new ReadCache()
-  /** Called when a read or a commit has found a higher version than any before. */
-  onNewVersion: () => void = () => {}
+  /** Called when a call has changed cells, or has found a higher version than any before. `own` has the changed channels. */
+  onNewVersion: (own: ReadonlySet<Channel> | "all") => void = () => {}
   isClosed = false
   private readonly options: Options
   private readonly settings: string
@@ -260,9 +260,10 @@ export class PostgresStore {
     this.cache.addCommits(requests.filter(ifNew), replies.filter(ifNew), updateOf(row, asked, own), asked)
     this.fronts.addCommits(requests, replies)
     const { announce } = this.options
+    const channels = new Set(own.flat().flatMap(channelsOf))
     if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")
-    else if (own.length > 0) announce(this.namespace, version, new Set(own.flat().flatMap(channelsOf)))
-    this.see(version)
+    else if (own.length > 0) announce(this.namespace, version, channels)
+    this.see(version, channels)
   }
 
   /** For `ReadBatcher`. */
@@ -306,8 +307,8 @@ export class PostgresStore {
 
   /** Returns the next commits after `from` that meet an interest, if the log has them. */
   readLog(from: Version, interests: ReadonlyArray<Interest>): Effect.Effect<LogPage, StoreError> {
-    const channels = [interests, interests.filter(({ values }) => values)].map((some) =>
-      some.map(({ channel }) => bytesOf(channel))
+    const channels = [interests, interests.filter(({ values }) => values)].flatMap((some) =>
+      channelParams(some.map(({ channel }) => channel))
     )
     return Effect.map(this.call<LogRow>("read_log", [String(from), ...channels]), (rows) => {
       const { last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
@@ -333,10 +334,12 @@ export class PostgresStore {
     })
   }
 
-  private see(version: Version): void {
-    if (version <= this.seen) return
-    this.seen = version
-    this.onNewVersion()
+  private see(version: Version, own: ReadonlySet<Channel> = new Set()): void {
+    const { seen } = this
+    // The response to a read may have overtaken that of a commit.
+    if (version <= seen && own.size === 0) return
+    this.seen = Math.max(seen, version)
+    this.onNewVersion(epochOf(version) === epochOf(seen) ? own : "all")
   }
 
   private toError(failure: CallFailed): StoreError {
@@ -344,7 +347,7 @@ export class PostgresStore {
   }
 }
 
-const cacheParams = ({ channels, since }: CacheRequest) => [String(since), channels.map(bytesOf)]
+const cacheParams = ({ channels, since }: CacheRequest) => [String(since), channelParams(channels)[0]]
 
 /** `own` has the keys of the commits that the call has made. */
 const updateOf = (row: Update, { since }: CacheRequest, own: Commit.RecentKeys): CacheUpdate => {

@@ -1,6 +1,8 @@
 /** Converts keys, values and lists to what the driver sends, and back from what it returns. Pure. */
 import type { Cell, CommitKeys } from "@weft/domain/core/commits/Commit"
-import type { Key } from "@weft/domain/core/keys/Key"
+import { type Channel, everything } from "@weft/domain/core/keys/Channels"
+import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import { signalOf } from "@weft/domain/core/keys/Signals"
 import { Value } from "@weft/domain/core/values/Value"
 import { asBuffer } from "../shared/bytes.ts"
 
@@ -13,6 +15,20 @@ export const valueOf = (bytes: Uint8Array): Value => new Value(new Uint8Array(by
 
 export const cellOf = (bytes: Uint8Array | null, version: number): Cell | undefined =>
   bytes === null ? undefined : { value: valueOf(bytes), version }
+
+/**
+ * Returns channels as SQL takes them: the start and the end of each range of keys, in rising order, and then the signals. So a
+ * key is in a range if an odd number of bounds are at or below it.
+ */
+export const channelParams = (
+  channels: ReadonlyArray<Channel>
+): readonly [bounds: ReadonlyArray<Uint8Array>, signals: ReadonlyArray<Uint8Array>] => {
+  const isSignal = (channel: Channel) => signalOf(channel) === channel
+  const bounds: Array<Key> = []
+  for (const start of channels.toSorted())
+    if (bounds.length === 0 || start >= bounds.at(-1)!) bounds.push(start, prefixEnd(start))
+  return [channels.includes(everything) ? [bytesOf("")] : bounds.map(bytesOf), channels.filter(isSignal).map(bytesOf)]
+}
 
 /** An array of numbers as SQL reads it. The driver refuses a list that has both small and large ones. */
 export const arrayText = (numbers: ReadonlyArray<number>): string => `{${numbers.join(",")}}`

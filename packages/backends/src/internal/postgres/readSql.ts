@@ -15,13 +15,12 @@ const maxMissedKeys = 8192
 /** A page of the log ends with the row that reaches one of these limits. Only rows with wanted keys count. */
 const maxPage = { commits: 1024, bytes: 1024 * 1024 }
 
-/** Whether a key is on one of some channels, as in `Channels.ts`. It may be true for a few more keys. */
-const isOn = (key: string, channels: string): string => {
-  const first = `position('\\x00'::bytea in ${key})`
-  return `(''::bytea = any (${channels}) or substring(${key} for ${first}) = any (${channels})
-        or substring(${key} for ${first} + position('\\x00'::bytea in substring(${key} from ${first} + 1))) = any (${channels})
-        or substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${channels}))`
-}
+/** Whether a key is in one of the ranges that `channelParams` makes. That takes a fifth of the time of cutting the key. */
+const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
+
+/** The same, or it is one of some signals. */
+const isFollowed = (key: string, bounds: string, signals: string): string => `(${isOn(key, bounds)}
+        or cardinality(${signals}) > 0 and substring(${key} from length(${key}) - ${signalBytes - 1}) = any (${signals}))`
 
 /** Whether the log has the commits after a version, and they are few enough to look at. */
 const isRecent = (version: string): string =>
@@ -104,7 +103,8 @@ const readLog = (schema: string): string => `
 -- Returns one page of the log after a version: the keys on some channels, and the values on those of them that are also in
 -- "value_channels". The last row has the version at which the page ends, and may have no commits.
 create or replace function ${schema}.read_log(
-  namespace text, seen bigint, after_version bigint, channels bytea[], value_channels bytea[]
+  namespace text, seen bigint, after_version bigint, channels bytea[], signals bytea[],
+  value_channels bytea[], value_signals bytea[]
 )
 returns table (
   store_version float8, log_start float8, last_version float8, clients bytea[], sequences float8[], times float8[],
@@ -124,7 +124,8 @@ begin
   if after_version >= log_start and after_version < store_version then
     for batch in
       select * from ${schema}.log l
-      where l.store = head.id and l.version > after_version and exists (select from unnest(l.keys) k where ${isOn("k", "channels")})
+      where l.store = head.id and l.version > after_version
+        and exists (select from (select unnest(l.keys) as key) u where ${isFollowed("u.key", "channels", "signals")})
       order by l.version
     loop
       last_version := batch.version;
@@ -133,13 +134,13 @@ begin
         array_agg(case when c.has_values then ${valueOf(schema, "c.new_value")} end)
       into keys, versions, old_versions, old_values, new_values
       from (
-        select u.*, ${isOn("u.key", "value_channels")} as has_values
+        select u.*, ${isFollowed("u.key", "value_channels", "value_signals")} as has_values
         from unnest(
           batch.keys, batch.versions, batch.old_versions,
-          case when cardinality(value_channels) > 0 then batch.old_values end,
-          case when cardinality(value_channels) > 0 then batch.new_values end
+          case when cardinality(value_channels || value_signals) > 0 then batch.old_values end,
+          case when cardinality(value_channels || value_signals) > 0 then batch.new_values end
         ) u(key, version, old_version, old_value, new_value)
-        where ${isOn("u.key", "channels")}
+        where ${isFollowed("u.key", "channels", "signals")}
       ) c;
       select array_agg(c.client order by c.n), array_agg(c.sequence order by c.n), array_agg(c.time order by c.n)
       into clients, sequences, times

@@ -11,7 +11,7 @@
  *
  * A string names a part if it follows `null`, `false`, or the kind of one of Weft's own cells. Users' keys follow `true`.
  *
- * The Lua scripts of Redis and the SQL of PostgreSQL have copies of `channelsOf`. The laws of changes compare them.
+ * The Lua scripts of Redis have a copy of `channelsOf`. The laws of changes compare them.
  */
 import type { FollowedRange, ReadRequest } from "../commits/Commit.ts"
 import { type Key, prefixEnd } from "./Key.ts"
