@@ -60,7 +60,8 @@ onPostgres("notifications", ({ fresh, url }) => {
 
   it.live.each([
     { limits: { recentCommits: 40 }, bytes: 1 },
-    { recentBytes: 40_000, bytes: 500 }
+    // The log counts a large value once, so the 40 commits fill it about once.
+    { recentBytes: 40_000, bytes: 1000 }
   ])("other channels hear nothing, but all listeners hear of each quarter of the log: %o", ({ bytes, ...limits }) =>
     Effect.gen(function* () {
       const options = { ...fresh(), namespace, ...limits }
