@@ -3,11 +3,25 @@
  * contents and changes.
  */
 import * as Effect from "effect/Effect"
+import type { Write } from "../../src/core/commits/Commit.ts"
 import { Prng } from "../Prng.ts"
 import { BatchMaker, comparable } from "./Histories.ts"
 import { Model } from "./Model.ts"
 import { entryToArray } from "./values.ts"
-import { assert, changesUpTo, everything, law, type Law, versionOf } from "./Law.ts"
+import {
+  add,
+  assert,
+  changesUpTo,
+  Client,
+  deleteKey,
+  deleteRange,
+  everything,
+  law,
+  type Law,
+  set,
+  take,
+  versionOf
+} from "./Law.ts"
 
 export const historyLaws: ReadonlyArray<Law> = [
   law("random histories give the same replies, cells and changes as the reference store", ({ scale, seed, store }) =>
@@ -46,8 +60,36 @@ export const historyLaws: ReadonlyArray<Law> = [
         }
       }
     })
+  ),
+  law("long batches that fill and drain two queues give the same replies as the reference store", (context) =>
+    Effect.gen(function* () {
+      const { scale, seed, store } = context
+      const draw = new Prng(seed)
+      const model = new Model(store.capabilities.limits, yield* versionOf(store))
+      const client = new Client(store, "one")
+      const length = Math.min(24, model.limits.batchRequests)
+      for (let i = 0; i < 12 * scale; i++) {
+        const batch = Array.from({ length }, () => client.request(model.version, { writes: queueWrites(draw) }))
+        const expected = model.commit(batch).map(comparable)
+        assert.deepEqual((yield* store.commit(batch)).map(comparable), expected, `batch ${i}: ${JSON.stringify(batch)}`)
+      }
+      const { ranges } = yield* store.read({ keys: [], ranges: [everything] })
+      assert.deepEqual(ranges[0]!.map(entryToArray), model.entries(everything.start, everything.end).map(entryToArray))
+    })
   )
 ]
+
+/** The writes of a request on the queues "p" and "q". Some requests are refused at their end, so their takes are undone. */
+const queueWrites = (draw: Prng): ReadonlyArray<Write> => {
+  const writes = Array.from({ length: 1 + draw.below(8) }, () => {
+    const [queue, other] = draw.shuffle(["p", "q"]) as [string, string]
+    const key = `${queue}${draw.below(60)}`
+    if (draw.chance(0.7)) return set(key, `${draw.below(100)}`)
+    if (draw.chance(0.2)) return draw.chance(0.7) ? deleteKey(key) : deleteRange(key, `${key}5`)
+    return take(draw.chance(0.8) ? queue : key.slice(0, 2), 1 + draw.below(5), draw.chance(0.5) ? other : undefined)
+  })
+  return draw.chance(0.1) ? [...writes, set("text", "no counter"), add("text", 1)] : writes
+}
 
 /** Empties the store between histories. */
 const deleteEverything = (historyIndex: number, base: number) => ({

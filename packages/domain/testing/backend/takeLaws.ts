@@ -2,6 +2,8 @@
 import * as Effect from "effect/Effect"
 import type { Reply } from "../../src/core/commits/Commit.ts"
 import { maxTakenBytes } from "../../src/core/commits/Limits.ts"
+import { prefixEnd } from "../../src/core/keys/Key.ts"
+import { encode } from "../../src/core/keys/KeyCodec.ts"
 import {
   add,
   assert,
@@ -18,7 +20,7 @@ import {
   take,
   versionOf
 } from "./Law.ts"
-import { bytesValue, contentOf } from "./values.ts"
+import { bytesValue, cellToArray, contentOf } from "./values.ts"
 
 /** What each take of a request has moved, as `key=content`. */
 const takenBy = (reply: Reply | undefined): ReadonlyArray<ReadonlyArray<string>> | undefined => {
@@ -51,6 +53,18 @@ export const takeLaws: ReadonlyArray<Law> = [
           ["t2!", "old"]
         ]
       )
+    })
+  ),
+  law("a stream of only the target of a take has the moved value", ({ store }) =>
+    Effect.gen(function* () {
+      const [from, to] = [encode(["waiting"]), encode(["active"])]
+      const client = new Client(store, "one")
+      const before = yield* client.write(set(`${from}1`, "a"))
+      const version = yield* client.write(take(from, 1, to))
+      const [change] = yield* changesUpTo(store, before, version, { ranges: [{ start: to, end: prefixEnd(to) }] })
+      assert.deepEqual(change?._tag === "Commit" && change.changes.map(({ after }) => cellToArray(after)), [
+        ["a", version]
+      ])
     })
   ),
   law("a take without a target deletes, and one that finds nothing uses no version", ({ store }) =>

@@ -44,6 +44,7 @@ import type {
 } from "./Commit.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import * as Limits from "./Limits.ts"
+import { CellsInBatch } from "./CellsInBatch.ts"
 import { type Known, Client, type ClientView } from "./ClientInBatch.ts"
 import type { Value } from "../values/Value.ts"
 import * as Version from "./Version.ts"
@@ -156,7 +157,7 @@ export const apply = (
     state.replies.push(reply)
   }
   const { cells, commits, outcomes, replies, version } = state
-  return { replies, delta: { version, commits, outcomes, cells } }
+  return { replies, delta: { version, commits, outcomes, cells: cells.changed } }
 }
 
 /** The state during a batch, including the requests applied so far. */
@@ -170,7 +171,7 @@ class BatchState {
   /** Indexes of the requests that did not take effect, in rising order. */
   readonly withoutEffect: Array<number> = []
   readonly outcomes: Array<OutcomeRecord> = []
-  readonly cells = new Map<Key, Cell | undefined>()
+  readonly cells: CellsInBatch
   private readonly clients = new Map<string, Client>()
   /** The client of the previous request. The next request usually has the same client, which saves a lookup. */
   private client: Client | undefined = undefined
@@ -178,27 +179,15 @@ class BatchState {
   constructor(view: View) {
     this.view = view
     this.version = view.version
+    this.cells = new CellsInBatch(view)
   }
 
   cell(key: Key): Cell | undefined {
-    const own = this.cells.get(key)
-    return own !== undefined || this.cells.has(key) ? own : this.view.cell(key)
+    return this.cells.get(key)
   }
 
-  entries(start: Key, end: Key, limit = Infinity): ReadonlyArray<Entry> {
-    if (!(start < end)) return []
-    const own: Array<readonly [Key, Cell | undefined]> = []
-    for (const [key, cell] of this.cells) if (start <= key && key < end) own.push([key, cell])
-    // Earlier requests of the batch may have deleted stored entries. So this reads one more entry for each cell that
-    // they have changed.
-    const stored = this.view.entries(start, end, limit + own.length)
-    if (own.length === 0) return stored
-    const merged = new Map(stored.map((entry) => [entry.key, entry.cell]))
-    for (const [key, cell] of own) {
-      if (cell === undefined) merged.delete(key)
-      else merged.set(key, cell)
-    }
-    return [...merged].map(([key, cell]) => ({ key, cell })).sort((a, b) => (a.key < b.key ? -1 : 1))
+  entries(start: Key, end: Key, limit?: number): ReadonlyArray<Entry> {
+    return this.cells.entries(start, end, limit)
   }
 
   /** Like `View.changed`, including the requests applied so far. */

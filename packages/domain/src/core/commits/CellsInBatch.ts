@@ -1,0 +1,72 @@
+/**
+ * The cells of a store while a batch is applied: the stored ones, with the changes of the requests so far.
+ *
+ * Each request of a batch may ask for the first entries of a range, as a take does. If it passed all keys that the requests
+ * before it have changed, the time would grow with the square of the batch. So a search costs only what it returns.
+ */
+import type { Cell, Entry } from "./Commit.ts"
+import { type Key, successor } from "../keys/Key.ts"
+import { OrderedKeys } from "../keys/OrderedKeys.ts"
+
+/** The cells before the batch, as in `Apply.View`. */
+interface Stored {
+  readonly cell: (key: Key) => Cell | undefined
+  readonly entries: (start: Key, end: Key, limit?: number) => ReadonlyArray<Entry>
+}
+
+export class CellsInBatch {
+  private readonly stored: Stored
+  /** The new cell of every changed key. `undefined`: absent. */
+  readonly changed: Map<Key, Cell | undefined> = new Map()
+  /** The changed keys that are present. Made at the first search, because most batches have none. */
+  private present: OrderedKeys<Key> | undefined = undefined
+  /** For the start of a search, a key below which the batch has changed all stored keys from that start on. */
+  private passed: Map<Key, Key> | undefined = undefined
+
+  constructor(stored: Stored) {
+    this.stored = stored
+  }
+
+  get(key: Key): Cell | undefined {
+    const own = this.changed.get(key)
+    return own !== undefined || this.changed.has(key) ? own : this.stored.cell(key)
+  }
+
+  set(key: Key, cell: Cell | undefined): void {
+    if (cell === undefined) this.present?.remove(key)
+    else if (this.present !== undefined && this.changed.get(key) === undefined) this.present.insert(key, key)
+    this.changed.set(key, cell)
+  }
+
+  /** Returns all entries of [start, end) in key order, or at least the first `limit`. */
+  entries(start: Key, end: Key, limit: number = Infinity): ReadonlyArray<Entry> {
+    if (!(start < end)) return []
+    if (this.changed.size === 0) return this.stored.entries(start, end, limit)
+    if (this.present === undefined) {
+      this.present = new OrderedKeys()
+      for (const [key, cell] of this.changed) if (cell !== undefined) this.present.insert(key, key)
+    }
+    const own: Array<Entry> = []
+    this.present.forEach(start, end, (key) => own.push({ key, cell: this.changed.get(key)! }) < limit)
+    const unchanged = this.unchanged(start, end, limit)
+    return own.length === 0
+      ? unchanged
+      : [...own, ...unchanged].sort((a, b) => (a.key < b.key ? -1 : 1)).slice(0, limit)
+  }
+
+  /** Like `entries`, but returns only the stored entries that the batch has not changed. */
+  private unchanged(start: Key, end: Key, limit: number): ReadonlyArray<Entry> {
+    const passed = (this.passed ??= new Map())
+    const found: Array<Entry> = []
+    for (let from = passed.get(start) ?? start, size = limit; from < end; size *= 2) {
+      const page = this.stored.entries(from, end, size)
+      for (const entry of page) {
+        if (!this.changed.has(entry.key)) found.push(entry)
+        else if (found.length === 0) passed.set(start, successor(entry.key))
+      }
+      if (page.length < size || found.length >= limit) break
+      from = successor(page.at(-1)!.key)
+    }
+    return found
+  }
+}

@@ -1,0 +1,46 @@
+/** The work of a batch grows with its length, not with the square of it. The law of long batches checks the results. */
+import { assert, it } from "vitest"
+import { apply, type View } from "../../src/core/commits/Apply.ts"
+import { CellsInBatch } from "../../src/core/commits/CellsInBatch.ts"
+import { defaults } from "../../src/core/commits/Limits.ts"
+import { take } from "../../testing/backend/Law.ts"
+import { textValue } from "../../testing/backend/values.ts"
+
+const length = 200
+const cell = { value: textValue("x"), version: 1 }
+const queue = Array.from({ length }, (_, i) => ({ key: `q${1000 + i}`, cell }))
+
+it("takes of one batch don't read again what the earlier ones have taken", () => {
+  let read = 0
+  const view: View = {
+    version: 1,
+    versionWatermark: 0,
+    limits: defaults,
+    cell: (key) => queue.find((entry) => entry.key === key)?.cell,
+    entries: (start, end, limit) => {
+      const found = queue.filter(({ key }) => start <= key && key < end).slice(0, limit)
+      read += found.length
+      return found
+    },
+    changed: () => false,
+    client: () => undefined
+  }
+  const rest = { resolvedBelow: 0, base: 1, atMillis: 0, reads: [], ranges: [], writes: [take("q", 1, "t")] }
+  const { delta } = apply(
+    view,
+    queue.map((_, sequence) => ({ id: { client: "one", sequence }, ...rest }))
+  )
+  assert.strictEqual(delta.commits.length, length)
+  assert.isAtMost(read, 3 * length)
+})
+
+it("a search in an empty range looks at no changed key of another", () => {
+  const cells = new CellsInBatch({ cell: () => undefined, entries: () => [] })
+  let looks = 0
+  for (const { key } of queue) {
+    // Each comparison with a string turns this key into one.
+    cells.set({ toString: () => (looks++, key) } as string, cell)
+    assert.isEmpty(cells.entries("idle", "idlf", 1))
+  }
+  assert.isAtMost(looks, 8 * length * Math.log2(length))
+})
