@@ -18,25 +18,24 @@ import * as Stream from "effect/Stream"
 import { Backend, type Limits } from "@weft/domain/Backend"
 import { type CacheRequest, checkFormat, epochAfter, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
-import type { CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { batchLength, endBytes, readReplies, stampType, writeBatch } from "./internal/redis/commitCodec.ts"
+import { readReplies, writeBatch } from "./internal/redis/commitCodec.ts"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
-import { connect, type Connection, scriptOf } from "./internal/redis/Connection.ts"
+import { connect, type Connection, type Script, scriptOf } from "./internal/redis/Connection.ts"
 import { changeSource } from "./internal/redis/changeSource.ts"
 import { type Location, locate, withAddress } from "./internal/redis/location.ts"
-import { commitScriptText } from "./internal/redis/luaCommit.ts"
+import { commitScript } from "./internal/redis/luaCommit.ts"
 import type { Topology } from "./internal/redis/Primary.ts"
 import { readScriptText } from "./internal/redis/luaRead.ts"
-import type { Writer } from "./internal/shared/msgpack.ts"
 import { readCacheUpdate, readReply, writeRead } from "./internal/redis/readCodec.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
-import { CallFailed, type Payload, Server } from "./internal/redis/Server.ts"
+import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
 import { discover } from "./internal/redis/topology.ts"
 
 export interface Options extends Location {
@@ -66,7 +65,6 @@ export const defaultLimits: Partial<Limits> = {
   recentCommits: 8192
 }
 
-const commitScript = scriptOf(commitScriptText)
 const readScript = scriptOf(readScriptText)
 
 /**
@@ -108,9 +106,8 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const settings = yield* checkSettings(connection, storeLabel)
   const recentBytes =
     options.recentBytes ?? Math.min(defaultRecentBytes, Math.floor((settings.maxMemoryBytes ?? Infinity) / 8))
-  const encodeBatch = batchEncoder(limits, recentBytes)
-  const emptyBatch = encodeBatch([], [])
-  const emptyRead = (to: Writer): void => void to.array(0)
+  const script = commitScript({ limits, recentBytes, database: connection.database, isCluster: connection.isCluster })
+  const emptyBatch: Call = { script, write: (to) => writeBatch(to, [], []) }
   const cache = new ReadCache()
   const server = new Server(
     connection,
@@ -120,13 +117,13 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
       failoverMillis: options.failoverMillis ?? failoverMillis ?? settings.nodeTimeoutMillis ?? defaultFailoverMillis,
       patienceMillis: options.patienceMillis ?? 30_000
     },
-    [commitScript, emptyBatch],
-    [readScript, emptyRead]
+    emptyBatch,
+    { script: readScript, write: () => {} }
   )
-  yield* Effect.tryPromise({ try: (signal) => server.call(commitScript, emptyBatch, signal), catch: asStoreError })
+  yield* callServer(server, emptyBatch, () => {}, asStoreError)
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
-    commitBatch({ server, cache, limits, encodeBatch, storeLabel }, requests)
+    commitBatch({ server, cache, limits, script, storeLabel }, requests)
   const batchedRead = yield* ReadBatcher.make({
     cache,
     send: (given, asked) => read(server, given, asked),
@@ -149,7 +146,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
       Effect.flatMap(epochAfter(above), () =>
-        Effect.tryPromise({ try: (signal) => server.raiseEpoch(above, signal), catch: asStoreError })
+        Effect.tryPromise({ try: (signal) => server.raiseEpoch(above, { signal }), catch: asStoreError })
       ),
     readCache: cache
   })
@@ -176,19 +173,6 @@ const openConnection = Effect.fnUntraced(function* (options: Options) {
 
 const pollingWarning =
   "Many stores wait for changes, and their Redis user may not use channels. Some notice a commit up to a second late. Give the user the right to publish and subscribe."
-
-const batchEncoder =
-  (limits: Limits, recentBytes: number): CommitContext["encodeBatch"] =>
-  (requests, refused) =>
-  (to) => {
-    to.array(8 + batchLength(requests, refused))
-      .number(limits.outcomesPerClient)
-      .number(limits.clients)
-      .number(limits.recentCommits)
-    to.number(recentBytes).number(limits.deleteRangeKeys)
-    to.text(stampType).number(endBytes).number(limits.keyBytes)
-    writeBatch(to, requests, refused)
-  }
 
 /** Default of `failoverMillis` outside a cluster. */
 const defaultFailoverMillis = 15_000
@@ -250,43 +234,48 @@ const openingError =
 const asStoreError = (error: unknown): StoreError =>
   error instanceof CallFailed ? error.error : unavailable("The store is closed. Nothing was written.", { cause: error })
 
-const forCache =
-  (asked: CacheRequest, write: (to: Writer) => void): Payload =>
-  (to) => {
-    write(to)
-    return asked
-  }
+/** Sends a call until it is answered, and decodes the response. `toError` also gets what `decode` throws. */
+const callServer = <A>(
+  server: Server,
+  call: Call,
+  decode: (response: ScriptResponse) => A,
+  toError: (error: unknown) => StoreError
+): Effect.Effect<A, StoreError> =>
+  // `Effect.tryPromise` would create a signal for each call.
+  Effect.callback((resume) => {
+    const stop = new AbortController()
+    server
+      .call(call, stop)
+      .then(decode)
+      .then(
+        (result) => resume(Effect.succeed(result)),
+        (error: unknown) => resume(Effect.fail(toError(error)))
+      )
+    return Effect.sync(() => stop.abort())
+  })
 
 /** Calls of reads in flight at once. They share one connection. */
 const maxReadCalls = 8
 
 const read = (server: Server, request: ReadRequest, asked: CacheRequest) =>
-  Effect.tryPromise({
-    try: async () => {
-      const response = await server.call(
-        readScript,
-        forCache(asked, (to) => writeRead(to, request))
-      )
-      return { ...readReply(response), ...readCacheUpdate(response) }
-    },
-    catch: asStoreError
-  })
+  callServer(
+    server,
+    { script: readScript, write: (to) => writeRead(to, request), asked },
+    (response) => ({ ...readReply(response, request), ...readCacheUpdate(response) }),
+    asStoreError
+  )
 
 /** What `commitBatch` needs of the opened store. */
 interface CommitContext {
   readonly server: Server
   readonly cache: ReadCache
   readonly limits: Limits
-  /** Encodes a batch, with the limits that the script needs. `refused` has the replies that are known already. */
-  readonly encodeBatch: (
-    requests: ReadonlyArray<CommitRequest>,
-    refused: ReadonlyArray<Refused | undefined>
-  ) => (to: Writer) => void
+  readonly script: Script
   readonly storeLabel: string
 }
 
 const commitBatch = (
-  { cache, encodeBatch, limits, server, storeLabel }: CommitContext,
+  { cache, limits, script, server, storeLabel }: CommitContext,
   requests: ReadonlyArray<CommitRequest>
 ): Effect.Effect<ReadonlyArray<Reply>, StoreError> =>
   Effect.suspend(() => {
@@ -294,21 +283,19 @@ const commitBatch = (
     if (length > limits.batchRequests)
       return Effect.succeed(requests.map(() => MachineLimits.exceeded("batchRequests", limits, length)))
     const refused = requests.map((request, i) => MachineLimits.check(limits, request, i))
-    return Effect.tryPromise({
-      try: async (signal) => {
-        const asked = cache.ask()
-        const response = await server.call(commitScript, forCache(asked, encodeBatch(requests, refused)), signal)
-        const { rest } = response
-        const versionWatermark = rest.number()
-        const replies = readReplies(rest, requests, refused, { limits, versionWatermark })
-        cache.addCommits(requests, replies, readCacheUpdate(response), asked)
-        // The engine sends the batch again and asks for the outcomes of these ids.
-        if (response.isResent && replies.some(({ _tag }) => _tag === "TooOld"))
-          throw new CallFailed(true, outcomeForgotten(storeLabel))
-        return replies
-      },
-      catch: (error) => toCommitError(requests, error)
-    })
+    const asked = cache.ask()
+    const decode = (response: ScriptResponse) => {
+      const { isResent, rest } = response
+      const versionWatermark = rest.number()
+      const replies = readReplies(rest, requests, refused, { limits, versionWatermark })
+      cache.addCommits(requests, replies, readCacheUpdate(response), asked)
+      // The engine sends the batch again and asks for the outcomes of these ids.
+      if (isResent && replies.some(({ _tag }) => _tag === "TooOld"))
+        throw new CallFailed(true, outcomeForgotten(storeLabel))
+      return replies
+    }
+    const call: Call = { script, write: (to) => writeBatch(to, requests, refused), asked }
+    return callServer(server, call, decode, (error) => toCommitError(requests, error))
   })
 
 const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): StoreError => {

@@ -5,11 +5,12 @@ import { createClient, createCluster, createSentinel } from "redis"
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Logger, Schema, Stream } from "effect"
 import { DQueue, Store } from "@weft/domain"
+import { defaults } from "@weft/domain/core/commits/Limits"
 import * as Backends from "../../src/Backends.ts"
 import { aclName, clusterCommands, neededCommands } from "../../src/internal/redis/commands.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { logScriptText } from "../../src/internal/redis/luaChanges.ts"
-import { commitScriptText } from "../../src/internal/redis/luaCommit.ts"
+import { commitScript } from "../../src/internal/redis/luaCommit.ts"
 import { readScriptText } from "../../src/internal/redis/luaRead.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { until } from "../services/kit.ts"
@@ -44,7 +45,8 @@ it("the docs list the commands that a store checks, and these include all that i
     grants(setClusterUser),
     clusterCommands.map((call) => `+${aclName(call)}`)
   )
-  const called = (commitScriptText + readScriptText + logScriptText).matchAll(/\bcall\w*\('(\w+)'/g)
+  const { text } = commitScript({ limits: defaults, recentBytes: 1, database: 0, isCluster: false })
+  const called = (text + readScriptText + logScriptText).matchAll(/\bcall\w*\('(\w+)'/g)
   assert.includeMembers(
     checked,
     Array.from(called, ([, name]) => name!.toLowerCase())

@@ -3,11 +3,11 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { createCluster } from "redis"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
-import { keysOf } from "../../src/internal/redis/keys.ts"
+import { clusterHashes, keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
 import { type RedisCluster, type RedisServer, startCluster, withoutRedis } from "../services/redis.ts"
 import { value } from "../file/support.ts"
-import { losesNoTrust, nextChange, open } from "./support.ts"
+import { ask, losesNoTrust, nextChange, open, serverOf } from "./support.ts"
 import { underTrouble, workers } from "./transfers.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 
@@ -153,6 +153,35 @@ describeUnless(without, "a Redis Cluster", () => {
         const owner = yield* Effect.promise(() => cluster.ownerOf("raw"))
         assert.strictEqual(yield* Effect.promise(() => owner.node.ask("GET", "raw")), "")
       }).pipe(Effect.scoped)
+  )
+
+  it.live("a large hash can't be moved: a store that is created in a cluster spreads its cells", () =>
+    Effect.gen(function* () {
+      const client = yield* open({ url: cluster.url, namespace: "spread" })
+      const keys = Array.from({ length: 20_000 }, (_, i) => `k${i}`)
+      yield* client.commit(...keys.map((key) => ({ _tag: "Set" as const, key, value: value(key) })))
+      assert.strictEqual(yield* client.get("k19999"), "k19999")
+      const hashes = keysOf("spread").slice(-clusterHashes)
+      const { node } = yield* Effect.promise(() => cluster.ownerOf(hashes[0]!))
+      const sizes = yield* Effect.forEach(hashes, (key) => ask(node, "HLEN", key))
+      assert.isBelow(Math.max(...sizes.map(Number)), 20_000 / 8)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("a store keeps its number of hashes when it is copied out of a cluster, or into one", () =>
+    Effect.gen(function* () {
+      const single = yield* serverOf()
+      for (const namespace of ["out", "in"]) {
+        const keys = keysOf(namespace)
+        const { node } = yield* Effect.promise(() => cluster.ownerOf(keys[0]!))
+        const [from, to] = namespace === "out" ? [node, single] : [single, node]
+        yield* (yield* open({ url: from.url, namespace })).set("a", namespace)
+        yield* ask(from, "MIGRATE", "127.0.0.1", to.port, "", 0, 60_000, "COPY", "KEYS", ...keys)
+        const copy = yield* open({ url: to.url, namespace })
+        yield* copy.set("b", "new")
+        assert.deepStrictEqual([yield* copy.get("a"), yield* copy.get("b")], [namespace, "new"])
+      }
+    }).pipe(Effect.scoped)
   )
 
   it.live("a function is only where it was loaded: the store sends its scripts to each node", () =>

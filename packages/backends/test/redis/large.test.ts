@@ -4,17 +4,19 @@
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import { batchLength, endBytes, stampType, writeBatch } from "../../src/internal/redis/commitCodec.ts"
+import { defaults } from "@weft/domain/core/commits/Limits"
+import { writeBatch } from "../../src/internal/redis/commitCodec.ts"
 import { connect, scriptOf } from "../../src/internal/redis/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
-import { commitScriptText } from "../../src/internal/redis/luaCommit.ts"
+import { commitScript } from "../../src/internal/redis/luaCommit.ts"
 import { maxEntryBytes } from "../../src/internal/redis/redisError.ts"
 import { discover } from "../../src/internal/redis/topology.ts"
 import { Writer } from "../../src/internal/shared/msgpack.ts"
 import { onRedis } from "../services/onRedis.ts"
 import { open } from "./support.ts"
 
-const script = scriptOf(commitScriptText.replace(String(maxEntryBytes), "1000"))
+const { text } = commitScript({ limits: defaults, recentBytes: 1e6, database: 0, isCluster: false })
+const script = scriptOf(text.replace(String(maxEntryBytes), "1000"))
 
 onRedis("a commit that is too large", ({ fresh }) => {
   it.live("is refused as a whole, before anything is written", () =>
@@ -30,17 +32,8 @@ onRedis("a commit that is too large", ({ fresh }) => {
         )
         const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace!), 3000))
         const requests = [client.request(version, [{ _tag: "DeleteRange", start: "a", end: "d" }])]
-        const message = new Writer().array(7).number(0).text("").text("").number(version).text("new")
-        message
-          .array(8 + batchLength(requests, []))
-          .number(64)
-          .number(32)
-          .number(100)
-          .number(1e6)
-          .number(100)
-        message.text(stampType).number(endBytes).number(1000)
+        const message = new Writer().number(0).text("").text("").number(version).boolean(false).number(-1).array(0)
         writeBatch(message, requests, [])
-        message.number(version)
         const error = yield* Effect.flip(Effect.tryPromise(() => connection.load(script, message.finish())))
         assert.match(String(error.cause), /WEFTLARGE/)
         assert.strictEqual(yield* client.version, version)

@@ -6,7 +6,7 @@ import { createClient } from "redis"
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
-import { cellHashes, keysOf } from "../../src/internal/redis/keys.ts"
+import { keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
 import type { RedisServer } from "../services/redis.ts"
@@ -179,9 +179,9 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
         yield* ask(one, "CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         const refused = yield* Effect.flip(open({ url: one.url }))
         assert.match(refused.message, /^Denied: .*maxmemory-policy is allkeys-lru.*Set maxmemory-policy to noeviction/s)
-        yield* ask(one, "DEL", keysOf("default")[8]!)
+        yield* ask(one, "DEL", keysOf("default")[5]!)
         for (const call of [Effect.asVoid(client.get("a")), Effect.asVoid(client.set("a", "2"))]) {
-          assert.match((yield* Effect.flip(call)).message, /^Corrupt: .*21 of 22 keys are left/s)
+          assert.match((yield* Effect.flip(call)).message, /^Corrupt: .*5 of 6 keys are left/s)
         }
       })
     )
@@ -195,7 +195,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
         ask(
           one,
           "EVAL",
-          `local m = cmsgpack.unpack(redis.call('GET', KEYS[1])) m[11] = ${format} redis.call('SET', KEYS[1], cmsgpack.pack(m))`,
+          `redis.call('HSET', KEYS[1], '', string.char(${format}) .. redis.call('HGET', KEYS[1], ''):sub(2))`,
           1,
           keysOf("default")[0]!
         )
@@ -277,8 +277,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
         const error = yield* Effect.promise(() => raw.eval("return #ARGV", { arguments: many }).then(String, String))
         raw.destroy()
         assert.match(error, /RangeError/)
-        const options = fresh()
-        const client = yield* open(options)
+        const client = yield* open(fresh())
         const writes = Array.from({ length: 20_000 }, (_, i) => ({
           _tag: "Set" as const,
           key: `k${i}`,
@@ -286,10 +285,6 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
         }))
         assert.strictEqual((yield* client.commit(...writes))._tag, "Committed")
         assert.strictEqual(yield* client.get("k19999"), "1")
-        // One hash of all cells could not be moved to another node once it is large.
-        const hashes = keysOf(options.namespace).slice(-cellHashes)
-        const sizes = yield* Effect.forEach(hashes, (key) => ask(shared(), "HLEN", key))
-        assert.isBelow(Math.max(...sizes.map(Number)), 20_000 / 8)
       })
     )
   )

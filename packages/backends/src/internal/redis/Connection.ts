@@ -3,9 +3,10 @@ import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import { checkCommands, mayUseChannels } from "./commands.ts"
 import type { Health } from "./Health.ts"
-import type { Args, Client, Subscribe } from "./Link.ts"
+import { channelEnd, clusterHashes, keysBeforeHashes } from "./keys.ts"
+import type { Args, Subscribe } from "./Link.ts"
 import type { Primary, Route, Topology } from "./Primary.ts"
-import { ClosedError, NotSent, textOf } from "./redisError.ts"
+import { ClosedError, failureOf, isTransient, NotSent, textOf } from "./redisError.ts"
 
 /** A Lua script, and the hash by which the server knows it. */
 export interface Script {
@@ -24,22 +25,34 @@ interface StreamEntry {
 /** Longest time that one call of a change reader waits for a commit, in milliseconds. */
 const maxBlockMillis = 1000
 
-/** Rejects if the user lacks a command on the keys of the store. */
+/** `keys` are all that a store may have. Rejects if the user lacks a command on them. */
 export const connect = async (
   topology: Topology,
   keys: ReadonlyArray<string>,
   replyMillis: number,
   database = 0
 ): Promise<Connection> => {
-  // All databases of a server have the same channels.
-  const channel = database === 0 ? keys[1]! : `${keys[1]}@${database}`
+  const channel = keys[1]! + channelEnd(database)
   const route = await topology.routeTo(keys[0]!)
   const { ask } = route.primary()
-  const [, hasChannels] = await Promise.all([
+  const [, hasChannels, hashes = topology.isCluster ? clusterHashes : 1] = await Promise.all([
     checkCommands(ask, keys, topology.isCluster),
-    mayUseChannels(ask, [channel, `${channel}:0`], topology.isCluster)
+    mayUseChannels(ask, [channel, `${channel}:0`], topology.isCluster),
+    storedHashes(route, keys[0]!)
   ])
-  return new Connection({ topology, route, keys, channel, hasChannels, replyMillis })
+  const used = keys.slice(0, keysBeforeHashes + hashes)
+  return new Connection({ topology, route, keys: used, channel, hasChannels, replyMillis, database })
+}
+
+/**
+ * Returns the number of hashes of a store that exists already. Its keys may have been copied into a cluster, or out of one.
+ * If the store is unusable, the first script says why.
+ */
+const storedHashes = async (route: Route, meta: string): Promise<number | undefined> => {
+  const state = await route.send(["HGET", meta, ""], true).catch((error: unknown) => {
+    if (isTransient(failureOf(error))) throw error
+  })
+  return [1, clusterHashes].find((count) => Buffer.isBuffer(state) && state[1] === count)
 }
 
 interface Options {
@@ -51,6 +64,7 @@ interface Options {
   /** Whether the user may use them. */
   readonly hasChannels: boolean
   readonly replyMillis: number
+  readonly database: number
 }
 
 interface Subscription {
@@ -62,19 +76,23 @@ export class Connection {
   private readonly options: Options
   /** The name of the stream of changes. */
   private readonly changes: string
-  /** In a cluster, PUBLISH would send each message to all nodes. */
-  private readonly publish: string
+  /** The arguments of a script that declare its keys. */
+  private readonly declared: ReadonlyArray<string>
   private readonly subscriptions = new Set<Subscription>()
   private isClosed = false
   /** Whether the user could publish and subscribe when the store was opened. */
   readonly hasChannels: boolean
+  readonly isCluster: boolean
+  readonly database: number
   /** Called when the store must poll, because too many others wait in blocking reads. */
   onPolling: () => void = () => {}
 
   constructor(options: Options) {
     this.options = options
     this.changes = options.keys[1]!
-    this.publish = options.topology.isCluster ? "SPUBLISH" : "PUBLISH"
+    this.declared = [String(options.keys.length), ...options.keys]
+    this.isCluster = options.topology.isCluster
+    this.database = options.database
     this.hasChannels = options.hasChannels
   }
 
@@ -115,7 +133,7 @@ export class Connection {
       }
     } catch (error) {
       // Only the client of the cluster follows a slot that moves, and learns of a new primary.
-      if (!this.options.topology.isCluster || textOf(error).startsWith("NOPERM")) throw error
+      if (!this.isCluster || textOf(error).startsWith("NOPERM")) throw error
     }
     const found = await this.readStream(after, count)
     if (found.length === 0) await sleep(blockMillis, undefined, { ref: false })
@@ -138,15 +156,15 @@ export class Connection {
     for (const { lose } of this.subscriptions) lose()
   }
 
-  private send(...[args, raw]: Parameters<Client["send"]>): Promise<unknown> {
+  private send(args: Args, raw: boolean): Promise<unknown> {
     return this.isClosed ? Promise.reject(new ClosedError()) : this.options.route.send(args, raw)
   }
 
   private evaluate(command: string, script: string, argument: Buffer): Promise<Buffer> {
-    const { channel, keys, route } = this.options
+    const { route } = this.options
     // A former primary may keep a subscription, and push nothing. A store that waits runs a script every few seconds.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
-    const args: Args = [command, script, String(keys.length), ...keys, argument, channel, this.publish]
+    const args: Args = [command, script, ...this.declared, argument]
     // All scripts return a string.
     return this.send(args, true) as Promise<Buffer>
   }
@@ -154,7 +172,7 @@ export class Connection {
   /** Subscribes to the channel of the store whose name ends with `name`. */
   async subscribe(...[name, listener, onLost]: Parameters<Subscribe>): Promise<() => void> {
     // Any command with a key finds the primary of a slot that has moved.
-    if (this.options.topology.isCluster) await this.send(["EXISTS", this.changes], false)
+    if (this.isCluster) await this.send(["EXISTS", this.changes], false)
     const channel = this.options.channel + name
     const primary = this.options.route.primary()
     let isLost = false

@@ -8,6 +8,7 @@
  * A rewrite of the file ends both. So a store counts as durable once the server has rewritten the file since its start.
  * If it has not, this module requests a rewrite. All stores of a server share one check.
  */
+import { nameDigits } from "./scriptLayout.ts"
 
 /** Sends a command to the server. */
 type Ask = (command: ReadonlyArray<string>) => Promise<string>
@@ -45,7 +46,7 @@ const readSetting = async (ask: Ask, name: string): Promise<string | undefined> 
 export class Health {
   private readonly ask: Ask
   private reading: Promise<Settings> | undefined
-  /** `master_replid` of the server that was checked last. */
+  /** The name of the server that was checked last, as the scripts tell it. */
   private serverId: string | undefined
   private timer: NodeJS.Timeout | undefined
   private isClosed = false
@@ -115,7 +116,7 @@ export class Health {
         this.ask(["INFO", "persistence"]),
         this.ask(["INFO", "replication"])
       ])
-      const serverId = infoField(replication, "master_replid")
+      const serverId = infoField(replication, "master_replid")?.slice(0, nameDigits)
       if (serverId !== this.serverId) [this.serverId, this.nextRewriteMillis] = [serverId, 0]
       // With the second setting, nothing is synced while the server saves a snapshot.
       const isSynced = fsync === "always" && skipsSyncs === "no"

@@ -1,6 +1,7 @@
 /** One connection to one Redis server or Sentinel. The next call replaces a connection that was lost. */
 import { ClosedError, failureOf, NotSent } from "./redisError.ts"
 import { type Subscriber, Subscriptions } from "./Subscriptions.ts"
+import { TimeLimit } from "./TimeLimit.ts"
 
 export type Args = ReadonlyArray<string | Buffer>
 
@@ -33,19 +34,6 @@ export const bytesAsBuffers = { typeMapping: { 36: Buffer } }
 /** For errors that need no handling, because the calls fail, too. */
 export const ignore = (): void => {}
 
-/** Rejects unless `work` ends in time. The call may still run. */
-export const withTimeLimit = async <A>(work: Promise<A>, millis: number): Promise<A> => {
-  let timer: NodeJS.Timeout | undefined
-  const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error(`no response within ${millis} ms`)), millis)
-  })
-  try {
-    return await Promise.race([work, late])
-  } finally {
-    clearTimeout(timer)
-  }
-}
-
 const destroy = (client: NodeClient | undefined): void => {
   if (client?.isOpen === true) client.destroy()
 }
@@ -54,7 +42,7 @@ const lost = () => new NotSent("the connection was lost")
 
 export class Link implements Client {
   private readonly create: () => NodeClient
-  private readonly replyMillis: number
+  private readonly timeLimit: TimeLimit
   private readonly isClusterNode: boolean
   private readonly subscriptions = new WeakMap<NodeClient, Subscriptions>()
   private client: NodeClient | undefined
@@ -65,15 +53,17 @@ export class Link implements Client {
   constructor(create: () => NodeClient, replyMillis: number, isClusterNode = false) {
     this.isClusterNode = isClusterNode
     this.create = create
-    this.replyMillis = replyMillis
+    this.timeLimit = new TimeLimit(replyMillis)
   }
 
   send(args: Args, raw: boolean): Promise<unknown> {
-    const sendOn = (client: NodeClient) =>
-      client.isReady
-        ? withTimeLimit(client.sendCommand(args as Array<string>, raw ? bytesAsBuffers : undefined), this.replyMillis)
-        : Promise.reject(lost())
-    return this.client?.isReady === true ? sendOn(this.client) : this.connect().then(sendOn)
+    const { client } = this
+    if (client?.isReady === true) return this.sendOn(client, args, raw)
+    return this.connect().then((next) => (next.isReady ? this.sendOn(next, args, raw) : Promise.reject(lost())))
+  }
+
+  private sendOn(client: NodeClient, args: Args, raw: boolean): Promise<unknown> {
+    return this.timeLimit.apply(client.sendCommand(args as Array<string>, raw ? bytesAsBuffers : undefined))
   }
 
   ask(args: Args): Promise<unknown> {
@@ -85,7 +75,7 @@ export class Link implements Client {
     if (!client.isReady) throw lost()
     if (!this.subscriptions.has(client)) this.subscriptions.set(client, new Subscriptions(client, this.isClusterNode))
     const { confirmed, remove } = this.subscriptions.get(client)!.add(channel, { onMessage: listener, onLost })
-    await withTimeLimit(confirmed, this.replyMillis).catch((error: unknown) => {
+    await this.timeLimit.apply(confirmed).catch((error: unknown) => {
       remove()
       throw error
     })
@@ -117,7 +107,7 @@ export class Link implements Client {
     if (this.isClosed) throw new ClosedError()
     if (this.connecting !== undefined) return this.connecting
     const client = this.create()
-    const connecting: Promise<NodeClient> = withTimeLimit(client.connect(), this.replyMillis).then(
+    const connecting: Promise<NodeClient> = this.timeLimit.apply(client.connect()).then(
       () => {
         // After `drop`, this may be a connection to a server that must not be used.
         if (this.connecting !== connecting) destroy(client)

@@ -6,7 +6,6 @@
  * each call names its server, and has a deadline by that server's clock. After a silence as long as a failover, the
  * next call waits for `settleMillis`, because the old primary may still answer for a moment.
  */
-import { randomBytes } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import type { CacheRequest, ReadCache } from "@weft/domain/BackendKit"
 import { nextEpoch, type Version } from "@weft/domain/core/commits/Version"
@@ -34,10 +33,21 @@ const settleMillis = 2000
 const minRetryMillis = 20
 const maxRetryMillis = 200
 
-/** Writes the payload of a call. Returns what the response must have for the read cache, if anything. */
-export type Payload = (to: Writer) => CacheRequest | void
+/** A script, and the function that writes its payload. */
+export interface Call {
+  readonly script: Script
+  readonly write: (to: Writer) => void
+  /** What the response must have for the read cache. */
+  readonly asked?: CacheRequest
+}
 
 const noCache: CacheRequest = { since: -1, channels: [] }
+
+/**
+ * Ends the retries of a call. Node creates the signal of an `AbortController` at its first use, and that is slow. So a
+ * call that is answered at once never looks at the signal.
+ */
+type Stop = Pick<AbortController, "signal">
 
 /** A call without a response. */
 export class CallFailed extends Error {
@@ -64,17 +74,16 @@ export interface ScriptResponse {
   readonly rest: Reader
 }
 
-const sleepFor = (millis: number, signal: AbortSignal | undefined): Promise<void> =>
-  sleep(millis, undefined, signal === undefined ? {} : { signal })
+const sleepFor = (millis: number, { signal }: Stop): Promise<void> => sleep(millis, undefined, { signal })
 
 export class Server {
   private readonly connection: Connection
   private readonly options: Options
   /** A call that creates the store, or begins a new history. The script that reads cannot do that. */
-  private readonly openCall: readonly [Script, Payload]
+  private readonly openCall: Call
   /** A call that reads only the server's clock and the state of the store. */
-  private readonly statusCall: readonly [Script, Payload]
-  /** `master_replid` of the server that answered last, its clock at that time, and ours. */
+  private readonly statusCall: Call
+  /** The name of the server that answered last, its clock at that time, and ours. */
   private id = ""
   private clockMillis = 0
   private lastAnswerMillis = -Infinity
@@ -83,15 +92,8 @@ export class Server {
   /** The current history (see `ScriptResponse`), and the highest version seen in it. */
   history = ""
   highestVersion: Version = 0
-  private callCount = 0
-  private readonly clientName = randomBytes(9).toString("base64url")
 
-  constructor(
-    connection: Connection,
-    options: Options,
-    openCall: readonly [Script, Payload],
-    statusCall: readonly [Script, Payload]
-  ) {
+  constructor(connection: Connection, options: Options, openCall: Call, statusCall: Call) {
     this.connection = connection
     this.options = options
     this.openCall = openCall
@@ -99,98 +101,94 @@ export class Server {
   }
 
   /** Runs a script until it is answered. Rejects with `CallFailed`, or with the signal's reason. */
-  async call(script: Script, write: Payload, signal?: AbortSignal): Promise<ScriptResponse> {
-    const until = performance.now() + this.options.patienceMillis
+  async call(call: Call, stop: Stop): Promise<ScriptResponse> {
+    const { failoverMillis, patienceMillis, storeLabel } = this.options
+    const startMillis = performance.now()
     let mayHaveRun = false
     let backoff = minRetryMillis
-    let last: readonly [Failure, unknown] = ["refused", "it did not answer"]
-    while (performance.now() < until) {
-      signal?.throwIfAborted()
+    let last: readonly [Failure, unknown] | undefined
+    for (let now = startMillis; now < startMillis + patienceMillis; now = performance.now()) {
       try {
-        await this.refreshClock(signal)
-        const response = await this.send(script, write, signal)
-        if (response !== undefined) return { ...response, isResent: mayHaveRun }
-        continue
+        if (now - this.lastAnswerMillis >= failoverMillis / 4) await this.refreshClock(stop)
+        const server = this.id
+        const reply = new Reader(await this.send(call, this.deadline()))
+        const code = this.readStatus(reply)
+        if (code === status.done) return this.readResponse(reply, mayHaveRun)
+        await this.prepareResend(code, server, stop)
       } catch (error) {
-        signal?.throwIfAborted()
+        stop.signal.throwIfAborted()
         const failure = failureOf(error)
         if (failure === "unknown") mayHaveRun = true
-        else if (failure !== "refused")
-          throw new CallFailed(mayHaveRun, toStoreError(this.options.storeLabel, failure, error))
+        else if (failure !== "refused") throw new CallFailed(mayHaveRun, toStoreError(storeLabel, failure, error))
         // Without a connection, the error before it says more.
         if (!isOffline(error)) last = [failure, error]
         // A server that became a replica keeps its connections, though its address may lead to the new primary now.
         if (isFromReplica(error)) this.connection.reconnect()
         this.hasFailed = true
+        await sleepFor(backoff, stop)
+        backoff = Math.min(backoff * 2, maxRetryMillis)
       }
-      await sleepFor(backoff, signal)
-      backoff = Math.min(backoff * 2, maxRetryMillis)
+      stop.signal.throwIfAborted()
     }
-    throw new CallFailed(mayHaveRun, toStoreError(this.options.storeLabel, ...last))
+    throw new CallFailed(mayHaveRun, toStoreError(storeLabel, ...(last ?? ["refused", "it did not answer"])))
   }
 
   /**
    * Begins the epoch after that of `above`, unless the store has reached it. The script does that for a client
    * that has seen a higher version than the store has.
    */
-  async raiseEpoch(above: Version, signal: AbortSignal): Promise<void> {
+  async raiseEpoch(above: Version, stop: Stop): Promise<void> {
     const first = nextEpoch(above)
     do this.highestVersion = Math.max(this.highestVersion, first - 1)
-    while ((await this.call(...this.openCall, signal)).version < first)
+    while ((await this.call(this.openCall, stop)).version < first)
   }
 
-  /** Reads the server's clock if the last response is too long ago. */
-  private async refreshClock(signal: AbortSignal | undefined): Promise<void> {
+  private deadline(): number {
+    return this.clockMillis + Math.floor(this.options.failoverMillis / 2)
+  }
+
+  /** Reads the server's clock, because the last response is too long ago. */
+  private async refreshClock(stop: Stop): Promise<void> {
     const silentMillis = performance.now() - this.lastAnswerMillis
-    if (silentMillis < this.options.failoverMillis / 4) return
     const mayBeReplaced = this.hasFailed && silentMillis > this.options.failoverMillis / 2
-    const [script, write] = this.statusCall
-    await this.ask(script, write, 0)
+    this.readStatus(new Reader(await this.send(this.statusCall, 0)))
     if (!mayBeReplaced || this.highestVersion === 0) return
-    await sleepFor(settleMillis, signal)
-    await this.ask(script, write, 0)
+    await sleepFor(settleMillis, stop)
+    this.readStatus(new Reader(await this.send(this.statusCall, 0)))
   }
 
-  /** Sends a call once. `undefined`: it did not run, and can be sent again now. */
-  private async send(
-    script: Script,
-    write: Payload,
-    signal: AbortSignal | undefined
-  ): Promise<ScriptResponse | undefined> {
-    const server = this.id
-    const deadline = this.clockMillis + Math.floor(this.options.failoverMillis / 2)
-    const [code, rest] = await this.ask(script, write, deadline)
-    if (code === status.done) return this.readResponse(rest)
+  /** Handles the status of a call that was meant for `server` and did nothing. Afterwards it can be sent again. */
+  private async prepareResend(code: number, server: string, stop: Stop): Promise<void> {
     // The same server answers, but after so long a pause that another one may have replaced it.
-    if (code === status.late && this.id === server) await sleepFor(settleMillis, signal)
-    if (code === status.closed) await this.send(...this.openCall, signal)
-    return undefined
+    if (code === status.late && this.id === server) await sleepFor(settleMillis, stop)
+    if (code !== status.closed) return
+    const { id } = this
+    const reply = new Reader(await this.send(this.openCall, this.deadline()))
+    const opened = this.readStatus(reply)
+    if (opened === status.done) this.readResponse(reply, false)
+    else await this.prepareResend(opened, id, stop)
   }
 
-  private async ask(script: Script, write: Payload, deadline: number): Promise<readonly [code: number, rest: Reader]> {
-    try {
-      return await this.askOnce(script, write, deadline, false)
-    } catch (error) {
-      // `luaFull.ts` says what the script does then.
-      if (failureOf(error) === "full") return this.askOnce(script, write, deadline, true)
-      throw error
-    }
-  }
-
-  private async askOnce(
-    script: Script,
-    write: Payload,
-    deadline: number,
-    isFull: boolean
-  ): Promise<readonly [code: number, rest: Reader]> {
-    const to = new Writer().array(9)
-    to.number(deadline).text(this.id).text(this.history).number(this.highestVersion)
-    to.text(`${this.clientName}${this.callCount++}`)
-    const { channels, since } = write(to) ?? noCache
-    to.number(since).array(channels.length)
+  /** Sends a call. If the server lacks its script or is full, that copy does nothing, and a second one follows. */
+  private send(call: Call, deadline: number, isFull = false, isLoaded = true): Promise<Buffer> {
+    const to = new Writer().number(deadline).text(this.id).text(this.history).number(this.highestVersion)
+    const { channels, since } = call.asked ?? noCache
+    to.boolean(isFull).number(since).array(channels.length)
     for (const channel of channels) to.text(channel)
-    to.number(isFull ? 1 : 0)
-    const reply = new Reader(await this.run(script, to.finish()))
+    call.write(to)
+    const { connection } = this
+    const sent = isLoaded ? connection.run(call.script, to.finish()) : connection.load(call.script, to.finish())
+    return sent.catch((error: unknown) => {
+      const failure = failureOf(error)
+      if (failure === "unloaded" && isLoaded) return this.send(call, deadline, isFull, false)
+      // `luaFull.ts` says what the script does then.
+      if (failure === "full" && !isFull) return this.send(call, deadline, true)
+      throw error
+    })
+  }
+
+  /** Reads the beginning of each reply, and returns its status. */
+  private readStatus(reply: Reader): number {
     reply.array()
     const code = reply.number()
     this.clockMillis = reply.number()
@@ -201,19 +199,10 @@ export class Server {
       this.id = id
       this.connection.notice(id)
     }
-    return [code, reply]
+    return code
   }
 
-  private async run(script: Script, message: Buffer): Promise<Buffer> {
-    try {
-      return await this.connection.run(script, message)
-    } catch (error) {
-      if (failureOf(error) === "unloaded") return this.connection.load(script, message)
-      throw error
-    }
-  }
-
-  private readResponse(rest: Reader): ScriptResponse {
+  private readResponse(rest: Reader, isResent: boolean): ScriptResponse {
     const history = rest.text()
     const version = rest.number()
     const kept = rest.number()
@@ -222,6 +211,6 @@ export class Server {
       this.history = history
       this.highestVersion = version
     } else if (version > this.highestVersion) this.highestVersion = version
-    return { history, version, kept, isResent: false, rest }
+    return { history, version, kept, isResent, rest }
   }
 }

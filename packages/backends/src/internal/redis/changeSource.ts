@@ -21,7 +21,8 @@ export const changeSource = (connection: Connection, server: Server, storeLabel:
   return {
     readLog: (from, interests) =>
       Effect.tryPromise({
-        try: async (signal) => readLogPage(await server.call(logScript, writeLogRequest(from, interests), signal)),
+        try: async (signal) =>
+          readLogPage(await server.call({ script: logScript, write: writeLogRequest(from, interests) }, { signal })),
         catch: toError
       }).pipe(Effect.tapError(() => backOff)),
     listen: Effect.fnUntraced(function* (listener) {

@@ -30,7 +30,7 @@ const settingsOf = ({ replyMillis }: Options, socket: object | undefined, reconn
   socket: { connectTimeout: 1000, ...socket, socketTimeout: replyMillis, reconnectStrategy }
 })
 
-// Without an AbortSignal for each call, which costs a third of a commit's CPU time. `withTimeLimit` limits the time.
+// Without an AbortSignal for each call, which costs a third of a commit's CPU time. `TimeLimit` limits the time.
 const protocol = { RESP: 2 as const, commandOptions: { timeout: 0 } }
 
 /** The name that TLS sends (SNI), and for which the certificate must be valid. An IP address is not sent. */

@@ -1,14 +1,16 @@
 /** Finds the primary of each store in a Redis Cluster. All stores share one client of the cluster. */
 import { type Cluster, copyOfClient, type Options } from "./clients.ts"
-import { type Args, bytesAsBuffers, ignore, Link, withTimeLimit } from "./Link.ts"
+import { type Args, bytesAsBuffers, ignore, Link } from "./Link.ts"
 import { Primary, type Topology } from "./Primary.ts"
 import { NotSent } from "./redisError.ts"
+import { TimeLimit } from "./TimeLimit.ts"
 
 /** Connects the client. */
 export const ofCluster = async (cluster: Cluster, options: Options): Promise<Topology> => {
   const { replyMillis } = options
+  const timeLimit = new TimeLimit(replyMillis)
   cluster.on("error", ignore)
-  await withTimeLimit(cluster.connect(), replyMillis).catch((error: unknown) => {
+  await timeLimit.apply(cluster.connect()).catch((error: unknown) => {
     cluster.destroy()
     throw error
   })
@@ -23,7 +25,7 @@ export const ofCluster = async (cluster: Cluster, options: Options): Promise<Top
       const node = nodeAt(address)
       if (node === undefined) throw new NotSent(`${address} is no primary any more`)
       const asked = cluster.nodeClient(node).then((client) => client.sendCommand([...args]))
-      return withTimeLimit(asked, replyMillis)
+      return timeLimit.apply(asked)
     }
     // The cluster's own client of the node has its address, its credentials and its name for TLS.
     const create = () => {
@@ -42,7 +44,7 @@ export const ofCluster = async (cluster: Cluster, options: Options): Promise<Top
     isCluster: true,
     routeTo: async (key) => {
       const send = (args: Args, raw: boolean) =>
-        withTimeLimit(cluster.sendCommand(key, false, args, raw ? bytesAsBuffers : undefined), replyMillis)
+        timeLimit.apply(cluster.sendCommand(key, false, args, raw ? bytesAsBuffers : undefined))
       const slot = Number(await send(["CLUSTER", "KEYSLOT", key], false))
       let address = ""
       const primary = () => {

@@ -7,21 +7,18 @@ export const neededCommands = [
   "EVAL x 0",
   "EVALSHA x 0",
   "EXISTS KEY",
-  "GET KEY",
   "HDEL KEY x",
   "HGET KEY x",
   "HMGET KEY x",
   "HSET KEY x x",
   "INFO",
   "PING",
-  "SET KEY x",
   "TIME",
   "XADD KEY * x x",
   "XRANGE KEY - +",
   "XREAD BLOCK 1 STREAMS KEY 0",
   "XTRIM KEY MINID 0",
   "ZADD KEY 0 x",
-  "ZCARD KEY",
   "ZRANGE KEY 0 0",
   "ZRANGEBYLEX KEY - +",
   "ZREM KEY x",
@@ -40,13 +37,13 @@ export const aclName = (call: string): string =>
 
 /**
  * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make. A
- * pattern gives the right to read or to write a key, so GET and SET are enough for all keys but the first.
+ * pattern gives the right to read or to write a key, so HGET and HSET are enough for all keys but the first.
  */
 const checkScript = `
 local denied, keys = {}, cjson.decode(ARGV[2])
 if not redis.acl_check_cmd then return denied end
 for i, call in ipairs(cjson.decode(ARGV[1])) do
-  local count = not string.find(call, ' KEY%f[%W]') and 1 or string.find(call, '^[GS]ET ') and #keys or math.min(#keys, 1)
+  local count = not string.find(call, ' KEY%f[%W]') and 1 or string.find(call, '^H[GS]ET ') and #keys or math.min(#keys, 1)
   for j = 1, count do
     local words = {}
     for word in string.gmatch(call, '%S+') do words[#words + 1] = word == 'KEY' and keys[j] or word end

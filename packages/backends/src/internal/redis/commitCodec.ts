@@ -6,7 +6,6 @@
  */
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes, prefixEnd, type Key } from "@weft/domain/core/keys/Key"
-import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { tooOld } from "@weft/domain/core/commits/Apply"
 import { duplicateAppend } from "@weft/domain/core/commits/Plan"
@@ -22,6 +21,9 @@ import {
   readElements,
   refusals,
   replyKinds,
+  requestElements,
+  sameClient,
+  versionBytes,
   writeElements,
   writeKinds
 } from "./scriptLayout.ts"
@@ -38,33 +40,45 @@ const end = "\xff".repeat(endBytes)
 export const capEnd = (key: Key): Key => (key > end ? end : key)
 
 /**
- * Encodes `batch` as the last elements of a list, which the script reads faster than nested ones. `refused[i]` is the
- * reason why a request is not sent.
+ * Encodes the payload of the commit script. The requests are one flat list, which the script reads faster than nested ones.
+ * `refused[i]` is the reason why a request is not sent.
  */
 export const writeBatch = (
   to: Writer,
   batch: ReadonlyArray<Commit.CommitRequest>,
   refused: ReadonlyArray<Commit.Refused | undefined>
 ): void => {
-  to.number(batch.length)
-  batch.forEach((request, i) => {
-    if (refused[i] === undefined) writeRequest(to, batch, request)
+  let length = 0
+  for (let i = 0; i < batch.length; i++) length += refused[i] === undefined ? requestLength(batch[i]!) : 1
+  to.array(length)
+  const needs = new Needs()
+  for (let i = 0; i < batch.length; i++) {
+    if (refused[i] === undefined) writeRequest(to, batch, batch[i]!, needs)
     else to.number(invalidRequest)
-  })
+  }
+  to.array(needs.keys.size)
+  for (const key of needs.keys.keys()) to.text(key)
+  to.boolean(needs.hasRanges).boolean(needs.hasTakes)
 }
 
-/** Number of elements that `writeBatch` writes. */
-export const batchLength = (
-  batch: ReadonlyArray<Commit.CommitRequest>,
-  refused: ReadonlyArray<Commit.Refused | undefined>
-): number => {
-  let length = 1
-  for (let i = 0; i < batch.length; i++) {
-    const { ranges, reads, writes } = batch[i]!
-    length += refused[i] === undefined ? 9 + readElements * reads.length + ranges.length + writesLength(writes) : 1
+/** What the script needs for the requests that were encoded so far. */
+class Needs {
+  /** The keys that they name, and the number of each. */
+  readonly keys = new Map<Key, number>()
+  hasRanges = false
+  hasTakes = false
+  /** The client of the last request. */
+  client: string | undefined = undefined
+
+  numberOf(key: Key): number {
+    const { keys } = this
+    return keys.get(key) ?? keys.set(key, keys.size + 1).size
   }
-  return length
 }
+
+/** The numbers of its ranges and of its writes' elements are two more elements. */
+const requestLength = ({ ranges, reads, writes }: Commit.CommitRequest): number =>
+  requestElements + readElements * reads.length + ranges.length + writesLength(writes) + 2
 
 const writesLength = (writes: ReadonlyArray<Commit.Write>): number => {
   let length = 0
@@ -72,28 +86,31 @@ const writesLength = (writes: ReadonlyArray<Commit.Write>): number => {
   return length
 }
 
-const writeRequest = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, request: Commit.CommitRequest): void => {
-  const { id, ranges, reads, writes } = request
-  if (id === undefined) to.boolean(false).number(0)
-  else to.text(id.client).number(id.sequence)
-  to.number(request.resolvedBelow).number(request.base).number(request.atMillis)
-  to.boolean(request.seal === true)
-  to.number(reads.length * readElements)
-  for (const read of reads) writeRead(to, batch, read)
-  to.number(ranges.length)
-  for (const range of ranges) writeRange(to, batch, range)
-  to.number(writesLength(writes))
-  for (const write of writes) writeWrite(to, write)
-}
-
-const writeRead = (
+const writeRequest = (
   to: Writer,
   batch: ReadonlyArray<Commit.CommitRequest>,
-  { after, key, version }: Commit.ReadCheck
+  request: Commit.CommitRequest,
+  needs: Needs
 ): void => {
-  to.text(key)
-  if (after === undefined) to.number(version).number(noRequest)
-  else to.number(existsAfter(batch[after]!, key)).number(after)
+  const { id, ranges, reads, writes } = request
+  if (id === undefined) to.boolean(false)
+  else if (id.client === needs.client) to.number(sameClient)
+  else to.text(id.client)
+  needs.client = id?.client
+  to.number(id?.sequence ?? 0).number(request.resolvedBelow)
+  to.number(request.base).number(request.atMillis)
+  to.boolean(request.seal === true)
+  to.number(reads.length * readElements)
+  for (const { after, key, version } of reads) {
+    to.number(needs.numberOf(key))
+    if (after === undefined) to.number(version).number(noRequest)
+    else to.number(existsAfter(batch[after]!, key)).number(after)
+  }
+  to.number(ranges.length)
+  needs.hasRanges ||= ranges.length > 0
+  for (const range of ranges) writeRange(to, batch, range)
+  to.number(writesLength(writes))
+  for (const write of writes) writeWrite(to, write, needs)
 }
 
 const writeRange = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, range: Commit.RangeCheck): void => {
@@ -114,40 +131,36 @@ const writeRange = (to: Writer, batch: ReadonlyArray<Commit.CommitRequest>, rang
   for (const writer of writers) to.number(writer)
 }
 
-const writeWrite = (to: Writer, write: Commit.Write): void => {
+const writeWrite = (to: Writer, write: Commit.Write, needs: Needs): void => {
   switch (write._tag) {
     case "Set":
-      to.number(writeKinds.Set).text(write.key).value(write.value)
+      to.number(writeKinds.Set).number(needs.numberOf(write.key)).value(write.value)
       break
     case "Delete":
-      to.number(writeKinds.Delete).text(write.key)
+      to.number(writeKinds.Delete).number(needs.numberOf(write.key))
       break
     case "DeleteRange": {
       const rangeEnd = capEnd(write.end)
+      needs.hasRanges = true
       to.number(writeKinds.DeleteRange).text(write.start).text(rangeEnd).number(sharedLength(write.start, rangeEnd))
       break
     }
     case "Add":
-      to.number(writeKinds.Add).text(write.key).number(write.delta)
+      to.number(writeKinds.Add).number(needs.numberOf(write.key)).number(write.delta)
       break
     case "Count":
-      to.number(writeKinds.Count).text(write.key).number(write.delta).number(write.length)
+      to.number(writeKinds.Count).number(needs.numberOf(write.key)).number(write.delta).number(write.length)
       break
     case "Append":
       to.number(writeKinds.Append).text(write.prefix).number(write.index).text(write.suffix).value(write.value)
       break
-    case "Take": {
-      const rangeEnd = prefixEnd(write.from)
-      to.number(writeKinds.Take).text(write.from).text(rangeEnd).number(sharedLength(write.from, rangeEnd))
-      to.number(write.limit).text(write.suffix)
+    case "Take":
+      needs.hasTakes = true
+      to.number(writeKinds.Take).text(write.from).text(prefixEnd(write.from)).number(write.limit).text(write.suffix)
       if (write.to === undefined) to.boolean(false)
       else to.text(write.to)
-    }
   }
 }
-
-/** The type byte of a stamp within a key. */
-export const stampType = stampBytes(0, 0).slice(0, 1)
 
 /** What replies contain besides the script's results. */
 interface ReplyContext {
@@ -185,7 +198,7 @@ const readTaken = (from: Reader): Commit.Committed => {
   const taken = Array.from({ length: from.array() }, () => {
     const moved: Array<Commit.Entry> = []
     for (let left = from.array(); left > 0; left -= 2)
-      moved.push({ key: from.text(), cell: { value: new Value(from.bytes()!), version } })
+      moved.push({ key: from.text(), cell: { value: new Value(from.bytes(versionBytes)!), version } })
     return moved
   })
   return { _tag: "Committed", version, taken }

@@ -3,18 +3,20 @@
  * hash slot. They exist from the first commit on and are never deleted.
  */
 
-/** Number of hashes for the cells. A single hash with millions of cells could not be moved to another node. */
-export const cellHashes = 16
+/**
+ * Number of hashes for the cells of a store that is created in a cluster. A single hash with millions of cells could not
+ * be moved to another node. Elsewhere a store has one, because each further hash makes every call longer.
+ */
+export const clusterHashes = 16
 
 /**
  * The keys that the Lua scripts declare, in the order that they expect:
  *
- * - `meta`: the version of the store and its other state
+ * - `meta`: a hash with the state of the store, and with the outcomes of the latest commits of each client
  * - `changes`: a stream of recent commits, with the values before and after
  * - `touched`: a stream of the same commits, with only the keys that they changed
  * - `order`: a sorted set of all keys of the store, for ranges
- * - `clients`: the outcomes of the latest commits of each client
- * - `recency`: the clients in the order of their last use
+ * - `recency`: a sorted set of the clients, to find the one that was used longest ago
  * - `cells0` and on: hashes with the values
  *
  * The namespace is encoded, because an empty name, or one that begins with `}`, would be no hash tag. Then the keys
@@ -22,6 +24,13 @@ export const cellHashes = 16
  */
 export const keysOf = (namespace: string, prefix = ""): ReadonlyArray<string> => {
   const tag = `${prefix}{weft:${encodeURIComponent(namespace)}}`
-  const parts = ["meta", "changes", "touched", "order", "clients", "recency"]
-  return [...parts, ...Array.from({ length: cellHashes }, (_, i) => `cells${i}`)].map((part) => `${tag}${part}`)
+  return [...names, ...Array.from({ length: clusterHashes }, (_, i) => `cells${i}`)].map((name) => `${tag}${name}`)
 }
+
+const names = ["meta", "changes", "touched", "order", "recency"]
+
+/** Number of keys before the hashes of the cells. */
+export const keysBeforeHashes = names.length
+
+/** All databases of a server have the same channels. So the channel of a store is the name of `changes`, and then this. */
+export const channelEnd = (database: number): string => (database === 0 ? "" : `@${database}`)

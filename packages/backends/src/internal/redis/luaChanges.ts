@@ -3,8 +3,8 @@
  * script that reads them from the log.
  *
  * Each channel of the store (`core/keys/Channels.ts`) has two channels in Redis, one with values and one without. Their
- * names are ARGV[2], ":v" or ":k", and a hash. The channel ARGV[2] itself has no commits, only the version now and then.
- * ARGV[3] is the command that publishes.
+ * names are CHANNEL, ":v" or ":k", and a hash. CHANNEL itself has no commits, only the version now and then. Every
+ * subscriber needs that channel, so one question tells whether there is any. PUBLISH is the command that publishes.
  *
  * A message has two parts. The first is { history, unpublished, version, later }:
  * - `unpublished`: the last version that a user without the right to publish has committed
@@ -17,7 +17,7 @@
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
 import { openLua } from "./luaOpen.ts"
-import { argument, maxUnpacked, meta, status } from "./scriptLayout.ts"
+import { changeElements, maxUnpacked, meta, recordHeader, status, versionBytes } from "./scriptLayout.ts"
 
 /** Hexadecimal digits of the hash in the name of a channel. */
 export const hashDigits = 12
@@ -33,10 +33,6 @@ const maxPage = { scannedCommits: 4096, commits: 1024, bytes: 1024 * 1024 }
 
 /** Entries of the stream `touched` that the script loads at once. */
 const entriesPerCall = 64
-
-/** A commit in the stream `changes` has version, client, sequence and time, and then key, before and after of each change. */
-export const recordHeader = 4
-export const changeElements = 3
 
 /** Bytes as escapes in a string of Lua. */
 const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
@@ -61,35 +57,38 @@ local function addChange(list, record, j, hasValues)
     last = { unpack(record, 1, ${recordHeader}) }
     list[#list + 1] = last
   end
-  local n = #last
-  last[n + 1], last[n + 2], last[n + 3] = record[j], hasValues and record[j + 1], hasValues and record[j + 2]
+  local n, after = #last, hasValues and record[j + 2]
+  -- The value was moved here from the key before, which the list may lack.
+  if after == true then after = spack('>d', record[1]) .. sub(record[j - 2], ${versionBytes + 1}) end
+  last[n + 1], last[n + 2], last[n + 3] = record[j], hasValues and record[j + 1], after
 end
 `
 
 /** Publishes a batch, and sets `unpublished`. Comes after the batch is written. */
 export const publishLua = String.raw`
-local unpublished = isNewHistory and versionBefore or ${meta.unpublished}
-if ARGV[2] and (isNewHistory or version > versionBefore) then
+if (isNewHistory or version > versionBefore) and redis.pcall('PUBSUB', NUMSUB, CHANNEL)[2] ~= 0 then
 ${channelsLua}
   -- Each channel of the batch has two names, at 2 * i - 1 and 2 * i.
   local indexOf, names = {}, {}
   local function addChannel(channel)
     if not channel or indexOf[channel] then return end
     local hash, n = sub(redis.sha1hex(channel), 1, ${hashDigits}), #names
-    names[n + 1], names[n + 2], indexOf[channel] = ARGV[2] .. ':k' .. hash, ARGV[2] .. ':v' .. hash, n / 2 + 1
+    names[n + 1], names[n + 2], indexOf[channel] = CHANNEL .. ':k' .. hash, CHANNEL .. ':v' .. hash, n / 2 + 1
   end
   addChannel('')
-  for j = 1, #changed do
-    local whole, part, signal = channelsOf(changed[j])
-    addChannel(whole)
-    addChannel(part)
-    addChannel(signal)
+  for _, touched in ipairs(commits) do
+    for j = 2, #touched do
+      local whole, part, signal = channelsOf(touched[j])
+      if not indexOf[whole] then addChannel(whole) end
+      if part and not indexOf[part] then addChannel(part) end
+      if signal then addChannel(signal) end
+    end
   end
   -- If the server does not tell which channels have subscribers, the script publishes on all.
-  local counts = #names < ${maxUnpacked} and redis.pcall('PUBSUB', ARGV[3] == 'PUBLISH' and 'NUMSUB' or 'SHARDNUMSUB', unpack(names)) or {}
+  local counts = #names < ${maxUnpacked} and redis.pcall('PUBSUB', NUMSUB, unpack(names)) or {}
   local lists, followed, ends = {}, {}, {}
   for i = 1, #names do
-    if counts[2 * i] ~= 0 then lists[i], followed[#followed + 1], ends[#ends + 1] = {}, i, sub(names[i], #ARGV[2] + 1) end
+    if counts[2 * i] ~= 0 then lists[i], followed[#followed + 1], ends[#ends + 1] = {}, i, sub(names[i], #CHANNEL + 1) end
   end
   if #followed > (lists[2] and 1 or 0) then
     local function report(channel, record, j)
@@ -110,17 +109,17 @@ ${channelsLua}
   -- A subscriber whose channels are quiet must learn the version before the log forgets the last one that it knows.
   local step = math.ceil(RECENT_COMMITS / 4)
   local isLong = #followed > ${maxListedChannels}
-  local tellsAll = isLong or isNewHistory or halfVersion == version or floor(version / step) > floor(versionBefore / step)
+  local tellsAll = isLong or isNewHistory or ${meta.halfVersion} == version or floor(version / step) > floor(versionBefore / step)
   if tellsAll then ends[#ends + 1] = '' end
   local function publish(name, later, batch)
-    local message = mpack({ history, unpublished, version, later }) .. (#batch <= ${maxPushedBytes} and batch or '')
-    if type(redis.pcall(ARGV[3], name, message)) == 'table' then unpublished = version end
+    local message = mpack({ history, ${meta.unpublished}, version, later }) .. (#batch <= ${maxPushedBytes} and batch or '')
+    if type(redis.pcall(PUBLISH, name, message)) == 'table' then ${meta.unpublished} = version end
   end
   for n, i in ipairs(followed) do
     -- The second channel has all keys with their values.
     publish(names[i], isLong and { '' } or { unpack(ends, n + 1) }, i == 2 and entry or mpack({ history, lists[i] }))
   end
-  if tellsAll then publish(ARGV[2], {}, mpack({ history, {} })) end
+  if tellsAll then publish(CHANNEL, {}, mpack({ history, {} })) end
 end
 `
 
@@ -130,10 +129,10 @@ end
  * Arguments: those of `luaOpen.ts`. The `payload` is { from, channel, hasValues, channel, hasValues, ... }.
  * Response: status, time, server, history, version, kept, and the version at which the page ends. Batches follow.
  */
-export const logScriptText = `${openLua}${String.raw`
+export const logScriptText = `${openLua("payload")}${String.raw`
 if isNewHistory then return mpack({ ${status.closed}, now, server }) end
 ${channelsLua}
-local history, version, kept, payload = ${meta.history}, ${meta.version}, ${meta.kept}, ${argument.payload}
+local history, version, kept = ${meta.history}, ${meta.version}, ${meta.kept}
 local from, wanted, withValues = payload[1], {}, {}
 for j = 2, #payload, 2 do
   wanted[payload[j]] = true

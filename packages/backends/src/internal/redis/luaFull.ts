@@ -6,7 +6,8 @@
  * After this write Redis takes all others, so the script itself decides which requests may commit.
  */
 import { encode } from "@weft/domain/core/keys/KeyCodec"
-import { argument, meta, replyKinds, versionBytes } from "./scriptLayout.ts"
+import { packedMeta } from "./luaOpen.ts"
+import { argument, changeElements, meta, recordHeader, replyKinds } from "./scriptLayout.ts"
 
 /** How much a commit that deletes a key may add on a full server, in bytes. A worker moves a job, and keeps its result. */
 export const maxMoveBytes = 64 * 1024
@@ -16,24 +17,24 @@ export const reserveBytes = 4 * 1024 * 1024
 
 const systemByte = encode([null]).charCodeAt(0)
 
-/** Comes before the state in `meta` is read. Sets `full`, unless there is room now. */
+/** Comes before the requests are decided. Sets `full`, unless there is room now. */
 export const makeRoomLua = String.raw`
 local full
-if ${argument.isFull} == 1 and meta then
+if ${argument.isFull} and meta then
   call('XTRIM', CHANGES, 'MAXLEN', 0)
   call('XTRIM', TOUCHED, 'MAXLEN', 0)
   ${meta.kept}, ${meta.halfVersion}, ${meta.bytes} = ${meta.version}, ${meta.version}, 0
-  call('SET', META, mpack(meta))
+  call('HSET', META, '', ${packedMeta})
   local memory = call('INFO', 'memory')
   local function field(name) return tonumber(string.match(memory, '\n' .. name .. ':(%d+)')) or 0 end
   if field('used_memory') - field('mem_not_counted_for_evict') >= field('maxmemory') then
-    full = { reserved = ${meta.usedReserve} or 0, refused = 0 }
-    -- Whether a request with these planned writes may commit.
-    function full.admits(newValues, keys, currentCell)
+    full = { reserved = ${meta.usedReserve}, refused = 0 }
+    -- Whether a request with this record may commit. "cells" has what it leaves.
+    function full.admits(record, cells)
       local growth, userGrowth, deletes = 0, 0, false
-      for _, k in ipairs(keys) do
-        local before, x = currentCell(k), newValues[k]
-        local more = (x and #k + ${versionBytes} + #x or 0) - (before and #k + #before or 0)
+      for j = ${recordHeader + 1}, #record, ${changeElements} do
+        local k, before, x = record[j], record[j + 1], cells[record[j]]
+        local more = (x and #k + #x or 0) - (before and #k + #before or 0)
         growth = growth + more
         if byte(k) ~= ${systemByte} then
           userGrowth = userGrowth + more

@@ -3,19 +3,17 @@
  * answer, and loads the state of the store.
  *
  * Arguments:
- * - KEYS: meta, changes, touched, order, clients, recency, and then the hashes of the cells. `keys.ts` says what each
- *   contains. All of them exist from the first commit on and are never deleted, because Redis refuses a script with an
- *   absent key while its slot moves.
- * - ARGV[1]: MessagePack of a list, `ARGUMENT`:
+ * - KEYS: those of `keys.ts`. All of them exist from the first commit on and are never deleted, because Redis refuses a
+ *   script with an absent key while its slot moves.
+ * - ARGV[1]: a series of values in MessagePack:
  *   - `deadline`: by the server's clock, in milliseconds. 0 for none
- *   - `server`: the `master_replid` that the client knows
+ *   - `server`: the name of the server that the client knows
  *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
- *   - `newHistory`: the name to use if this call begins a history
- *   - `payload`: what to read or to commit
+ *   - `isFull`: whether the server has just refused this call for lack of memory
  *   - `cacheVersion`, `cacheChannels`: the version of the client's read cache, and what the keys begin with that it needs
- *   - `isFull`: 1 if the server has just refused this call for lack of memory
+ *   - the payload: what to read or to commit
  *
- * A response begins with its status, the server's time and its `master_replid`. The status is `done`, or `late` if the
+ * A response begins with its status, the server's time and its name. The status is `done`, or `late` if the
  * call did nothing, or `closed` if a read finds that the store must be opened first.
  *
  * A call is `late` if it arrives after its deadline, or at another server than the client knows. The server may have been
@@ -24,71 +22,112 @@
  * Version numbers belong to an epoch, and a *history* is the random name of one epoch. A new epoch begins when
  * `master_replid` is new, when the client has seen a version above the present one, or when it knows the present epoch
  * under another name. Each means that acknowledged commits may be lost.
+ *
+ * Most time of a small call goes into creating tables, functions and strings, not into its commands. So the scripts keep
+ * values in locals, and create a function only in a call that needs it.
  */
 import { maxNumber } from "@weft/domain/core/commits/Version"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
-import { argument, maxUnpacked, meta, status } from "./scriptLayout.ts"
+import { keysBeforeHashes } from "./keys.ts"
+import { argument, maxUnpacked, meta, metaStruct, nameDigits, status } from "./scriptLayout.ts"
 
-/** The format of the keys of a store. It is the eleventh item of `meta` in every format. */
+/** The format of the keys of a store. It is the first byte of the state in every format. */
 export const redisFormat = 1
 
 /** Index in KEYS of the first hash of cells. */
-export const firstHash = 7
+export const firstHash = keysBeforeHashes + 1
 
-export const openLua = String.raw`
-local call, spack, sunpack, floor, max = redis.call, struct.pack, struct.unpack, math.floor, math.max
+const metaFields = Object.values(meta).join(", ")
+
+/** The state of the store as a string. It is the field '' of the hash `meta`. No client has that name. */
+export const packedMeta = `spack('${metaStruct}', ${metaFields})`
+
+const replid = "master_replid:"
+
+/**
+ * Returns the first part of a script. `payload` names the locals for the values of its payload. `client` is a Lua
+ * expression for the name of a client, whose record the script gets as `firstRecord` without a further command.
+ */
+export const openLua = (payload: string, client?: string): string => String.raw`
+local call, spack, sunpack, floor, min, max = redis.call, struct.pack, struct.unpack, math.floor, math.min, math.max
 local sub, byte, find, format = string.sub, string.byte, string.find, string.format
-local mpack, munpack = cmsgpack.pack, cmsgpack.unpack
-local META, CHANGES, TOUCHED, ORDER, CLIENTS, RECENCY = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
-local EPOCH = ${maxNumber + 1}
-local ARGUMENT = munpack(ARGV[1])
-local seenVersion = ${argument.seenVersion}
+local mpack, munpack, unpack = cmsgpack.pack, cmsgpack.unpack, unpack
+local META, CHANGES, TOUCHED, ORDER, RECENCY = unpack(KEYS, 1, ${keysBeforeHashes})
+local ${Object.values(argument).join(", ")}, ${payload} = munpack(ARGV[1])
 
 local time = call('TIME')
 local now = time[1] * 1000 + floor(time[2] / 1000)
-local info = call('INFO', 'replication')
-if find(info, '^[^\r]*\r\nrole:slave') then
+local server = call('INFO', 'replication')
+if find(server, 'role:slave', 1, true) then
   return redis.error_reply('READONLY this server is a replica, which lacks the last commits')
 end
-local server = string.match(info, 'master_replid:(%x+)')
+local serverAt = find(server, '${replid}', 1, true) + ${replid.length}
+server = sub(server, serverAt, serverAt + ${nameDigits - 1})
 if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argument.server}) then return mpack({ ${status.late}, now, server }) end
 
-local keyCount = call('EXISTS', unpack(KEYS))
--- "meta" is the state of the store:
--- - server, history: the master_replid under which it was written last, and the name of its epoch
--- - version, versionWatermark: as in Apply.ts
--- - kept, halfVersion, bytes: which recent commits it keeps (luaCommit.ts)
--- - uses, latestClient: how many outcomes were recorded in all, and the client of the last. They order the clients
--- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
+-- The state of the store:
 -- - format: the number of the stored format
+-- - hashes: the number of hashes for its cells
+-- - server, history: the name of the server on which it was written last, and the name of its epoch
+-- - version, versionWatermark: as in Apply.ts
+-- - kept, halfVersion, bytes: which recent commits it keeps (luaWrite.ts)
+-- - uses, clients: how many outcomes were recorded in all, and how many clients have a record (luaClients.ts)
+-- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
 -- - unpublished: the last version that subscribers may not have heard of (luaChanges.ts)
-local packedMeta = call('GET', META)
-local meta = packedMeta and munpack(packedMeta) or nil
-if meta and ${meta.format} ~= ${redisFormat} then
-  return redis.error_reply('WEFTFORMAT It has format ' .. tostring(${meta.format}) .. ', but this version of Weft knows only format ${redisFormat}. It was not changed. Use the Weft that wrote it.')
+local ${metaFields}
+${client === undefined ? "local meta = call('HGET', META, '')" : `local meta, firstRecord = unpack(call('HMGET', META, '', ${client}))`}
+if meta then
+  if byte(meta) ~= ${redisFormat} then
+    return redis.error_reply('WEFTFORMAT It has format ' .. tostring(byte(meta)) .. ', but this version of Weft knows only format ${redisFormat}. It was not changed. Use the Weft that wrote it.')
+  end
+  ${metaFields} = sunpack('${metaStruct}', meta)
+  if ${meta.hashes} ~= #KEYS - ${keysBeforeHashes} then
+    return redis.error_reply('WEFTFORMAT It was replaced by a store with another number of hashes. It was not changed. Open it again.')
+  end
 end
-if keyCount ~= 0 and keyCount ~= #KEYS then
+local keyCount = call('EXISTS', unpack(KEYS))
+if keyCount ~= (meta and #KEYS or 0) then
   return redis.error_reply('WEFTCORRUPT ' .. keyCount .. ' of ' .. #KEYS .. ' keys are left')
 end
-local isNewHistory = meta == nil or ${meta.server} ~= server or seenVersion > ${meta.version}
-  or (${argument.history} ~= '' and ${argument.history} ~= ${meta.history} and floor(seenVersion / EPOCH) == floor(${meta.version} / EPOCH))
+local isNewHistory = not meta or ${meta.server} ~= server or ${argument.seenVersion} > ${meta.version}
+  or (${argument.history} ~= ${meta.history} and ${argument.history} ~= '' and floor(${argument.seenVersion} / ${maxNumber + 1}) == floor(${meta.version} / ${maxNumber + 1}))
+`
 
--- The hash that has the cell of a key. The sum of the last nine bytes of the key chooses it.
-local hashes, HASH_COUNT = {}, #KEYS - ${firstHash - 1}
-local function hashOf(k)
-  local found = hashes[k]
-  if not found then
-    local a, b, c, d, e, f, g, h, i = byte(k, -9, -1)
+/** Functions that find the cells of keys. They need the locals of `openLua`. */
+export const cellsLua = String.raw`
+-- Divides a list by the hashes that have its keys. Each key begins a group of "step" elements. The sum of the last nine
+-- bytes of a key chooses its hash.
+local function byHash(list, step)
+  local count, parts = #KEYS - ${keysBeforeHashes}, {}
+  if count == 1 then
+    parts[KEYS[${firstHash}]] = list
+    return parts
+  end
+  for j = 1, #list, step do
+    local a, b, c, d, e, f, g, h, i = list[j]:byte(-9, -1)
     local s = i and a + b + c + d + e + f + g + h + i
       or (a or 0) + (b or 0) + (c or 0) + (d or 0) + (e or 0) + (f or 0) + (g or 0) + (h or 0)
-    found = KEYS[${firstHash} + (s + (s - s % 16) / 16) % HASH_COUNT]
-    hashes[k] = found
+    local hash = KEYS[${firstHash} + (s + (s - s % 16) / 16) % count]
+    local part = parts[hash] or {}
+    parts[hash] = part
+    for t = j, j + step - 1 do part[#part + 1] = list[t] end
   end
-  return found
+  return parts
 end
-
--- Cells by key, as version (float64) and value; false where absent. "cellsBefore" stays as it was loaded.
-local currentCells, cellsBefore = {}, {}
+-- The stored cell of each key, as its version (float64) and its value. false for an absent one.
+local function fetch(keys)
+  if #keys == 0 then return keys end
+  if #KEYS == ${firstHash} and #keys <= ${maxUnpacked} then return call('HMGET', KEYS[${firstHash}], unpack(keys)) end
+  local byKey, cells = {}, {}
+  for hash, list in pairs(byHash(keys, 1)) do
+    for j = 1, #list, ${maxUnpacked} do
+      local found = call('HMGET', hash, unpack(list, j, math.min(j + ${maxUnpacked - 1}, #list)))
+      for t = 1, #found do byKey[list[j + t - 1]] = found[t] end
+    end
+  end
+  for j = 1, #keys do cells[j] = byKey[keys[j]] end
+  return cells
+end
 `
 
 /** Most bytes of keys that a response brings for the read cache of its client. */
@@ -131,42 +170,5 @@ if ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= max(kept, 
     end
     missed = mpack({ ${argument.cacheVersion}, ${last} }) .. table.concat(wanted)
   end
-end
-`
-
-/** Functions that load many cells at once, and the recent commits. They need the locals of `openLua`. */
-export const loadLua = String.raw`
-local function load(keys)
-  local keysByHash = {}
-  for j = 1, #keys do
-    local k = keys[j]
-    if currentCells[k] == nil then
-      local h = hashOf(k)
-      local list = keysByHash[h]
-      if list then list[#list + 1] = k else keysByHash[h] = { k } end
-    end
-  end
-  for h, list in pairs(keysByHash) do
-    for j = 1, #list, ${maxUnpacked} do
-      local found = call('HMGET', h, unpack(list, j, math.min(j + ${maxUnpacked - 1}, #list)))
-      for t = 1, #found do
-        local k = list[j + t - 1]
-        currentCells[k], cellsBefore[k] = found[t], found[t]
-      end
-    end
-  end
-end
-
--- Commits of the store after a version, each { version, key, key, ... }. Whole batches are loaded, so some are older.
-local recent, loadedFrom = {}, meta and ${meta.version} or 0
-local function loadCommits(since)
-  if since >= loadedFrom then return end
-  local first = since + 1
-  for _, e in ipairs(call('XRANGE', TOUCHED, format('%.0f-2', since), format('%.0f-1', loadedFrom))) do
-    local batch = munpack(e[2][2])
-    for j = 1, #batch do recent[#recent + 1] = batch[j] end
-    if #batch > 0 and batch[1][1] < first then first = batch[1][1] end
-  end
-  loadedFrom = first - 1
 end
 `

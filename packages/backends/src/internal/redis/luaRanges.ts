@@ -1,9 +1,5 @@
 /**
- * Lua functions that check ranges of keys, delete them and take from them. They are a part of the script that commits a
- * batch in Redis.
- *
- * Few batches have ranges, and creating these functions takes as long as checking several requests. So
- * `rangeFunctions()` creates them when they are first needed.
+ * Lua functions that check ranges of keys and delete them. They are a part of the script that commits a batch in Redis.
  *
  * The check of a range, `r`, is a list:
  * - `start`, `end`, `commonBytes`: its bounds, and the length of their common prefix
@@ -12,180 +8,157 @@
  * - `entries`: the key and the version of each entry that was read, or `false`
  * - `writers`: those of the requests up to `after` that may write in it
  */
-import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
-import { loadLua } from "./luaOpen.ts"
-import { range, refusals, replyKinds, versionBytes } from "./scriptLayout.ts"
+import { meta, range } from "./scriptLayout.ts"
 
 /** For a commit with at least this many keys, one search in all its keys is faster than one in each. */
 const manyKeys = 8
 
+/** Sets `isBelow` and `writtenWith`, which ranges and takes need. */
+export const prefixesLua = String.raw`
+-- Whether a < b from byte i on. Each call of a function is slow, so it compares four bytes at once while it can.
+function isBelow(a, b, i)
+  while i + 3 <= #a and i + 3 <= #b do
+    local x, y = sunpack('>I4', a, i), sunpack('>I4', b, i)
+    if x ~= y then return x < y end
+    i = i + 4
+  end
+  while true do
+    local x, y = byte(a, i), byte(b, i)
+    if x ~= y then return y ~= nil and (x == nil or x < y) end
+    if x == nil then return false end
+    i = i + 1
+  end
+end
+-- Finds the keys in "written" that begin with a prefix. Returns the position of the last or 0, and a list that leads from
+-- each position to the one before it. If each request searched all keys, the time would grow with the square of the batch.
+-- So there is an index for each length of a prefix.
+local indexes = {}
+function writtenWith(prefix)
+  local n = #prefix
+  local index = indexes[n] or { {}, {} }
+  indexes[n] = index
+  local last, previous = index[1], index[2]
+  for j = #previous + 1, #written do
+    local p = sub(written[j], 1, n)
+    previous[j], last[p] = last[p] or 0, j
+  end
+  return last[prefix] or 0, previous
+end
+`
+
+/** Sets `checkRange` and `deleteRange`. */
 export const rangesLua = String.raw`
-local createdFunctions
-local function rangeFunctions()
-  if createdFunctions then return createdFunctions end
-${loadLua}
-  -- Whether a < b from byte i on. Each call of a function is slow, so it compares four bytes at once while it can.
-  local function isBelow(a, b, i)
-    while i + 3 <= #a and i + 3 <= #b do
-      local x, y = sunpack('>I4', a, i), sunpack('>I4', b, i)
-      if x ~= y then return x < y end
-      i = i + 4
-    end
-    while true do
-      local x, y = byte(a, i), byte(b, i)
-      if x ~= y then return y ~= nil and (x == nil or x < y) end
-      if x == nil then return false end
-      i = i + 1
-    end
+-- Whether a key is in [s, e). All three have their first n bytes in common.
+local function isBetween(k, s, e, n) return not isBelow(k, s, n + 1) and isBelow(k, e, n + 1) end
+-- The keys in [s, e) that this batch has written, each once.
+local function writtenIn(s, e, n)
+  local keys, isSeen = {}, {}
+  local j, previous = 0
+  if #written > 0 then j, previous = writtenWith(sub(s, 1, n)) end
+  while j > 0 do
+    local k = written[j]
+    if not isSeen[k] and isBetween(k, s, e, n) then keys[#keys + 1] = k end
+    isSeen[k], j = true, previous[j]
   end
-  -- Whether a key is in [s, e), which have n bytes in common.
-  local function isInRange(k, s, e, n)
-    return sub(k, 1, n) == sub(s, 1, n) and not isBelow(k, s, n + 1) and isBelow(k, e, n + 1)
+  return keys
+end
+
+-- The entries of TOUCHED after the version "loadedFrom", and the commits of those that had to be decoded.
+local recent, decoded, loadedFrom = {}, {}, versionBefore
+-- The keys of large commits, each as one string.
+local joinedKeys = {}
+-- Whether a commit before the batch changed a key of a range since it was read; nil if the commits are forgotten.
+local function changedBefore(r)
+  local since, s, e, n = ${range.version}, ${range.start}, ${range.end}, ${range.commonBytes}
+  if since > versionBefore or since < ${meta.kept} then return nil end
+  if since == versionBefore then return false end
+  if since < loadedFrom then
+    for _, entry in ipairs(call('XRANGE', TOUCHED, format('%.0f', since + 1), format('%.0f', loadedFrom))) do recent[#recent + 1] = entry[2][2] end
+    loadedFrom = since
   end
-  -- The keys of large commits, each as one string. One search in it rules out most ranges.
-  local joinedKeys = {}
-  local function changesRange(c, s, e, n)
-    local common = sub(s, 1, n)
-    if #c > ${manyKeys} then
-      joinedKeys[c] = joinedKeys[c] or table.concat(c, '', 2)
-      if not find(joinedKeys[c], common, 1, true) then return false end
-    end
-    for j = 2, #c do if find(c[j], common, 1, true) == 1 and isInRange(c[j], s, e, n) then return true end end
-    return false
-  end
-  -- Whether a commit before the batch changed a key of a range since a version; nil if the commits are forgotten.
-  local function changedBefore(r, since)
-    if since > versionBefore or since < kept then return nil end
-    loadCommits(since)
-    for _, c in ipairs(recent) do if c[1] > since and changesRange(c, ${range.start}, ${range.end}, ${range.commonBytes}) then return true end end
-    return false
-  end
-  -- Whether a range r has exactly the entries that were read; cells is currentCells or cellsBefore.
-  local function isSame(r, cells)
-    local entries = ${range.entries}
-    if not entries then return false end
-    local left, versions = 0, {}
-    for j = 1, #entries, 2 do
-      versions[entries[j]] = entries[j + 1]
-      left = left + 1
-    end
-    local keys = call('ZRANGEBYLEX', ORDER, '[' .. ${range.start}, '(' .. ${range.end}, 'LIMIT', 0, left + #changed + 1)
-    load(keys)
-    for _, k in ipairs(keys) do
-      if cells[k] then
-        if versions[k] ~= versionOf(cells[k]) then return false end
-        left = left - 1
-      end
-    end
-    if cells == currentCells then
-      for _, k in ipairs(changed) do
-        if currentCells[k] and not cellsBefore[k] and isInRange(k, ${range.start}, ${range.end}, ${range.commonBytes}) then
-          if versions[k] ~= versionOf(currentCells[k]) then return false end
-          left = left - 1
+  -- A search for the common prefix rules out most entries, and then most commits.
+  local common = sub(s, 1, n)
+  for i, entry in ipairs(recent) do
+    if find(entry, common, 1, true) then
+      decoded[i] = decoded[i] or munpack(entry)
+      for _, c in ipairs(decoded[i]) do
+        if c[1] > since and #c > ${manyKeys} then joinedKeys[c] = joinedKeys[c] or table.concat(c, '', 2) end
+        if c[1] > since and (#c <= ${manyKeys} or find(joinedKeys[c], common, 1, true)) then
+          for j = 2, #c do if find(c[j], common, 1, true) == 1 and isBetween(c[j], s, e, n) then return true end end
         end
       end
     end
-    return left == 0
   end
+  return false
+end
 
-  local function isUnchanged(r)
-    local since = ${range.version}
-    if since > version then return isSame(r, currentCells) end
-    if since < versionBefore then
-      local before = changedBefore(r, since)
-      if before == nil then return isSame(r, currentCells) end
-      if before then return false end
-    end
-    for _, c in ipairs(commits) do if c[1] > since and changesRange(c, ${range.start}, ${range.end}, ${range.commonBytes}) then return false end end
-    return true
+-- For each key, the last of the first "noted" commits of this batch that has changed it.
+local changedBy, noted = {}, 0
+-- Whether a commit of this batch after the first "count" has changed a key of a range.
+local function changedAfter(r, count)
+  if count >= #commits then return false end
+  for i = noted + 1, #commits do
+    for j = 2, #commits[i] do changedBy[commits[i][j]] = i end
   end
-  -- For a range that was read on top of earlier requests of the batch. Returns true, false, or the index of one of these
-  -- requests that did not take effect.
-  local function isUnchangedAfter(r)
-    local before
-    if ${range.version} == versionBefore then before = false else before = changedBefore(r, ${range.version}) end
-    if before == nil then before = not isSame(r, cellsBefore) end
-    if before then return false end
-    for _, k in ipairs(${range.writers}) do if type(replies[k + 1]) ~= 'number' then return k end end
-    for j, c in ipairs(commits) do if commitRequests[j] > ${range.after} and changesRange(c, ${range.start}, ${range.end}, ${range.commonBytes}) then return false end end
-    return true
+  noted = #commits
+  local j, previous = writtenWith(sub(${range.start}, 1, ${range.commonBytes}))
+  while j > 0 do
+    local k = written[j]
+    if (changedBy[k] or 0) > count and isBetween(k, ${range.start}, ${range.end}, ${range.commonBytes}) then return true end
+    j = previous[j]
   end
+  return false
+end
 
-  -- Deletes [s, e) from what each key would hold. Returns the number of keys, which may be above MAX_DELETED.
-  local function delete(s, e, n, newValues, keys)
-    local removed = 0
-    local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, MAX_DELETED + #changed + #keys + 1)
-    load(found)
-    local function remove(k)
-      if currentCells[k] and newValues[k] ~= false then
-        if newValues[k] == nil then keys[#keys + 1] = k end
-        newValues[k] = false
-        removed = removed + 1
-      end
+-- Whether a range has exactly the entries that were read, now or before the batch.
+local function isSame(r, isBefore)
+  local entries = ${range.entries}
+  if not entries then return false end
+  local left, versions = #entries / 2, {}
+  for j = 1, #entries, 2 do versions[entries[j]] = entries[j + 1] end
+  local own = writtenIn(${range.start}, ${range.end}, ${range.commonBytes})
+  local keys = call('ZRANGEBYLEX', ORDER, '[' .. ${range.start}, '(' .. ${range.end}, 'LIMIT', '0', left + #own + 1)
+  load(keys)
+  for _, k in ipairs(own) do if not cellsBefore[k] then keys[#keys + 1] = k end end
+  for _, k in ipairs(keys) do
+    local cell = cells[k]
+    if isBefore and cellsBefore[k] ~= nil then cell = cellsBefore[k] end
+    if cell then
+      if versions[k] ~= sunpack('>d', cell) then return false end
+      left = left - 1
     end
-    for j = 1, #found do remove(found[j]) end
-    for _, k in ipairs(changed) do if not cellsBefore[k] and isInRange(k, s, e, n) then remove(k) end end
-    for j = 1, #keys do
-      if newValues[keys[j]] and isInRange(keys[j], s, e, n) then
-        newValues[keys[j]] = false
-        removed = removed + 1
-      end
-    end
-    return removed
   end
+  return left == 0
+end
 
-  -- The keys that begin with s and may be among the first "limit", in order. Some of them may be absent by now.
-  local function candidates(s, e, n, limit, newValues, keys)
-    local own, wanted = {}, limit
-    for _, list in ipairs({ changed, keys }) do
-      for j = 1, #list do
-        local k = list[j]
-        if find(k, s, 1, true) == 1 then
-          own[#own + 1] = k
-          local value = newValues[k]
-          if value == false or (value == nil and not currentCells[k]) then wanted = wanted + 1 end
-        end
-      end
-    end
-    local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, wanted)
-    if #own == 0 then return found end
-    local stored, isListed = #found, {}
-    for _, k in ipairs(found) do isListed[k] = true end
-    -- If the store had all wanted keys, at least "limit" of them are still present. Own keys after the last of them
-    -- can't be among the first then. Leaving them out usually saves the sort.
-    local last = stored == wanted and found[stored]
-    for _, k in ipairs(own) do
-      if not isListed[k] and not (last and isBelow(last, k, n + 1)) then found[#found + 1], isListed[k] = k, true end
-    end
-    if #found > stored then table.sort(found, function(a, b) return isBelow(a, b, n + 1) end) end
-    return found
+-- Returns whether a range is unchanged. If it was read on top of a request of this batch that writes in it and did not
+-- take effect, returns the index of that request.
+function checkRange(r)
+  local since, before = ${range.version}, changedBefore(r)
+  if ${range.after} < 0 then
+    if since > version or (before == nil and since < versionBefore) then return isSame(r, false) end
+    return not before and not changedAfter(r, max(0, since - versionBefore))
   end
-  -- Plans the take at BATCH[j]: { kind, start, end, length of their common prefix, limit, suffix, to or false }. Returns
-  -- why it is refused, if it is. Values are read one by one, because a few may reach the limit in bytes.
-  local function take(j, takes, newValues, keys, put)
-    local s, suffix, to, moved = BATCH[j + 1], BATCH[j + 5], BATCH[j + 6], {}
-    local limit = max(1, math.min(BATCH[j + 4], ${maxTakenKeys} - takes.keys))
-    for _, k in ipairs(candidates(s, BATCH[j + 2], BATCH[j + 3], limit, newValues, keys)) do
-      local value = newValues[k]
-      if value == nil then
-        local r = currentCell(k)
-        value = r and sub(r, ${versionBytes + 1})
-      end
-      if value then
-        local key = to and to .. sub(k, #s + 1) .. suffix or k
-        if #moved > 0 and takes.bytes + #key + #value > ${maxTakenBytes} then break end
-        if #key > KEY_BYTES then return { ${replyKinds.refused}, ${refusals.keyBytes}, k, #key } end
-        put(k, false)
-        if to then put(key, value) end
-        moved[#moved + 1] = key
-        moved[#moved + 1] = value
-        takes.keys, takes.bytes = takes.keys + 1, takes.bytes + #key + #value
-        if #moved == 2 * limit then break end
-      end
+  if before == nil then before = not isSame(r, true) end
+  if before then return false end
+  for _, k in ipairs(${range.writers}) do if type(replies[k + 1]) ~= 'number' then return k end end
+  local count = #commits
+  while count > 0 and commitRequests[count] > ${range.after} do count = count - 1 end
+  return not changedAfter(r, count)
+end
+
+-- Deletes [s, e). Returns the number of keys, which may be above MAX_DELETED.
+function deleteRange(s, e, n)
+  local own, removed = writtenIn(s, e, n), 0
+  local keys = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', '0', MAX_DELETED + #own + 1)
+  load(keys)
+  for _, k in ipairs(own) do keys[#keys + 1] = k end
+  for _, k in ipairs(keys) do
+    if cells[k] then
+      put(k, false)
+      removed = removed + 1
     end
-    takes.taken[#takes.taken + 1] = moved
   end
-  createdFunctions = { isUnchanged = isUnchanged, isUnchangedAfter = isUnchangedAfter, delete = delete, take = take, load = load }
-  return createdFunctions
+  return removed
 end
 `

@@ -2,115 +2,100 @@
  * The last part of the Lua script that commits a batch in Redis. It writes the changes, after the parts before it have
  * checked the whole batch.
  */
+import { endBytes } from "./commitCodec.ts"
 import { publishLua } from "./luaChanges.ts"
-import { firstHash, missedLua, redisFormat } from "./luaOpen.ts"
+import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
+import { firstHash, missedLua, packedMeta } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
-import { clientHeaderBytes, markBytes, maxUnpacked, status } from "./scriptLayout.ts"
+import { callInParts, meta, status } from "./scriptLayout.ts"
 
 /** The streams are trimmed once in so many versions. */
 const versionsPerTrim = 64
+
+/** Redis deletes an empty hash or set. So each key of a new store gets a member that no cell or client can have. */
+const createLua = String.raw`
+local beyondKeys = string.rep('\255', ${endBytes})
+if #KEYS == ${firstHash} then call('HSET', KEYS[${firstHash}], beyondKeys, '')
+else
+  local own = byHash({ '\0' }, 1)
+  for j = ${firstHash}, #KEYS do call('HSET', KEYS[j], own[KEYS[j]] and '\1' or '\0', '') end
+end
+call('ZADD', ORDER, '0', beyondKeys)
+call('ZADD', RECENCY, '+inf', '')
+`
+
+/** Writes each changed cell once, however many commits of the batch have changed it. */
+const cellsLua = String.raw`
+local sets, added, removed = { nil, nil, nil, nil }, {}, {}
+for j = 1, #written do
+  local k = written[j]
+  local before, cell = cellsBefore[k], cells[k]
+  if cell ~= before then
+    cellsBefore[k] = cell
+    if not cell then removed[#removed + 1] = k
+    else
+      sets[#sets + 1] = k
+      sets[#sets + 1] = cell
+      if not before then
+        added[#added + 1] = '0'
+        added[#added + 1] = k
+      end
+    end
+  end
+end
+if #sets > 0 then for hash, list in pairs(byHash(sets, 2)) do ${callInParts("HSET", "hash", "list")} end end
+if #removed > 0 then for hash, list in pairs(byHash(removed, 1)) do ${callInParts("HDEL", "hash", "list")} end end
+${callInParts("ZADD", "ORDER", "added")}
+${callInParts("ZREM", "ORDER", "removed")}
+`
+
+/**
+ * Adds the batch to both streams. The store keeps the commits after the version `kept`. Whenever `bytes` reaches half of
+ * RECENT_BYTES, it forgets those up to `halfVersion`, which is the version at which this happened before.
+ */
+const logLua = String.raw`
+${meta.bytes} = ${meta.bytes} + #entry
+kept = max(kept, version - RECENT_COMMITS)
+if ${meta.bytes} > RECENT_BYTES / 2 then
+  kept = max(kept, ${meta.halfVersion})
+  ${meta.halfVersion}, ${meta.bytes} = version, 0
+end
+local id = format('%.0f-0', version)
+call('XADD', CHANGES, id, '', entry)
+call('XADD', TOUCHED, id, '', touchedEntry)
+-- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
+if ${meta.halfVersion} == version or version - version % ${versionsPerTrim} > versionBefore then
+  local oldest = format('%.0f', kept + 1)
+  call('XTRIM', CHANGES, 'MINID', '~', oldest)
+  call('XTRIM', TOUCHED, 'MINID', '~', oldest)
+end
+`
 
 export const writeLua = String.raw`
 -- An entry of a stream has at most 1 GiB. An error after the first write would leave half a commit.
 local entry = version > versionBefore and mpack({ history, records }) or ''
 if #entry > ${maxEntryBytes} then return redis.error_reply('WEFTLARGE ' .. #entry .. ' bytes') end
+local kept = ${meta.kept}
 ${missedLua("versionBefore")}
 local touchedEntry = version > versionBefore and mpack(commits) or ''
 -- From here on, the script writes to the store.
--- Redis deletes an empty hash or set. So each key of a new store gets a member that no cell or client can have.
-if keyCount == 0 then
-  for j = ${firstHash}, #KEYS do call('HSET', KEYS[j], hashOf('\0') == KEYS[j] and '\1' or '\0', '') end
-  call('ZADD', ORDER, 0, string.rep('\255', END_BYTES))
-  call('HSET', CLIENTS, '', '')
-  call('ZADD', RECENCY, '+inf', '')
-end
+if not meta then ${createLua} end
 if isNewHistory then
   call('XADD', CHANGES, format('%.0f-1', versionBefore), '', mpack({ history, {} }))
   call('XADD', TOUCHED, format('%.0f-1', versionBefore), '', mpack({}))
 end
-if version > versionBefore then
-  local sets, dels, addedKeys, removedKeys, added, removed = {}, {}, {}, {}, 0, 0
-  for j = 1, #changed do
-    local k = changed[j]
-    local r, h = currentCells[k], hashes[k] or hashOf(k)
-    if r then
-      local list = sets[h]
-      if not list then
-        list = {}
-        sets[h] = list
-      end
-      local n = #list
-      list[n + 1], list[n + 2] = k, r
-      if not cellsBefore[k] then addedKeys[added + 1], addedKeys[added + 2], added = 0, k, added + 2 end
-    elseif cellsBefore[k] then
-      local list = dels[h]
-      if not list then
-        list = {}
-        dels[h] = list
-      end
-      list[#list + 1] = k
-      removedKeys[removed + 1], removed = k, removed + 1
-    end
-  end
-  local function callInParts(command, key, list)
-    for j = 1, #list, ${maxUnpacked} do call(command, key, unpack(list, j, math.min(j + ${maxUnpacked - 1}, #list))) end
-  end
-  for h, list in pairs(sets) do callInParts('HSET', h, list) end
-  for h, list in pairs(dels) do callInParts('HDEL', h, list) end
-  callInParts('ZADD', ORDER, addedKeys)
-  callInParts('ZREM', ORDER, removedKeys)
-  bytes = bytes + #entry
-  kept = max(kept, version - RECENT_COMMITS)
-  if bytes > RECENT_BYTES / 2 then
-    kept = max(kept, halfVersion)
-    halfVersion, bytes = version, 0
-  end
-  local id = format('%.0f-0', version)
-  call('XADD', CHANGES, id, '', entry)
-  call('XADD', TOUCHED, id, '', touchedEntry)
-  -- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
-  if halfVersion == version or floor(version / ${versionsPerTrim}) > floor(versionBefore / ${versionsPerTrim}) then
-    local oldest = format('%.0f', kept + 1)
-    call('XTRIM', CHANGES, 'MINID', '~', oldest)
-    call('XTRIM', TOUCHED, 'MINID', '~', oldest)
-  end
-end
+if version > versionBefore then ${cellsLua}${logLua} end
 ${publishLua}
--- Stores the new marks of each client, and then forgets the clients beyond MAX_CLIENTS that were used least recently.
-if uses > 0 then
-  for name, client in pairs(clients) do
-    if client.lastUse then
-      local from = max(client.sequenceWatermark, client.first)
-      local parts = { spack('>dd', client.sequenceWatermark, client.versionWatermark) }
-      local keptMarks = sub(client.stored, ${clientHeaderBytes + 1} + ${markBytes} * (client.sequenceWatermark - client.base), ${clientHeaderBytes} + ${markBytes} * (from - client.base))
-      parts[2] = keptMarks .. string.rep('\0', ${markBytes} * (from - client.sequenceWatermark) - #keptMarks)
-      for sequence = from, max(client.top, client.base + client.count - 1) do
-        local mark = client.own[sequence - client.start]
-        if mark then parts[#parts + 1] = spack('>d', mark)
-        else
-          local i = sequence - client.base
-          parts[#parts + 1] = i < client.count and i >= 0 and sub(client.stored, ${clientHeaderBytes + 1} + ${markBytes} * i, ${clientHeaderBytes + markBytes} + ${markBytes} * i) or '\0\0\0\0\0\0\0\0'
-        end
-      end
-      call('HSET', CLIENTS, name, table.concat(parts))
-      if isReordered then call('ZADD', RECENCY, usesBefore + client.lastUse, name) end
-    end
+if isNewHistory or ${meta.uses} > usesBefore then
+  ${meta.version}, ${meta.kept}, ${meta.usedReserve} = version, kept, full and full.reserved or 0
+  local metaWrites = { '', '', nil, nil }
+${packClientsLua}
+  metaWrites[2] = ${packedMeta}
+  ${callInParts("HSET", "META", "metaWrites")}
+  if ${meta.clients} > MAX_CLIENTS then
+${forgetClientsLua}
+    call('HSET', META, '', ${packedMeta})
   end
-  usesBefore = usesBefore + uses
-  local excess = isReordered and call('ZCARD', RECENCY) - 1 - MAX_CLIENTS or 0
-  if excess > 0 then
-    for _, name in ipairs(call('ZRANGE', RECENCY, 0, excess - 1)) do
-      local _, h = sunpack('>dd', call('HGET', CLIENTS, name))
-      -- The version watermark must not exceed the version, or new clients could not commit at all.
-      if h > version then break end
-      versionWatermark = max(versionWatermark, h)
-      call('HDEL', CLIENTS, name)
-      call('ZREM', RECENCY, name)
-    end
-  end
-end
-if isNewHistory or uses > 0 or version > versionBefore then
-  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient or false, full and full.reserved or 0, ${redisFormat}, unpublished }))
 end
 return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
 `

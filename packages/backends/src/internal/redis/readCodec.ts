@@ -15,15 +15,14 @@ import { Value } from "@weft/domain/core/values/Value"
 import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 import { capEnd } from "./commitCodec.ts"
-import { changeElements, recordHeader } from "./luaChanges.ts"
 import type { ScriptResponse } from "./Server.ts"
-import { versionBytes } from "./scriptLayout.ts"
+import { changeElements, recordHeader, versionBytes } from "./scriptLayout.ts"
 
 /** A higher limit of a range is sent as none. No store in Redis has so many keys. */
 const maxLimit = 2 ** 32
 
 export const writeRead = (to: Writer, { keys, ranges }: ReadRequest): void => {
-  to.array(2).array(keys.length)
+  to.array(keys.length)
   for (const key of keys) to.text(key)
   to.array(ranges.length * 4)
   for (const { end, limit = Infinity, reverse, start } of ranges) {
@@ -32,11 +31,16 @@ export const writeRead = (to: Writer, { keys, ranges }: ReadRequest): void => {
   }
 }
 
-export const readReply = ({ rest: from, version }: ScriptResponse): ReadReply => {
-  const cells = Array.from({ length: from.array() }, () => readCell(from))
-  const ranges = Array.from({ length: from.array() }, () =>
-    Array.from({ length: from.array() / 2 }, (): Entry => ({ key: from.text(), cell: readCell(from)! }))
-  )
+export const readReply = ({ rest: from, version }: ScriptResponse, request: ReadRequest): ReadReply => {
+  const keysByRange: Array<Array<Key>> = []
+  for (let ranges = from.array(); ranges > 0; ranges--) {
+    const keys: Array<Key> = []
+    for (let left = from.array(); left > 0; left--) keys.push(from.text())
+    keysByRange.push(keys)
+  }
+  from.array()
+  const cells = request.keys.map(() => readCell(from))
+  const ranges = keysByRange.map((keys) => keys.map((key): Entry => ({ key, cell: readCell(from)! })))
   return { version, cells, ranges }
 }
 
@@ -84,11 +88,13 @@ const readRecord = (from: Reader): CommitRecord => {
   const version = from.number()
   const id = { client: from.text(), sequence: from.number() }
   const atMillis = from.number()
-  const changes = Array.from({ length }, (): KeyChange => ({
-    key: from.text(),
-    before: readCell(from),
-    after: readCell(from)
-  }))
+  const changes: Array<KeyChange> = []
+  while (changes.length < length) {
+    const [key, before] = [from.text(), readCell(from)]
+    // `true` stands for a value that was moved here from the key before.
+    const after = from.takeTrue() ? { version, value: changes.at(-1)!.before!.value } : readCell(from)
+    changes.push({ key, before, after })
+  }
   if (changes.length > 1) changes.sort((a, b) => (a.key < b.key ? -1 : 1))
   return { _tag: "Commit", version, id, atMillis, changes }
 }

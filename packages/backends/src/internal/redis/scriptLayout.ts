@@ -3,59 +3,56 @@
  * them, so the server sees plain numbers, and a name costs no time.
  */
 
-/** Returns the Lua expression for each field of a list, such as `meta[3]` for the third name. */
+/** Returns the Lua expression for each field of a list, such as `r[3]` for the third name. */
 const fieldsOf = <const Name extends string>(
-  expression: (index: number) => string,
+  expression: (index: number, name: Name) => string,
   names: ReadonlyArray<Name>
 ): Readonly<Record<Name, string>> =>
-  Object.fromEntries(names.map((name, i) => [name, expression(i)])) as Record<Name, string>
+  Object.fromEntries(names.map((name, i) => [name, expression(i, name)])) as Record<Name, string>
 
-/** The argument of both scripts, as `Server.ts` writes it. `luaOpen.ts` explains the fields. */
+/** The first values in the argument of all scripts, as `Server.ts` writes them. `luaOpen.ts` explains them. */
 export const argument = fieldsOf(
-  (i) => `ARGUMENT[${i + 1}]`,
-  ["deadline", "server", "history", "seenVersion", "newHistory", "payload", "cacheVersion", "cacheChannels", "isFull"]
+  (_, name) => `asked_${name}`,
+  ["deadline", "server", "history", "seenVersion", "isFull", "cacheVersion", "cacheChannels"]
 )
 
-/** The state of a store, as `luaWrite.ts` writes it to the key `meta`. `luaOpen.ts` explains the fields. */
+/** Hexadecimal digits in the name of a server, which is the beginning of its `master_replid`, and of a history. */
+export const nameDigits = 12
+
+/** The state of a store, as it is in the hash `meta`. `luaOpen.ts` explains the fields. */
 export const meta = fieldsOf(
-  (i) => `meta[${i + 1}]`,
+  (_, name) => `meta_${name}`,
   [
+    "format",
+    "hashes",
     "server",
     "history",
     "version",
     "versionWatermark",
     "kept",
-    "uses",
     "halfVersion",
     "bytes",
-    "latestClient",
+    "uses",
+    "clients",
     "usedReserve",
-    "format",
     "unpublished"
   ]
 )
 
-/** The beginning of a batch. `luaCommit.ts` explains the fields. The requests follow. */
-export const batch = fieldsOf(
-  (i) => `BATCH[${i + 1}]`,
-  [
-    "outcomesPerClient",
-    "clients",
-    "recentCommits",
-    "recentBytes",
-    "deleteRangeKeys",
-    "stampType",
-    "endBytes",
-    "keyBytes",
-    "requestCount"
-  ]
+/** How Lua's `struct` packs these fields: two bytes, two names, and a float64 for each other one. */
+export const metaStruct = `>BBc${nameDigits}c${nameDigits}${"d".repeat(Object.keys(meta).length - 4)}`
+
+/** What the commit script knows of a client, in the local `c`. `luaClients.ts` explains the fields. */
+export const client = fieldsOf(
+  (i) => `c[${i + 1}]`,
+  ["stored", "base", "sequenceWatermark", "versionWatermark", "marks", "start", "first", "last", "lastUse", "isNew"]
 )
 
-/** The beginning of the request at `BATCH[position]`. Its reads follow. */
-export const request = fieldsOf(
-  (i) => (i === 0 ? "BATCH[position]" : `BATCH[position + ${i}]`),
-  ["client", "sequence", "resolvedBelow", "base", "atMillis", "isSeal", "readElements"]
-)
+/** Number of elements of a request before its reads. */
+export const requestElements = 7
+
+/** Stands for the client of a request if the request before it has the same. */
+export const sameClient = 1
 
 /** The check of a range, in the local `r`. `luaRanges.ts` explains the fields. */
 export const range = fieldsOf(
@@ -69,14 +66,14 @@ export const invalidRequest = 0
 /** Stands for the index of a request where a read or a conflict depends on none. */
 export const noRequest = -1
 
-/** A read is its key, the expected version, and the index of the request that it depends on. */
+/** A read is the number of its key, the expected version, and the index of the request that it depends on. */
 export const readElements = 3
 
 /** The first element of a write. */
 export const writeKinds = { Set: 1, Delete: 2, DeleteRange: 3, Add: 4, Append: 5, Take: 6, Count: 7 } as const
 
 /** Number of elements of each kind of write. */
-export const writeElements = { Set: 3, Delete: 2, DeleteRange: 4, Add: 3, Append: 5, Take: 7, Count: 4 } as const
+export const writeElements = { Set: 3, Delete: 2, DeleteRange: 4, Add: 3, Append: 5, Take: 6, Count: 4 } as const
 
 /** The first element of a script's response. `luaOpen.ts` explains them. */
 export const status = { done: 0, late: 1, closed: 2 } as const
@@ -90,9 +87,13 @@ export const refusals = { notCounter: 1, overflow: 2, deleteRangeKeys: 3, duplic
 /** A stored cell is its version as a float64, and then its value. */
 export const versionBytes = 8
 
-/** The record of a client is two watermarks, and then a mark for each sequence. All are float64. */
-export const clientHeaderBytes = 16
-export const markBytes = 8
+/** A commit in the stream `changes` has version, client, sequence and time, and then key, before and after of each change. */
+export const recordHeader = 4
+export const changeElements = 3
 
 /** Most values that one command gets from `unpack`, which fails at 8,000. */
 export const maxUnpacked = 4000
+
+/** Returns Lua that runs a command on a key and the values of a list, in parts that `unpack` can take. */
+export const callInParts = (command: string, key: string, list: string): string =>
+  `for j = 1, #${list}, ${maxUnpacked} do call('${command}', ${key}, unpack(${list}, j, min(j + ${maxUnpacked - 1}, #${list}))) end`

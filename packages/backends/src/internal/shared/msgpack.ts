@@ -1,13 +1,13 @@
 /**
  * Reads and writes MessagePack, for the scripts on Redis servers and the commands of the Raft store. Supports only what
- * these need: arrays, numbers, byte strings and `false`. Keys are latin1 strings with one byte per character. A general
+ * these need: arrays, numbers, byte strings and booleans. Keys are latin1 strings with one byte per character. A general
  * encoder would write them as UTF-8.
  */
 import type { Value } from "@weft/domain/core/values/Value"
 import { headerBytes, writeTextHeader } from "@weft/domain/core/values/ValueCodec"
 
-/** Bytes of the first buffer of a `Writer`. From 4096 on, Node gives each buffer memory of its own, which takes longer. */
-const initialBytes = 2048
+/** Bytes of the first buffer of a `Writer`. Node cuts small buffers from a pool, and each new pool takes time. */
+const initialBytes = 512
 
 export class Writer {
   private buffer = Buffer.allocUnsafe(initialBytes)
@@ -36,8 +36,12 @@ export class Writer {
 
   number(n: number): this {
     this.reserve(9)
-    if (n >= 0 && n < 128 && Number.isInteger(n)) this.buffer[this.at++] = n
-    else {
+    if (n >= -32 && n < 128 && Number.isInteger(n)) this.buffer[this.at++] = n
+    else if (n === (n & 0xffff)) {
+      this.buffer[this.at++] = 0xcd
+      this.buffer[this.at++] = n >> 8
+      this.buffer[this.at++] = n
+    } else {
       this.buffer[this.at] = 0xcb
       this.at = this.buffer.writeDoubleBE(n, this.at + 1)
     }
@@ -82,7 +86,10 @@ export class Writer {
   private stringHeader(length: number): void {
     this.reserve(length + 5)
     if (length < 32) this.buffer[this.at++] = 0xa0 | length
-    else {
+    else if (length < 256) {
+      this.buffer[this.at++] = 0xd9
+      this.buffer[this.at++] = length
+    } else {
       this.buffer[this.at] = 0xdb
       this.at = this.buffer.writeUInt32BE(length, this.at + 1)
     }
@@ -179,6 +186,13 @@ export class Reader {
   /** Passes over `false` if it comes next. */
   takeFalse(): boolean {
     if (this.buffer[this.at] !== 0xc2) return false
+    this.at++
+    return true
+  }
+
+  /** Passes over `true` if it comes next. */
+  takeTrue(): boolean {
+    if (this.buffer[this.at] !== 0xc3) return false
     this.at++
     return true
   }

@@ -1,0 +1,104 @@
+/**
+ * The parts of the commit script for Redis that remember the outcome of each id, so that a request takes effect once.
+ *
+ * The record of a client is a field of the hash `meta`. It has the sequence watermark, the version watermark, the number
+ * of the last use, and then a mark with the outcome of each sequence from the sequence watermark on. All are float64.
+ *
+ * During a batch, a client is a list:
+ * - `stored`, `base`: its record, and the sequence of the first mark there
+ * - `sequenceWatermark`: `false` while the store knows no outcome of the client
+ * - `versionWatermark`: what the store's version watermark must reach before it may forget the client
+ * - `marks`, `start`: the marks of this batch, by their distance from the sequence `start`
+ * - `first`, `last`: the lowest and the highest sequence of these marks
+ * - `lastUse`: the number of its last outcome among those of all clients. `false` if this batch has none
+ * - `isNew`: whether it had no record
+ */
+import { client, meta } from "./scriptLayout.ts"
+
+const headerBytes = 24
+const markBytes = 8
+
+/** The marks of a sequence without an outcome. An outcome at version v has the mark v + 1, negated if rejected. */
+export const marks = { unused: 0, maybeForgotten: -0.5 } as const
+
+/** Sets `c` to the client `name`, and `mark` to the mark of its `sequence`, if it has one. */
+export const findMarkLua = String.raw`
+local c, mark = name and clients[name]
+if name and not c then
+  local stored = firstRecord
+  if position > 1 then stored = call('HGET', META, name) end
+  c = { stored or '', 0, false, 0, { nil }, sequence - 1, sequence, sequence, false, not stored }
+  if stored then
+    ${client.sequenceWatermark}, ${client.versionWatermark} = sunpack('>dd', stored)
+    ${client.base} = ${client.sequenceWatermark}
+  end
+  clients[name] = c
+end
+if c and ${client.sequenceWatermark} and sequence >= ${client.sequenceWatermark} then
+  mark = ${client.marks}[sequence - ${client.start}]
+  local at = ${headerBytes + 1} + ${markBytes} * (sequence - ${client.base})
+  if not mark and at < #${client.stored} then mark = sunpack('>d', ${client.stored}, at) end
+  if mark == ${marks.unused} then mark = nil end
+end
+`
+
+/** Records the outcome of the request that has just got its `reply`. `hasVersion` says whether it has changed cells. */
+export const recordOutcomeLua = String.raw`
+local watermark = max(resolvedBelow, sequence - WINDOW + 1)
+-- A client may come back after the store has forgotten it. The sequences before its first new one may then have taken
+-- effect, so they get the mark "maybeForgotten".
+if not ${client.sequenceWatermark} and ${meta.versionWatermark} > 0 then
+  ${client.base} = watermark
+  ${client.stored} = string.rep('\0', ${headerBytes}) .. string.rep(spack('>d', ${marks.maybeForgotten}), sequence - watermark)
+end
+if watermark > (${client.sequenceWatermark} or -1) then ${client.sequenceWatermark} = watermark end
+${client.marks}[sequence - ${client.start}] = reply == version and version + 1 or -(version + 1)
+if sequence < ${client.first} or not ${client.lastUse} then ${client.first} = sequence end
+if sequence > ${client.last} or not ${client.lastUse} then ${client.last} = sequence end
+${client.versionWatermark} = max(${client.versionWatermark}, hasVersion and version or version + 1)
+${meta.uses} = ${meta.uses} + 1
+${client.lastUse} = ${meta.uses}
+`
+
+/**
+ * Adds the new record of each client to the list `metaWrites`.
+ *
+ * The score of a client in RECENCY is one of its uses, usually the first. So a commit of a known client does not write
+ * there. `forgetClientsLua` corrects a score when it needs it.
+ */
+export const packClientsLua = String.raw`
+for name, c in pairs(clients) do
+  if ${client.lastUse} then
+    local stored, base, watermark = ${client.stored}, ${client.base}, ${client.sequenceWatermark}
+    local from = max(watermark, ${client.first})
+    local parts = { spack('>ddd', watermark, ${client.versionWatermark}, ${client.lastUse}), nil }
+    if from > watermark then
+      local earlier = sub(stored, ${headerBytes + 1} + ${markBytes} * (watermark - base), ${headerBytes} + ${markBytes} * (from - base))
+      parts[2] = earlier .. string.rep('\0', ${markBytes} * (from - watermark) - #earlier)
+    end
+    for sequence = from, max(${client.last}, base + (#stored - ${headerBytes}) / ${markBytes} - 1) do
+      local mark, at = ${client.marks}[sequence - ${client.start}], ${headerBytes + 1} + ${markBytes} * (sequence - base)
+      parts[#parts + 1] = mark and spack('>d', mark) or at < #stored and sub(stored, at, at + ${markBytes - 1}) or spack('>d', ${marks.unused})
+    end
+    local n = #metaWrites
+    metaWrites[n + 1], metaWrites[n + 2] = name, table.concat(parts)
+    if ${client.isNew} then ${meta.clients} = ${meta.clients} + call('ZADD', RECENCY, ${client.lastUse}, name) end
+  end
+end
+`
+
+/** Forgets the clients beyond MAX_CLIENTS that were used least recently. Comes after their records are written. */
+export const forgetClientsLua = String.raw`
+while ${meta.clients} > MAX_CLIENTS do
+  local name, score = unpack(call('ZRANGE', RECENCY, '0', '0', 'WITHSCORES'))
+  local _, watermark, lastUse = sunpack('>ddd', call('HGET', META, name))
+  if lastUse > tonumber(score) then call('ZADD', RECENCY, lastUse, name)
+  -- The version watermark must not exceed the version, or new clients could not commit at all.
+  elseif watermark > version then break
+  else
+    ${meta.versionWatermark}, ${meta.clients} = max(${meta.versionWatermark}, watermark), ${meta.clients} - 1
+    call('HDEL', META, name)
+    call('ZREM', RECENCY, name)
+  end
+end
+`

@@ -1,0 +1,127 @@
+/** What calls cost on the wire and in the server, in counts that don't depend on the machine. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Schema } from "effect"
+import { DCounter, DMap, Store } from "@weft/domain"
+import { ReadCache } from "@weft/domain/BackendKit"
+import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import { defaults } from "@weft/domain/core/commits/Limits"
+import { writeBatch } from "../../src/internal/redis/commitCodec.ts"
+import { connect, scriptOf } from "../../src/internal/redis/Connection.ts"
+import { keysOf } from "../../src/internal/redis/keys.ts"
+import { commitScript } from "../../src/internal/redis/luaCommit.ts"
+import { type Call, Server } from "../../src/internal/redis/Server.ts"
+import { discover } from "../../src/internal/redis/topology.ts"
+import * as RedisBackend from "../../src/RedisBackend.ts"
+import { value } from "../file/support.ts"
+import { onRedis } from "../services/onRedis.ts"
+import { ask, open, serverOf } from "./support.ts"
+
+const set = (key: string, text = "1"): Write => ({ _tag: "Set", key, value: value(text) })
+const take = (from: string, to?: string): Write => ({ _tag: "Take", from, limit: 1, to, suffix: "" })
+
+/** The commit script, which now counts its calls of string functions, its commands and the elements of their replies. */
+const counting = scriptOf(`
+local steps = 0
+local function counting(library, names)
+  local copy = {}
+  for name, member in pairs(library) do copy[name] = member end
+  for name in string.gmatch(names, '%a+') do
+    copy[name] = function(...)
+      local results = { library[name](...) }
+      steps = steps + 1 + (type(results[1]) == 'table' and #results[1] or 0)
+      return unpack(results, 1, table.maxn(results))
+    end
+  end
+  return copy
+end
+local string, struct, redis = counting(string, 'sub find byte'), counting(struct, 'unpack'), counting(redis, 'call')
+local response = (function() ${commitScript({ limits: defaults, recentBytes: 1e6, database: 0, isCluster: false }).text} end)()
+redis.call('SET', 'steps', steps)
+return response`)
+
+onRedis("costs on Redis", ({ fresh, server: shared }) => {
+  it.live("a single call names 6 keys, and has few bytes and commands", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf({ "slowlog-log-slower-than": 0, "slowlog-max-len": 1000 })
+      const views = DCounter.make("views")
+      const names = DMap.make("names", { key: Schema.Int, value: Schema.String })
+      const times = 20
+      const costOf = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown, Store>) {
+        yield* Effect.repeat(call, { times: 2 })
+        yield* ask(server, "CONFIG", "RESETSTAT")
+        yield* Effect.repeat(call, { times: times - 1 })
+        const info = yield* ask(server, "INFO", "stats", "commandstats")
+        // Pings, health checks and trimming are rare, so they are lost in the rounding.
+        const each = (count: string | undefined) => Math.floor(Number(count) / times)
+        const commands = Array.from(info.matchAll(/cmdstat_(\S+):calls=(\d+)/g)).flatMap(([, name, calls]) =>
+          each(calls) === 0 || name === "ping" ? [] : [`${name} ${each(calls)}`]
+        )
+        return { commands: commands.sort().join(", "), bytes: each(/total_net_input_bytes:(\d+)/.exec(info)![1]) }
+      })
+      yield* Effect.gen(function* () {
+        const add = yield* costOf(views.increment)
+        assert.strictEqual(
+          add.commands,
+          "evalsha 1, exists 1, hmget 2, hset 2, info 1, pubsub|numsub 1, time 1, xadd 2"
+        )
+        assert.isAtMost(add.bytes, 460)
+        let key = 0
+        const get = yield* costOf(Effect.suspend(() => names.get(key++)))
+        assert.strictEqual(get.commands, "evalsha 1, exists 1, hget 1, hmget 1, info 1, time 1")
+        assert.isAtMost(get.bytes, 400)
+      }).pipe(Effect.provide(Store.layer(RedisBackend.layer({ url: server.url }))))
+      assert.match(yield* ask(server, "SLOWLOG", "GET", 5), /EVALSHA\r\n\$40\r\n\w+\r\n\$1\r\n6\r\n/)
+    })
+  )
+
+  /** The parts of request i, in batches that look for keys in a range once for each request. */
+  const batches: Record<string, (i: number, base: number) => Partial<CommitRequest>> = {
+    "adds of jobs": (i) => ({ writes: [set(`job${i}`), { _tag: "Add", key: "count", delta: 1 }, take("idle")] }),
+    "takes from one queue": () => ({ writes: [take("queue", "active")] }),
+    "takes from many queues": (i) => ({ writes: [set(`own${i}/`), take(`own${i}/`, "active")] }),
+    "takes of what the batch has added": (i) => ({ writes: [set(`own${i}a`), set(`own${i}b`), take("own")] }),
+    "checks of ranges": (i, version) => ({
+      ranges: [{ start: `lock${i}/a`, end: `lock${i}/z`, version }],
+      writes: [set(`lock${i}/b`)]
+    }),
+    "deletions of ranges": (i) => ({ writes: [{ _tag: "DeleteRange", start: `queue${i}`, end: `queue${i}\0` }] })
+  }
+
+  it.live.each(Object.keys(batches))("the work of a batch grows with its length, not with its square: %s", (name) =>
+    Effect.gen(function* () {
+      const topology = yield* Effect.acquireRelease(
+        Effect.promise(() => discover({ urls: [shared().url], replyMillis: 30_000 })),
+        ({ close }) => Effect.sync(close)
+      )
+      const stepsOfEach = Effect.fnUntraced(function* (length: number) {
+        const options = fresh()
+        const client = yield* open(options)
+        const numbers = Array.from({ length }, (_, i) => 1000 + i)
+        yield* client.commit(...numbers.map((i) => set(`queue${i}`)))
+        const base = yield* client.version
+        const requests = numbers.map((i) => client.request(base, [], batches[name]!(i, base)))
+        const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace), 30_000))
+        const empty: Call = { script: counting, write: (to) => writeBatch(to, [], []) }
+        const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, cache: new ReadCache() }
+        const server = new Server(connection, settings, empty, empty)
+        const call: Call = { script: counting, write: (to) => writeBatch(to, requests, []) }
+        const { version } = yield* Effect.promise((signal) => server.call(call, { signal }))
+        assert.isAbove(version, base + (name.includes("added") ? length / 2 : length - 1))
+        return Number(yield* ask(shared(), "GET", "steps")) / length
+      })
+      // A heap of 8 times as many keys needs a few more comparisons.
+      assert.isBelow(yield* stepsOfEach(400), 2 * (yield* stepsOfEach(50)))
+    })
+  )
+
+  it.live("the log has a value once when a take moves it", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const client = yield* open(options)
+      yield* client.commit(set("queue1", "x".repeat(10_000)))
+      yield* client.commit(take("queue", "active"))
+      const last = "return #redis.call('XREVRANGE', KEYS[1], '+', '-', 'COUNT', 1)[1][2][2]"
+      assert.closeTo(Number(yield* ask(shared(), "EVAL", last, 1, keysOf(options.namespace)[1]!)), 10_000, 200)
+    })
+  )
+})
