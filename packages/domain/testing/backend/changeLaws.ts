@@ -249,11 +249,15 @@ export const changeLaws: ReadonlyArray<Law> = [
         const { recentCommits } = store.capabilities.limits
         for (let i = 0; i < recentCommits + 5; i++) yield* client.write(set("a", `${i}`))
         const now = yield* versionOf(store)
-        const fiber = yield* Effect.forkChild(changesAfter(store, v, 2))
-        for (let k = 0; k < 3; k++) yield* Effect.yieldNow
-        yield* Effect.sleep("2 millis")
-        const next = yield* client.write(set("b", "1"))
-        const [gap, commit] = yield* Fiber.join(fiber)
+        let next = -1
+        // The gap could include an earlier commit, so the commit comes after it.
+        const [gap, commit] = yield* store.changes({ from: v, values: true }).pipe(
+          Stream.tap((change) =>
+            change._tag === "Gap" ? Effect.map(client.write(set("b", "1")), (at) => (next = at)) : Effect.void
+          ),
+          Stream.take(2),
+          Stream.runCollect
+        )
         assert.deepEqual(gap, { _tag: "Gap", from: v, to: (gap as Gap).to, reason: "trimmed" })
         assert.ok((gap as Gap).to >= now, "a gap ends where the state can be read again")
         assert.equal((commit as CommitRecord).version, next)
