@@ -70,9 +70,10 @@ describeUnless(without, "Redis over TLS", () => {
       const sentTo = (address: string) =>
         Effect.map(Effect.flip(open({ url: `rediss://${address}` })), () => [...new Set(names.splice(0))])
       assert.deepStrictEqual(yield* sentTo(`localhost:${port}`), ["localhost"])
-      assert.deepStrictEqual(yield* sentTo(`localhost:${port}?sentinel=main`), ["localhost"])
       assert.deepStrictEqual(yield* sentTo(`127.0.0.1:${port}?serverName=db.example`), ["db.example"])
       assert.deepStrictEqual(yield* sentTo(`127.0.0.1:${port}`), [])
+      // This comes last, because a further handshake with a Sentinel may arrive after the failure.
+      assert.deepStrictEqual(yield* sentTo(`localhost:${port}?sentinel=main`), ["localhost"])
     })
   )
 
