@@ -135,6 +135,22 @@ onPostgres("large values on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
+  it.live("a batch with more of them than a response can hold is a gap, but only for a stream that wants them", () =>
+    Effect.gen(function* () {
+      const { client, schema } = yield* setUp
+      yield* Effect.forEach([1, 2], (i) => client.set(`a${i}`, noise(i, 1000)))
+      // The last four bytes of a reference are the size of its value. These now claim 256 MiB each.
+      const claimed = (column: string) =>
+        `update ${schema}.cells set ${column} = overlay(${column} placing '\\x10000000' from 20) where ${column} >= '\\xff'`
+      yield* ask(server(), `${claimed("key")}; ${claimed("value")}`)
+      const from = yield* client.version
+      yield* client.commit({ _tag: "DeleteRange", start: "a", end: "b" })
+      const first = (values: boolean) => Stream.runCollect(Stream.take(client.store.changes({ from, values }), 1))
+      assert.deepStrictEqual(yield* first(true), [{ _tag: "Gap", from, to: from + 1, reason: "trimmed" }])
+      assert.strictEqual((yield* first(false))[0]!._tag, "Commit")
+    })
+  )
+
   it.live("one whose row is gone is reported as corrupt", () =>
     Effect.gen(function* () {
       const { client, schema } = yield* setUp

@@ -66,13 +66,17 @@ export const valueOf = (schema: string, stored: string, ...otherwise: ReadonlyAr
       then coalesce(${places.join(", ")}, ${schema}.lost_value(${stored})) else ${stored} end`
 }
 
+/** Whether an array of stored values has a reference. */
+export const hasReference = (array: string): string => `${lowestReference} <= any (${array})`
+
+/** An array of stored values, with the value itself for each reference. `otherwise` may name the element as `t.stored`. */
+export const valuesOf = (schema: string, array: string, ...otherwise: ReadonlyArray<string>): string =>
+  `array(select ${valueOf(schema, "t.stored", ...otherwise)} from unnest(${array}) t(stored))`
+
 /** Replaces the references in `taken_values`. A request may take a value that it has set itself, which is never stored. */
 export const resolveTakenValues = (schema: string): string => `
-  if ${lowestReference} <= any (taken_values) then
-    taken_values := array(
-      select ${valueOf(schema, "t.stored", "large_values[array_position(large_references, t.stored)]")}
-      from unnest(taken_values) t(stored)
-    );
+  if ${hasReference("taken_values")} then
+    taken_values := ${valuesOf(schema, "taken_values", "large_values[array_position(large_references, t.stored)]")};
   end if;`
 
 /**
@@ -90,7 +94,7 @@ export const saveLargeValues = (schema: string, remaining: string): string => `
       where (l.reference in (select unnest(new_values))) is true
       on conflict do nothing;
     end if;
-    if ${lowestReference} <= any (old_values) then
+    if ${hasReference("old_values")} then
       select array_agg(f.stored), sum(${sizeOf("f.stored")}) into freed_references, freed_bytes
       from (select v from unnest(old_values) v where v >= ${lowestReference} except select unnest(${remaining})) f(stored);
     end if;`

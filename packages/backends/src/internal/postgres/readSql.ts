@@ -6,7 +6,7 @@
  */
 import { signalBytes } from "@weft/domain/core/keys/Signals"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
-import { valueOf } from "./largeValues.ts"
+import { hasReference, sizeOf, valueOf, valuesOf } from "./largeValues.ts"
 import { isIntact, isWhole, readSettings } from "./openSql.ts"
 
 /** Most keys that a response brings for the read cache of its process. */
@@ -14,6 +14,12 @@ const maxMissedKeys = 8192
 
 /** A page of the log ends with the row that reaches one of these limits. Only rows with wanted keys count. */
 const maxPage = { commits: 1024, bytes: 1024 * 1024 }
+
+/**
+ * A small row of the log can refer to gigabytes, for example after the deletion of a range. No response could hold them, and
+ * the stream would fail at that row again and again. So a stream gets a gap if it wants more than 256 MiB of one batch.
+ */
+const maxBatchValueBytes = 256 * 1024 * 1024
 
 /** Whether a key is in one of the ranges that `channelParams` makes. That takes a fifth of the time of cutting the key. */
 const isOn = (key: string, bounds: string): string => `(width_bucket(${key}, ${bounds}) % 2 = 1)`
@@ -130,8 +136,7 @@ begin
     loop
       last_version := batch.version;
       select array_agg(c.key), array_agg(c.version), array_agg(c.old_version),
-        array_agg(case when c.has_values then ${valueOf(schema, "c.old_value")} end),
-        array_agg(case when c.has_values then ${valueOf(schema, "c.new_value")} end)
+        array_agg(case when c.has_values then c.old_value end), array_agg(case when c.has_values then c.new_value end)
       into keys, versions, old_versions, old_values, new_values
       from (
         select u.*, ${isFollowed("u.key", "value_channels", "value_signals")} as has_values
@@ -142,6 +147,14 @@ begin
         ) u(key, version, old_version, old_value, new_value)
         where ${isFollowed("u.key", "channels", "signals")}
       ) c;
+      if ${hasReference("old_values")} or ${hasReference("new_values")} then
+        if (select sum(${sizeOf("v")}) from unnest(old_values || new_values) v) > ${maxBatchValueBytes} then
+          log_start := batch.version;
+          exit;
+        end if;
+        old_values := ${valuesOf(schema, "old_values")};
+        new_values := ${valuesOf(schema, "new_values")};
+      end if;
       select array_agg(c.client order by c.n), array_agg(c.sequence order by c.n), array_agg(c.time order by c.n)
       into clients, sequences, times
       from unnest(batch.clients, batch.sequences, batch.times) with ordinality c(client, sequence, time, n)
