@@ -63,17 +63,19 @@ export class Batch {
   resend(engine: StoreClient, requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Answer>> {
     const { backend, clock, options } = engine
     const sinceNanos = clock.monotonicTimeNanosUnsafe()
+    const isInTime = () => Number(clock.monotonicTimeNanosUnsafe() - sinceNanos) / 1e6 < options.commitGraceMillis
     const sendAfter = (backoffMillis: number): Effect.Effect<ReadonlyArray<Answer>> =>
       Effect.flatMap(Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(backend.commit(requests))), (exit) => {
-        if (Exit.isSuccess(exit) && exit.value.length === requests.length) return this.confirmed(engine, exit.value)
+        if (Exit.isSuccess(exit) && exit.value.length === requests.length)
+          return this.confirmed(engine, exit.value, isInTime)
         const error = Option.getOrUndefined(Exit.findErrorOption(exit))
         if (error !== undefined && isBatchRefused(error))
           return this.confirmed(
             engine,
-            requests.map(() => refusedCopy)
+            requests.map(() => refusedCopy),
+            isInTime
           )
-        if (Number(clock.monotonicTimeNanosUnsafe() - sinceNanos) / 1e6 < options.commitGraceMillis)
-          return sendAfter(Math.min(backoffMillis * 2, maxResendMillis))
+        if (isInTime()) return sendAfter(longer(backoffMillis))
         return Effect.succeed(this.commits.map((pending) => unknownOutcome(engine, pending, exit)))
       })
     return sendAfter(firstResendMillis)
@@ -81,21 +83,33 @@ export class Batch {
 
   /**
    * For a batch that was sent more than once, `TooOld` rejects only this copy of a request, and the first copy may have
-   * taken effect. So this asks the store for the outcome of each such request.
+   * taken effect. So this asks the store for the outcome of each such request. That is usual after a failover, when a call
+   * may well fail again. So it repeats the question while there is time.
    */
-  private confirmed(engine: StoreClient, replies: ReadonlyArray<Reply>): Effect.Effect<ReadonlyArray<Answer>> {
-    return Effect.forEach(this.commits, (pending, i) => {
-      const reply = replies[i]!
-      if (reply._tag !== "TooOld" || pending.sequence < 0) return Effect.succeed(reply)
+  private confirmed(
+    engine: StoreClient,
+    replies: ReadonlyArray<Reply>,
+    isInTime: () => boolean
+  ): Effect.Effect<ReadonlyArray<Answer>> {
+    const ask = (pending: PendingCommit, reply: Reply, backoffMillis: number): Effect.Effect<Answer> => {
       const asked = engine.backend.outcome({ client: engine.clientId, sequence: pending.sequence })
-      return Effect.map(Effect.exit(asked), (exit): Answer => {
-        if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return exit.value
-        if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return reply
-        return unknownOutcome(engine, pending, exit)
+      return Effect.flatMap(Effect.exit(asked), (exit): Effect.Effect<Answer> => {
+        if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return Effect.succeed(exit.value)
+        if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return Effect.succeed(reply)
+        if (Exit.isSuccess(exit) || !isInTime()) return Effect.succeed(unknownOutcome(engine, pending, exit))
+        return Effect.flatMap(Effect.sleep(backoffMillis), () => ask(pending, reply, longer(backoffMillis)))
       })
+    }
+    return Effect.forEach(this.commits, (pending, i): Effect.Effect<Answer> => {
+      const reply = replies[i]!
+      return reply._tag === "TooOld" && pending.sequence >= 0
+        ? ask(pending, reply, firstResendMillis)
+        : Effect.succeed(reply)
     })
   }
 }
+
+const longer = (backoffMillis: number): number => Math.min(backoffMillis * 2, maxResendMillis)
 
 /**
  * Stands for the reply to each commit of a batch that the store has refused when it was sent again. The first copy of

@@ -317,7 +317,7 @@ export class GroupCommit {
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
       if (error === undefined || error.reason._tag === "CommitUnknown")
         return Effect.flatMap(batch.resend(engine, requests), answered)
-      if (length > 1 && isBatchRefused(error)) return this.sendSeparately(batch)
+      if (length > 1 && isBatchRefused(error)) return this.sendSeparately(batch, requests)
       if (error.reason._tag === "Overloaded") {
         throttle?.refused(this.queue[0]?.queuedMillis)
         this.mustBackOff = true
@@ -331,16 +331,19 @@ export class GroupCommit {
    * cell or deletes too much at once. The others should not fail with it. So each commit is sent again by itself, once
    * all earlier ones have their outcomes. The commits keep their ids, because an interrupted caller may ask for an
    * outcome.
+   *
+   * A store may apply a later batch meanwhile, and then forget this client. If a commit with a newer base made the client
+   * known again, a copy of that batch would look new. So the commits keep their bases, too.
    */
-  private sendSeparately(whole: Batch): Effect.Effect<void> {
+  private sendSeparately(whole: Batch, requests: ReadonlyArray<CommitRequest>): Effect.Effect<void> {
     const singles = whole.commits.map((pending) => new Batch([pending], whole.knownVersion))
     singles.at(-1)!.blocksQueue = true
     this.inFlight.splice(this.inFlight.indexOf(whole), 1, ...singles)
-    const sendSingle = (single: Batch): Effect.Effect<void> => {
+    const sendSingle = (single: Batch, i: number): Effect.Effect<void> => {
       const earlier = this.openUpTo(single.last.position - 1)
-      if (earlier !== undefined) return Effect.flatMap(this.awaitOutcome(earlier), () => sendSingle(single))
+      if (earlier !== undefined) return Effect.flatMap(this.awaitOutcome(earlier), () => sendSingle(single, i))
       const request = this.requestOf(single.last, 0, this.resolvedBelow, this.engine.clock.currentTimeMillisUnsafe())
-      if ("writes" in request) return this.send(single, [request])
+      if ("writes" in request) return this.send(single, [{ ...request, base: requests[i]!.base }])
       return Effect.sync(() => this.recordInOrder(single, [{ _tag: "Stale", stale: request }]))
     }
     return Effect.forEach(singles, sendSingle, { discard: true })

@@ -6,7 +6,7 @@ import * as Fiber from "effect/Fiber"
 import type * as Scope from "effect/Scope"
 import { describe, expect, it } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
-import { commitUnknown, overloaded } from "../../../src/backend/errors.ts"
+import { commitUnknown, overloaded, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import type { Limits } from "../../../src/core/commits/Limits.ts"
@@ -26,16 +26,21 @@ interface Setup {
   readonly limits?: Partial<Limits>
   readonly capabilities?: Partial<Service["capabilities"]>
   readonly hasTurn?: () => boolean
+  /** So many calls of `outcome` fail at first. */
+  readonly failingOutcomes?: number
 }
 
 const takes = (there: number, back: number) => (call: Call) =>
   FarStore.send(() => call, { there: Effect.sleep(there), back: Effect.sleep(back) })
 const failsWith = (error: StoreError.StoreError) => () => Effect.delay(Effect.fail(error), 200)
 const lost = commitUnknown("The reply was lost.", { client: "", sequence: 0 })
+const away = unavailable("The store is away.")
 const corrupted = StoreError.make(new StoreError.Corrupt({ message: "A cell is corrupted." }))
 
 /** Opens a process whose reads are answered at once. `calls` has the time and the size of each batch. */
-const open = Effect.fnUntraced(function* ({ capabilities, hasTurn, limits, routes = {} }: Setup = {}) {
+const open = Effect.fnUntraced(function* (setup: Setup = {}) {
+  const { capabilities, failingOutcomes = 0, hasTurn, limits, routes = {} } = setup
+  let outcomes = 0
   const server = MemoryBackend.make({ limits })
   const far = FarStore.remote(server, { there: Effect.void, back: Effect.void })
   const start = yield* Clock.currentTimeMillis
@@ -46,6 +51,7 @@ const open = Effect.fnUntraced(function* ({ capabilities, hasTurn, limits, route
     ...far,
     capabilities: { ...far.capabilities, ...capabilities },
     hasTurn,
+    outcome: (id) => Effect.suspend(() => (outcomes++ < failingOutcomes ? Effect.fail(away) : far.outcome(id))),
     commit: (requests) =>
       Effect.flatMap(now, (millis) => {
         const route = routes[calls.push([millis, requests.length])] ?? takes(100, 100)
@@ -122,6 +128,7 @@ describe("a commit beside a batch in flight", () => {
     ["a deletion and an addition", (tx) => tx.delete("a1"), add],
     ["a set and a take from there", set("a1"), take],
     ["a set and a take to there", set("b1!"), take],
+    ["a read and a take", copy("a1", "x"), take],
     ["an addition and a take", add, (tx) => tx.take("a", 1)],
     ["a read and a set", copy("a1", "x"), set("a1")],
     ["a read and an addition", copy("a1", "x"), add],
@@ -217,6 +224,28 @@ describe("a batch that is passed by the next one", () => {
         [410, 1],
         [610, 1]
       ])
+    }))
+
+  it("runs again, and takes effect once, if it is lost in a failover", () =>
+    simulate(function* () {
+      const { at, run, server } = yield* open({ routes: { 1: failsWith(lost) }, failingOutcomes: 3 })
+      const fibers = [yield* at(0, add), yield* at(10, add)]
+      yield* Effect.delay(server.raiseEpoch!(0), 150)
+      yield* Fiber.joinAll(fibers)
+      expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(2)
+    }))
+
+  it("does not let a store that has forgotten its process apply the next one twice", () =>
+    simulate(function* () {
+      const losesReply = (call: Call) => Effect.andThen(takes(1, 1000)(call), Effect.fail(lost))
+      const routes = { 1: failsWith(corrupted), 2: losesReply }
+      const { at, atOnce, run, server } = yield* open({ limits: { clients: 1 }, routes })
+      const other = yield* FarStore.openProcess(server)
+      const added = yield* at(10, add)
+      yield* Effect.forkChild(Effect.delay(other.run(raw.set("other", 1)), 50))
+      yield* atOnce(0, sets(2))
+      yield* Fiber.await(added)
+      expect(yield* run(raw.run((tx) => tx.counter("a1")))).toBe(1)
     }))
 
   it("is unknown when the store closes, and the next one has its outcome", () =>

@@ -1,5 +1,7 @@
 /** Processes that share a store over a simulated network. */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import { Backend } from "../../../../src/backend/Backend.ts"
 import { type CacheRequest, cacheUpdateOf } from "../../../../src/backend/cacheUpdates.ts"
@@ -8,12 +10,15 @@ import { ReadCache } from "../../../../src/backend/ReadCache.ts"
 import * as ReadBatcher from "../../../../src/backend/ReadBatcher.ts"
 import { Value } from "../../../../src/core/values/Value.ts"
 import * as FarStore from "../../../../testing/FarStore.ts"
+import type { Faults } from "../../../../testing/FaultyBackend.ts"
 
 export interface Link {
   /** Whether the process has a read cache and a batcher, like a client of Redis or of a server. */
   readonly hasCache?: boolean
   /** How long the next message travels, in milliseconds. Default 1. */
   readonly millis?: () => number
+  /** What else happens to the calls of the process. */
+  readonly faults?: Faults
 }
 
 /** About the size of a message without the names of its fields. */
@@ -26,9 +31,8 @@ const bytesOf = (part: unknown): number => {
 }
 
 /** Makes a store. The result opens a process. */
-export const farStore = () => {
-  const server = MemoryBackend.make()
-  return Effect.fnUntraced(function* ({ hasCache = false, millis = () => 1 }: Link = {}) {
+export const farStore = (server = MemoryBackend.make()) =>
+  Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1 }: Link = {}) {
     const travel = Effect.suspend(() => Effect.sleep(millis()))
     const route = { there: travel, back: travel }
     const far = <A, E>(call: Effect.Effect<A, E>) => FarStore.send(() => call, route)
@@ -65,6 +69,7 @@ export const farStore = () => {
         return replies
       })
     })
-    return { ...(yield* FarStore.openProcess(hasCache ? cached : plain)), counts }
+    const backend = hasCache ? cached : plain
+    const faulty = faults && Context.get(yield* Layer.build(faults.layer(Layer.succeed(Backend, backend))), Backend)
+    return { ...(yield* FarStore.openProcess({ ...backend, ...faulty })), counts }
   })
-}
