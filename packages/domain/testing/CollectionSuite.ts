@@ -35,6 +35,7 @@ import { eventLaws } from "./jobs/eventLaws.ts"
 import { failureLaws } from "./jobs/failureLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
 import { finishedLaws } from "./jobs/finishedLaws.ts"
+import { identityLaws } from "./jobs/identityLaws.ts"
 import { idLaws } from "./jobs/idLaws.ts"
 import { scheduleLaws } from "./jobs/scheduleLaws.ts"
 import { groupLaws } from "./jobs/groupLaws.ts"
@@ -135,6 +136,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...cancelLaws,
       ...pauseLaws,
       ...idLaws,
+      ...identityLaws,
       ...scheduleLaws,
       ...finishedLaws,
       ...groupLaws,

@@ -8,8 +8,7 @@ import * as Result from "effect/Result"
 import * as Struct from "effect/Struct"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Cell, Entry } from "../core/commits/Commit.ts"
-import { type Key, successor } from "../core/keys/Key.ts"
-import { encodePart } from "../core/keys/KeyCodec.ts"
+import { successor } from "../core/keys/Key.ts"
 import type { RequestId } from "../sessions/ClientRequests.ts"
 import * as Sessions from "../sessions/Sessions.ts"
 import { millisOf } from "../transaction/run/durations.ts"
@@ -33,7 +32,8 @@ import { queueControls } from "./stored/controls.ts"
 import type { QueueControls } from "./types/ControlTypes.ts"
 import { withTimeLimit } from "./worker/timeLimit.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
-import { attemptsOf, isCopy, isDecided, isDone, listPositionOf, type StoredJob } from "./stored/JobCells.ts"
+import { attemptsOf, isDecided, isDone, listPositionOf } from "./stored/JobCells.ts"
+import type { StoredJob } from "./stored/JobKeys.ts"
 import * as Flows from "./stored/flows.ts"
 import { states } from "./types/JobSchemas.ts"
 import type { Completion, JobStates } from "./stored/JobStates.ts"
@@ -47,7 +47,7 @@ import type { AddOptions, NewJob } from "./types/AddTypes.ts"
 import { removeAll, retryAll } from "./operations/allFinished.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
-import { findJob, type JobQueue } from "./operations/JobQueue.ts"
+import { decodeValue, findJob, type JobQueue } from "./operations/JobQueue.ts"
 import { listSchedules, setSchedule } from "./operations/repeat.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf } from "./stored/failureOf.ts"
@@ -152,8 +152,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       handlers: this.#handlers,
       referenceOf: ({ key }) => key,
       heldAt: (tx, key, session) => {
-        const stored = cells.activeJob(tx, key)
-        return stored && this.#activeJob(tx, stored, Result.getOrThrow(this.#decode(tx, stored)), session, undefined)
+        const stored = cells.jobWithKey(tx, key)
+        return (
+          stored &&
+          this.#activeJob(tx, stored, Result.getOrThrow(decodeValue(this.#queue, tx, stored)), session, undefined)
+        )
       },
       end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause))
     })
@@ -221,10 +224,6 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
         }))
     })
 
-  #decode(tx: TxView, { id, value }: StoredJob): Result.Result<A, StoreError> {
-    return this.#base.values.decodeOrError(tx, value!, this.#cells.jobs + encodePart(id))
-  }
-
   // Running ----------------------------------------------------------------------------------------------------------
 
   #take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
@@ -244,9 +243,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
       Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.name })
     }
+    tx.prefetch(cells.valueKeys(jobs), [])
     // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
     // are decoded before any job is made active.
-    const values = this.#base.values.convertAll(jobs, (job) => this.#decode(tx, job))
+    const values = this.#base.values.convertAll(jobs, (job) => decodeValue(this.#queue, tx, job))
     this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
     return jobs.map((job, i) => {
       const read = values[i]!
@@ -263,26 +263,25 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
    */
   #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
     const cells = this.#cells
-    const found: Array<{ readonly key: Key; readonly cell: Cell | undefined; readonly job: StoredJob }> = []
-    // A small job came with its entry. The large ones are read together.
-    const unread = entries.filter((entry) => !("cell" in entry && isCopy(entry.cell.value)))
-    tx.prefetch(
-      unread.flatMap(({ key }) => cells.keysOfActive(key, undefined)),
-      []
-    )
-    for (const entry of entries) {
-      const cell = "cell" in entry ? entry.cell : undefined
-      const job =
-        cell !== undefined && isCopy(cell.value)
-          ? cells.jobOfEntry(tx, "active", { key: entry.key, value: cell.value })
-          : cells.activeJob(tx, entry.key)
-      if (job !== undefined) found.push({ key: entry.key, cell, job })
-    }
-    const values = this.#base.values.convertAll(found, ({ job }) => this.#decode(tx, job))
+    const taken = entries.map((entry) => {
+      const [key, cell] = [entry.key, "cell" in entry ? entry.cell : undefined]
+      const job = cells.jobAt("cell" in entry ? { key, value: entry.cell.value } : entry)
+      return { key, cell, job, isKnown: cell !== undefined && job.value !== undefined }
+    })
+    // A small value came with its entry. A large one is read now, and its job may be gone by then. So the entry is read
+    // with it.
+    const unknown = taken.filter(({ isKnown }) => !isKnown)
+    if (unknown.length > 0)
+      tx.prefetch([...unknown.map(({ key }) => key), ...cells.valueKeys(unknown.map(({ job }) => job))], [])
+    const found = taken.flatMap((each) => {
+      const job = each.isKnown ? each.job : cells.jobWithKey(tx, each.key)
+      return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
+    })
+    const values = this.#base.values.convertAll(found, ({ job }) => decodeValue(this.#queue, tx, job))
     const opened = found.map(({ cell, job, key }, i) => {
       const read = values[i]!
       if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
-      const stored = cells.activeJob(tx, key)
+      const stored = cells.jobWithKey(tx, key)
       return stored && this.#leaveUnreadable(tx, stored, read.failure)
     })
     return opened.filter((each) => each !== undefined)
@@ -322,7 +321,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
    * active entry names the run, so the job belongs to the run as long as that entry exists.
    */
   #ifStillOurs(tx: TxView, { key }: ActiveJob<A>, end: (stored: StoredJob) => void): boolean {
-    const stored = this.#cells.activeJob(tx, key)
+    const stored = this.#cells.jobWithKey(tx, key)
     if (stored !== undefined) end(stored)
     return stored !== undefined
   }
@@ -336,7 +335,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
   #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
       job.entry = undefined
-      if (isRunning && isDecided(this.#cells.activeJob(tx, job.key)?.record ?? job.record)) return false
+      if (isRunning && isDecided(this.#cells.jobWithKey(tx, job.key)?.record ?? job.record)) return false
       return this.#completeIn(tx, [{ job, result }]).length === 0
     })
   }
@@ -465,7 +464,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
     const change = (label: string, fields: (tx: TxView) => Partial<JobRecord>) =>
       failIfLost(
         this.#base.operation(label, (tx) => {
-          const stored = this.#cells.activeJob(tx, job.key)
+          const stored = this.#cells.jobWithKey(tx, job.key)
           if (stored === undefined || stored.record.cancel !== undefined) return false
           job.entry = undefined
           this.#cells.move(tx, stored, { ...stored.record, ...fields(tx) })
@@ -513,7 +512,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       id,
       // The cast is right, because callers never pass a `used` record.
       state: record.state as JobTypes.State,
-      value: Result.getSuccess(this.#decode(tx, stored)),
+      value: Result.getSuccess(decodeValue(this.#queue, tx, stored)),
       result: this.#settings.result?.decode(id, record) ?? Option.none(),
       priority,
       attempts: attemptsOf(record),
@@ -536,10 +535,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
 
   readonly get = (id: string) =>
     this.#base.operation("get", (tx): Option.Option<JobTypes.Job<A, B>> => {
-      const stored = findJob(this.#queue, tx, id)
-      return stored === undefined || stored.record.state === "used"
-        ? Option.none()
-        : Option.some(this.#toJob(tx, stored))
+      const first = findJob(this.#queue, tx, id)
+      if (first === undefined || first.record.state === "used") return Option.none()
+      return Option.some(this.#toJob(tx, this.#cells.nextOf(tx, first) ?? first))
     })
 
   readonly list = (
@@ -556,6 +554,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       const start =
         after === undefined ? cells.lists[state] : successor(cells.listKey(after.id, listPositionOf(after, state)))
       const jobs = cells.listJobs(tx, state, { start, limit })
+      tx.prefetch(cells.valueKeys(jobs), [])
       return this.#base.values.convertAll(jobs, (job) => this.#toJob(tx, job))
     })
 
@@ -614,7 +613,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
   readonly retry = (id: string) =>
     this.#base.operation("retry", (tx) => {
       const job = findJob(this.#queue, tx, id)
-      if (job === undefined || !["delayed", "completed", "dead", "cancelled"].includes(job.record.state)) return false
+      if (job === undefined) return false
+      const { cancel, postponed, state } = job.record
+      const isPutOff = postponed !== undefined && cancel === undefined
+      if (!isPutOff && !["delayed", "completed", "dead", "cancelled"].includes(state)) return false
       this.#cells.restart(tx, job)
       return true
     })

@@ -17,8 +17,9 @@ import { makeProcesses } from "./model/processes.ts"
 const make = (name: string, options?: Partial<DJobs.MakeOptions<typeof Schema.String, string, never>>) =>
   DJobs.make(name, { value: Schema.String, retry: Schedule.recurs(0), ...options, store: undefined })
 
-const limits = { valueBytes: 50_000, requestBytes: 400_000 }
-const large = "x".repeat(40_000)
+const limits = { valueBytes: 9_000, requestBytes: 45_000 }
+/** Still small enough for its entry, so each change of its job writes it again. */
+const large = "x".repeat(4_000)
 const idsOf = (length: number) => Array.from({ length }, (_, i) => `j${i}`)
 
 const inNewStore = <A, E>(self: Effect.Effect<A, E, Store | Scope.Scope>) =>

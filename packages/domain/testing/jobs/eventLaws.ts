@@ -88,8 +88,8 @@ export const eventLaws: ReadonlyArray<Law> = [
       const events = yield* eventsDuring(jobs, Effect.scoped(steps))
       assert.equal(tagsOf(events, "first"), "Added Started Completed")
       assert.equal(tagsOf(events, "second"), "Added Waiting Started Completed")
-      assert.equal(tagsOf(events, "again"), "Added Started Completed Added Started Completed")
-      assert.equal(tagsOf(events, "dies"), "Added Started Failed Dead Added Started Completed")
+      assert.equal(tagsOf(events, "again"), "Added Started Added Completed Waiting Started Completed")
+      assert.equal(tagsOf(events, "dies"), "Added Started Added Failed Dead Waiting Started Completed")
     })
   },
   {

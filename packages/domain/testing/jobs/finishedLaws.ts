@@ -22,7 +22,7 @@ const outcomeOf = (jobs: Jobs, id: string) =>
 
 export const finishedLaws: ReadonlyArray<Law> = [
   {
-    name: "waiting for a job gives the result of its newest value, or says why there is none",
+    name: "waiting for a job gives the result of its value, or says why there is none",
     run: Effect.gen(function* () {
       const jobs = make("law-await")
       const ids = ["failing", "twice", "cancelled", "removed"]
@@ -35,7 +35,8 @@ export const finishedLaws: ReadonlyArray<Law> = [
       yield* failNext(jobs)
       yield* jobs.process((value) => Effect.as(jobs.add(2, { id: "twice" }), value))
       yield* drain(jobs, (value) => 10 * value)
-      assert.deepEqual(yield* Fiber.join(waiting), ["dead", 20, "cancelled", "gone", "gone"])
+      assert.deepEqual(yield* Fiber.join(waiting), ["dead", 1, "cancelled", "gone", "gone"])
+      assert.equal(yield* outcomeOf(jobs, "twice"), 20)
       const atOnce = Effect.orDie(Effect.flip(Tx.transact(Effect.flatMap(jobs.add(1), jobs.awaitResult))))
       assert.match((yield* atOnce).message, /before this transaction has committed/)
     })

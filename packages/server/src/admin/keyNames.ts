@@ -40,7 +40,8 @@ const states = ["waiting", "delayed", "blocked", "active", "completed", "dead", 
 const inJobs = ([section, first, second]: ReadonlyArray<string>): string => {
   if (section === "true") return first === undefined ? "jobs" : `job ${first}`
   if (first !== undefined && states.includes(first)) return `${section === "null" ? "number of " : ""}${first} jobs`
-  if (second !== undefined && ["children", "failure", "next", "schedule"].includes(first!)) return `job ${second}`
+  if (second !== undefined && ["children", "failure", "next", "outcome", "schedule", "value"].includes(first!))
+    return `job ${second}`
   return first === "slot" && second !== undefined ? `group ${second}` : "its workers"
 }
 

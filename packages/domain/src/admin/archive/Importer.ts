@@ -247,6 +247,10 @@ export class Importer {
           lines.flatMap(({ line }) => layout.cellOf?.(line) ?? []),
           []
         )
+        layout.prefetch?.(
+          tx,
+          lines.map(({ line }) => line)
+        )
         const numbers = schemas.register(tx)
         for (const { bytes, index, line, number, schema: exported } of lines) {
           writtenLine = number

@@ -32,6 +32,8 @@ export interface Layout {
   readonly readExpired?: (key: Key) => Line
   /** The cell that `write` reads. An import fetches those of many lines at once. Throws `StoreError` for a bad key. */
   readonly cellOf?: (line: Line) => Key
+  /** Fetches what else `write` reads for these lines. */
+  readonly prefetch?: (tx: TxView, lines: ReadonlyArray<Line>) => void
   /** Stores a line. `index`: how many lines of the collection come before. */
   readonly write: (tx: TxView, line: Line, index: number) => void
   /** Puts the lines of a page into their final order. Lines may wait for a later page. Called once per page. */

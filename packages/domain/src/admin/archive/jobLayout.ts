@@ -1,10 +1,10 @@
 /**
  * Exports and imports the jobs of a `DJobs` queue as lines of text. Each line is a job, with its id, its value and its
- * state.
+ * state. A large value has a line of its own, before all jobs.
  */
 import * as Schema from "effect/Schema"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { decode, decodePart } from "../../core/keys/KeyDecode.ts"
+import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import { controlsKey } from "../../jobs/stored/controls.ts"
@@ -13,7 +13,7 @@ import { StoredFailure } from "../../jobs/stored/FailureLog.ts"
 import { childKey, StoredChild } from "../../jobs/stored/flows.ts"
 import { JobCells, withoutRun } from "../../jobs/stored/JobCells.ts"
 import { Group, JobRef } from "../../jobs/types/JobSchemas.ts"
-import { decodeJob, encodeJob, type JobRecord } from "../../jobs/stored/JobValue.ts"
+import type { JobRecord } from "../../jobs/stored/JobValue.ts"
 import { StoredSchedule } from "../../jobs/stored/StoredSchedule.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, wholeValue } from "./Layout.ts"
@@ -21,8 +21,13 @@ import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, whol
 const optionalCount = Schema.optionalKey(Schema.Int)
 const optionalMillis = Schema.optionalKey(Schema.Finite)
 
+const links = Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
+const flag = Schema.optionalKey(Schema.Literal(true))
+
 /** The fields of a `JobRecord` in the order of the lines. A job that is active has no run in the file. */
 const record = {
+  serial: optionalCount,
+  lastSerial: optionalCount,
   priority: Schema.Finite,
   added: Schema.Finite,
   ready: Schema.Finite,
@@ -43,13 +48,20 @@ const record = {
   schedule: Schema.optionalKey(StoredSchedule),
   maxAttempts: optionalCount,
   keepResult: optionalMillis,
-  hasNext: Schema.optionalKey(Schema.Literal(true)),
+  hasNext: flag,
+  follows: Schema.optionalKey(Schema.Struct({ isDelayed: flag, isDebounced: flag })),
   group: Schema.optionalKey(Group),
   slot: optionalCount,
   position: optionalCount,
   children: optionalCount,
-  parents: Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
-} satisfies Record<Exclude<keyof JobRecord, "finished" | "postponed" | "session" | "state">, Schema.Constraint>
+  parents: links,
+  told: links
+} satisfies Record<Exclude<keyof JobRecord, OtherFields>, Schema.Constraint>
+
+type OtherFields = "ended" | "finished" | "postponed" | "session" | "state" | "valueBytes"
+
+/** An active job is exported as waiting, so it comes right before the waiting jobs. */
+const listsInOrder = ["active", "waiting", "delayed", "blocked", "completed", "dead", "cancelled", "used"] as const
 
 const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead", "cancelled"])
@@ -72,30 +84,35 @@ export const jobLayout = (base: Collection<any>): Layout => {
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
   const controls = controlsKey(base.name)
   const id = Schema.String
+  const valueBytes = Schema.Int
   const schema = Schema.Union([
-    // `isNext`: it starts when the job with its id is done.
-    Schema.Struct({ id, isNext: Schema.optionalKey(Schema.Literal(true)), state: unfinished, value, ...record }),
+    Schema.Struct({ id, state: unfinished, value, ...record }),
     Schema.Struct({ id, state: finished, value, ...record, finished: Schema.Finite }),
+    // A job whose value has a line of its own.
+    Schema.Struct({ id, state: unfinished, valueBytes, ...record }),
+    Schema.Struct({ id, state: finished, valueBytes, ...record, finished: Schema.Finite }),
+    Schema.Struct({ valueOfJob: id, serial: Schema.Int, value }),
     // The job is gone, but its id is still taken, or its result is kept.
-    Schema.Struct({ id, state: Schema.Literal("used"), ...record, finished: optionalMillis }),
+    Schema.Struct({ id, state: Schema.Literal("used"), ended: finished, ...record, finished: optionalMillis }),
     // A child of the job with this id.
     Schema.Struct({ id, index: Schema.Int, child: StoredChild }),
     // A failure of the job with this id.
     Schema.Struct({ id, index: Schema.Int, failed: StoredFailure }),
     Schema.Struct({ controls: Controls })
   ])
-  const cellOf = ({ child, failed, id, index, isNext }: Line) => {
+  const cellOf = ({ child, failed, follows, index, serial, valueOfJob, id = valueOfJob }: Line) => {
     if (id === undefined) return controls
     const key = ids.encode(cells.jobs, id)
+    if (valueOfJob !== undefined) return cells.valueKey(id, serial)
     if (failed !== undefined) return cells.failures.keyOf(id, index)
     if (child !== undefined) return childKey({ queue: base.name, id }, child.state !== "pending", index)
-    return isNext === true ? cells.next + encodePart(id) : key
+    return follows === undefined ? key : cells.next + encodePart(id)
   }
   return {
     ranges: [
       onlyKey(controls),
-      keysWithin(cells.jobs),
-      keysWithin(cells.next),
+      keysWithin(cells.values),
+      ...listsInOrder.map((list) => keysWithin(cells.lists[list])),
       keysWithin(cells.children),
       keysWithin(cells.failures.prefix)
     ],
@@ -103,6 +120,10 @@ export const jobLayout = (base: Collection<any>): Layout => {
     pathOf: wholeValue,
     read: ({ key, value: stored }) => {
       if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
+      if (key.startsWith(cells.values)) {
+        const [valueOfJob, serial] = decode(key.slice(cells.values.length))
+        return { valueOfJob, serial, value: stored }
+      }
       if (key.startsWith(cells.children)) {
         const [id, , index] = decode(key.slice(cells.children.length))
         return { id, index, child: withoutUndefined(jsonOf(stored)) }
@@ -111,27 +132,25 @@ export const jobLayout = (base: Collection<any>): Layout => {
         const [id, index] = decode(key.slice(cells.failures.prefix.length))
         return { id, index, failed: withoutUndefined(jsonOf(stored)) }
       }
-      const { record, value } = decodeJob(stored)
+      const { id, record, value } = cells.jobAt({ key, value: stored })
       const { state, ...rest } = record.state === "active" ? afterRun(record) : record
-      const isNext = key.startsWith(cells.next)
-      return {
-        id: decodePart(key, (isNext ? cells.next : cells.jobs).length).part,
-        ...(isNext ? { isNext } : {}),
-        state,
-        ...(value === undefined ? {} : { value }),
-        ...withoutUndefined(rest)
-      }
+      return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(rest) }
     },
     cellOf,
-    write: (tx, { id, isNext, schema: _, value, ...line }) => {
-      const cellKey = cellOf({ id, isNext, ...line })
+    prefetch: (tx, lines) =>
+      JobCells.prefetchJobs(
+        tx,
+        lines.flatMap(({ id, state }) => (state === undefined ? [] : [[cells, id] as const]))
+      ),
+    write: (tx, { id, schema: _, value, ...line }) => {
+      const cellKey = cellOf({ id, ...line })
       const json = line["child"] ?? line["failed"] ?? line["controls"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
+      if (id === undefined) return tx.set(cellKey, value)
       // The Schema has checked the fields.
       const record = line as JobRecord
-      const job = { id, value, record }
-      if (isNext === true) tx.set(cellKey, encodeJob(job))
-      else cells.replace(tx, cells.getJob(tx, id), job)
+      const before = record.follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)
+      cells.replace(tx, before, { id, value, record })
     }
   }
 }

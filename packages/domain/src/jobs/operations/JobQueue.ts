@@ -1,8 +1,12 @@
 /** The parts of a `DJobs` queue that its operations share. */
+import * as Result from "effect/Result"
+import { undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { KeyOf } from "../../schema/Key.ts"
-import type { StoredJob } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 
 export interface JobQueue<A> {
@@ -11,8 +15,23 @@ export interface JobQueue<A> {
   readonly cells: JobStates
 }
 
-/** Returns the job with an id that comes from a caller. Throws `StoreError` (`InvalidInput`) if the id is not valid. */
+/**
+ * Returns the job with an id that comes from a caller, and not a next job behind it. Throws `StoreError`
+ * (`InvalidInput`) if the id is not valid.
+ */
 export const findJob = <A>({ cells, ids }: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined => {
   ids.encode(cells.jobs, id)
   return cells.getJob(tx, id)
+}
+
+/** Decodes the value of a job. Reads it first if it has a cell of its own. */
+export const decodeValue = <A>(
+  { base, cells }: JobQueue<A>,
+  tx: TxView,
+  job: StoredJob
+): Result.Result<A, StoreError> => {
+  const value = cells.getValue(tx, job)
+  if (value !== undefined) return base.values.decodeOrError(tx, value, cells.jobs + encodePart(job.id))
+  const message = `The job ${JSON.stringify(job.id)} of ${JSON.stringify(cells.name)} has no value. An import may have lacked its line. Remove the job`
+  return Result.fail(undecodable(message, { key: job.id }))
 }

@@ -3,15 +3,14 @@ import type { Value } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import * as Flows from "../stored/flows.ts"
 import * as Groups from "../stored/groups.ts"
-import { isDone, JobCells, type StoredJob } from "../stored/JobCells.ts"
+import { isDone, JobCells } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
-import type { JobStates } from "../stored/JobStates.ts"
+import type { Given, JobStates } from "../stored/JobStates.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import { groupOf, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
 import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
-
-type Given = StoredJob & { readonly value: Value }
 
 /** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
 export const checkRef = <A>({ cells, ids }: JobQueue<A>, { id, queue }: JobRef): void => {
@@ -62,7 +61,7 @@ const addDuplicate = (
       : "is not done, and a job with children cannot replace"
     throw invalidJobInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
   }
-  if (follows) cells.putNext(tx, before, job)
+  if (follows) cells.putNext(tx, before, job, onDuplicate === "debounce")
   else cells.update(tx, before, job, onDuplicate === "debounce")
   return follows ? "next" : onDuplicate === "debounce" ? "debounced" : "replaced"
 }
@@ -82,17 +81,14 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
   if (isPending && children !== undefined) Flows.refuseCycle(tx, { queue: cells.name, id }, children.jobs)
   const isTaken = before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis()
   if (isPending) {
-    // Every caller who has added this id may wait for the result, and gets that of the job that runs last. So that job
+    // Every caller who has added this id may wait for the result, and may get that of a newer job. So the newest job
     // keeps its result for the longest time that any caller has asked for.
     const last = cells.nextOf(tx, before) ?? before
     const keepResult = Math.max(record.keepResult ?? 0, last.record.keepResult ?? 0) || undefined
     const job = { id, value, record: { ...record, keepResult } }
     const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, onDuplicate, children)
-    if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult) {
-      const longer = { id, value: last.value!, record: { ...last.record, keepResult } }
-      if (last === before) cells.replace(tx, before, longer)
-      else cells.putNext(tx, before, longer)
-    }
+    if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult)
+      cells.replace(tx, last, { ...last, record: { ...last.record, keepResult } })
     return { id, outcome }
   }
   if (isTaken) return { id, outcome: "kept" }

@@ -4,7 +4,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
-import { keysAfter, type StoredJob } from "../stored/JobCells.ts"
+import { keysAfter, type StoredJob } from "../stored/JobKeys.ts"
 import type { JobQueue } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
@@ -63,7 +63,7 @@ export const retryAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
 export const removeAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
   forAll(queue, "removeAll", state, (tx, jobs) => {
     // Jobs that are done have left their groups already, so only the cells of their parents need a prefetch.
-    const children = jobs.flatMap(({ record }) => (record.parents === undefined ? [] : [record]))
+    const children = jobs.filter(({ record }) => record.parents !== undefined)
     queue.cells.prefetchEnds(tx, children)
     for (const job of jobs) queue.cells.remove(tx, job)
   })

@@ -1,54 +1,84 @@
-/** Waits for the result of a job. It reads only the job's own cell, so other jobs don't wake it. */
+/**
+ * Waits for the result of a job. The caller means the newest job that has the id now, and gets the outcome of that job
+ * or of a newer one (`outcomes.ts`). The wait reads only cells of this id, so other jobs don't wake it.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { isDone } from "../stored/JobCells.ts"
-import type { JobQueue } from "./JobQueue.ts"
-import { decodeJob } from "../stored/JobValue.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
+import * as Outcomes from "../stored/outcomes.ts"
 import type { ResultCodec } from "../stored/reportCodec.ts"
 import { NoJobResult } from "../types/NoJobResult.ts"
+import { findJob, type JobQueue } from "./JobQueue.ts"
 
-const gone =
-  "does not exist. It may have been removed, or have completed. To keep results, give `add` the option `keepResult`, or the queue `keepCompleted`"
+const gone: Outcomes.Outcome = { serial: 0, state: "gone" }
 
-const resultOf = <A, B>(
-  { cells, ids }: JobQueue<A>,
-  tx: TxView,
-  codec: ResultCodec<B> | undefined,
-  id: string
-): Result.Result<B, NoJobResult> => {
-  const key = ids.encode(cells.jobs, id)
-  const stored = tx.get(key)
-  const record = stored && decodeJob(stored).record
-  const job = `job ${JSON.stringify(id)} of ${JSON.stringify(cells.name)}`
-  const none = (state: NoJobResult["state"], what: string) =>
-    Result.fail(new NoJobResult({ id, state, message: `The ${job} ${what}` }))
-  if (record === undefined || (record.state === "used" && record.finished === undefined)) return none("gone", gone)
-  if (record.schedule !== undefined) throw invalidJobInput(`The ${job} is a schedule, which has no result`)
-  if (!isDone(record)) {
-    // A transaction that waits commits nothing. If this transaction has added the job itself, no worker could ever see
-    // that job, and the wait would never end.
-    if (!tx.hasWritten(key)) throw retry
-    throw invalidJobInput(`The ${job} cannot start before this transaction has committed. Wait for it afterwards`)
-  }
-  if (record.state === "dead") return none("dead", `is dead. \`retry\` starts it again. ${record.failure}`)
-  if (record.state === "cancelled") return none("cancelled", "was cancelled")
-  // The cast is right: without a Schema for results, their type is `unknown`.
-  if (codec === undefined || (codec.isUntyped && record.result === undefined)) return Result.succeed(undefined as B)
-  const message = `The ${job} has completed, but its worker stored no result. Give all processes the option \`result\``
-  return Result.succeed(Option.getOrThrowWith(codec.decode(id, record), () => undecodable(message, { key: id })))
+const nameOf = ({ cells }: JobQueue<any>, id: string) =>
+  `The job ${JSON.stringify(id)} of ${JSON.stringify(cells.name)}`
+
+/** Returns the outcome of the newest job with an id, or that job's serial if it is not done. */
+const look = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.Outcome | number => {
+  const { cells } = queue
+  const first = findJob(queue, tx, id)
+  if (first === undefined) return gone
+  const { record } = cells.nextOf(tx, first) ?? first
+  if (record.schedule !== undefined) throw invalidJobInput(`${nameOf(queue, id)} is a schedule, which has no result`)
+  if (isDone(record)) return Outcomes.outcomeOf(record)
+  // A transaction that waits commits nothing. If this transaction has added the job itself, no worker could ever see
+  // that job, and the wait would never end.
+  if (!tx.hasWritten(cells.listKey(id, record))) return Outcomes.lastSerialOf(record)
+  throw invalidJobInput(
+    `${nameOf(queue, id)} cannot start before this transaction has committed. Wait for it afterwards`
+  )
+}
+
+/** Waits for the outcome of the job with this serial, or of a newer one. */
+const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Outcomes.Outcome => {
+  const { cells } = queue
+  cells.prefetchId(tx, id, [cells.outcomes + encodePart(id)])
+  const kept = Outcomes.get(tx, cells, id)
+  if (kept !== undefined && kept.serial >= serial) return kept
+  // A take does not change a locator. So if the job has one, it is read alone, and the take does not wake the caller.
+  const state = cells.locatedState(tx, id)
+  const found = state === undefined || isDone({ state }) ? look(queue, tx, id) : serial
+  if (typeof found === "number") throw retry
+  return found
+}
+
+const reasons = {
+  gone: "does not exist. It may have been removed, or have completed. To keep results, give `add` the option `keepResult`, or the queue `keepCompleted`",
+  cancelled: "was cancelled",
+  dead: "is dead. `retry` starts it again."
 }
 
 export const awaitResult = <A, B>(
   queue: JobQueue<A>,
   codec: ResultCodec<B> | undefined,
   id: string
-): Effect.Effect<B, NoJobResult | StoreError, any> =>
-  Effect.flatMap(
-    queue.base.operation("awaitResult", (tx) => resultOf(queue, tx, codec, id)),
-    Effect.fromResult
-  )
+): Effect.Effect<B, NoJobResult | StoreError, any> => {
+  const resultOf = (outcome: Outcomes.Outcome): Effect.Effect<B, NoJobResult> => {
+    const { failure, result, state } = outcome
+    if (state !== "completed") {
+      const message = `${nameOf(queue, id)} ${reasons[state]}${state === "dead" ? ` ${failure}` : ""}`
+      return Effect.fail(new NoJobResult({ id, state, message }))
+    }
+    // The cast is right: without a Schema for results, their type is `unknown`.
+    if (codec === undefined || (codec.isUntyped && result === undefined)) return Effect.succeed(undefined as B)
+    const message = `${nameOf(queue, id)} has completed, but its worker stored no result. Give all processes the option \`result\``
+    return Effect.succeed(Option.getOrThrowWith(codec.decode(id, outcome), () => undecodable(message, { key: id })))
+  }
+  const step = <C>(run: (tx: TxView) => C) => queue.base.operation("awaitResult", run)
+  // An attempt may read an outdated state, and would then note an older job than the caller means. So the serial comes
+  // from a transaction of its own, whose reads the store has confirmed.
+  const looked = step((tx) => {
+    const found = look(queue, tx, id)
+    return typeof found === "number"
+      ? Effect.flatten(step((tx) => resultOf(wait(queue, tx, id, found))))
+      : resultOf(found)
+  })
+  return Effect.flatten(looked)
+}

@@ -1,11 +1,11 @@
 /**
  * Derives the events of a job queue from the store's stream of changes, so they cost its writers nothing. A commit shows
- * each job before and after, the runs that it began and ended, and the failures that it logged.
+ * the entries of jobs before and after, and the failures and outcomes that it has stored.
  */
 import type * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { CommitRecord } from "../../core/commits/Commit.ts"
-import { prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
 import * as Changes from "../../collections/base/Changes.ts"
@@ -13,58 +13,70 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { StoredFailure } from "../stored/FailureLog.ts"
 import { isDone, type JobCells } from "../stored/JobCells.ts"
 import type { JobEvent } from "../types/JobTypes.ts"
-import { decodeJob, type JobRecord } from "../stored/JobValue.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import * as Outcomes from "../stored/outcomes.ts"
 import { decodeProgress } from "../stored/reportCodec.ts"
 
 /** What one commit has changed of one job. */
 interface JobChange {
   before?: JobRecord | undefined
   after?: JobRecord | undefined
-  failure?: StoredFailure
   beginsRun?: boolean
   endsRun?: boolean
 }
 
+/** What one commit has changed of the jobs with one id. */
+interface IdChange {
+  /** By their serials. */
+  readonly jobs: Map<number, JobChange>
+  failure?: StoredFailure
+  outcome?: Outcomes.Outcome
+}
+
 type Described<E = JobEvent> = E extends unknown ? Omit<E, "id" | "version" | "index" | "origin" | "atMillis"> : never
 
-const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, JobChange> => {
-  const byJob = new Map<string, JobChange>()
-  const note = (id: unknown, change: JobChange) => byJob.set(String(id), { ...byJob.get(String(id)), ...change })
-  const recordOf = (cell: (typeof changes)[number]["after"]) => {
-    const record = cell && decodeJob(cell.value).record
-    return record?.state === "used" ? undefined : record
-  }
+const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, IdChange> => {
+  const byId = new Map<string, IdChange>()
+  const ofId = (id: string) => byId.get(id) ?? byId.set(id, { jobs: new Map() }).get(id)!
+  const idAfter = (prefix: Key, key: Key) => String(decodePart(key, prefix.length).part)
   for (const { after, before, key } of changes) {
-    if (key.startsWith(cells.jobs))
-      note(decodePart(key, cells.jobs.length).part, { before: recordOf(before), after: recordOf(after) })
-    else if (key.startsWith(cells.failures.prefix) && after !== undefined)
+    if (key.startsWith(cells.entries)) {
+      for (const [side, cell, other] of [["before", before, after] as const, ["after", after, before] as const]) {
+        if (cell === undefined || key.startsWith(cells.lists.used)) continue
+        const { id, record } = cells.jobAt({ key, value: cell.value })
+        const { jobs } = ofId(id)
+        const run = record.state === "active" && other === undefined && { [runs[side]]: true }
+        jobs.set(record.serial ?? 0, { ...jobs.get(record.serial ?? 0), [side]: record, ...run })
+      }
+    } else if (after !== undefined && key.startsWith(cells.failures.prefix))
       // The cast is right, because only `FailureLog` writes these cells.
-      note(decodePart(key, cells.failures.prefix.length).part, { failure: jsonOf(after.value) as StoredFailure })
-    else if (key.startsWith(cells.lists.active) && (before === undefined) !== (after === undefined))
-      note(cells.idAt("active", key), after === undefined ? { endsRun: true } : { beginsRun: true })
+      ofId(idAfter(cells.failures.prefix, key)).failure = jsonOf(after.value) as StoredFailure
+    else if (after !== undefined && key.startsWith(cells.outcomes))
+      ofId(idAfter(cells.outcomes, key)).outcome = Outcomes.decode(after.value)
   }
-  return byJob
+  return byId
 }
 
-/** Whether `after` is another job than `before`: a job with the same id that has taken its place in this commit. */
-const isReplaced = (before: JobRecord, after: JobRecord, { endsRun, failure }: JobChange): boolean => {
-  if (after.added !== before.added) return true
-  if (endsRun !== true) return false
-  if (before.cancel !== undefined) return after.state !== "cancelled"
-  // If a run ends without a failure, as after an interruption, its job waits again with the same time. So a waiting job
-  // with another time must be a new job, unless the old job has failed or was put off.
-  const hasMoved = after.state === "waiting" && after.ready !== before.ready
-  return (before.hasNext === true && after.hasNext !== true) || (hasMoved && !failure && before.postponed === undefined)
-}
+const runs = { before: "endsRun", after: "beginsRun" } as const
 
 /**
- * Returns the last event of a job that this commit has deleted or replaced. The job's record no longer shows how it
- * ended, so that is deduced from the other changes of the commit.
+ * Returns the last event of a job that this commit has deleted. The job's record does not show how it ended, so that is
+ * deduced from the other changes of the commit. A job that a newer one has replaced has no last event.
  */
-const lastEvent = ({ cancel }: JobRecord, { endsRun, failure }: JobChange): Described => {
-  if (endsRun !== true || cancel === "removed") return { _tag: "Removed" }
-  if (cancel === "cancelled") return { _tag: "Cancelled" }
-  return failure === undefined ? { _tag: "Completed" } : { _tag: "Dead", message: failure.message }
+const lastEvent = (
+  before: JobRecord,
+  { endsRun }: JobChange,
+  { jobs, outcome }: IdChange
+): ReadonlyArray<Described> => {
+  const others = [...jobs.values()].flatMap(({ after }) => after ?? [])
+  if (endsRun !== true) {
+    if (before.follows !== undefined && others.some((other) => (other.cancel ?? other.state) === "cancelled"))
+      return [{ _tag: "Cancelled" }]
+    return others.some(({ cancel }) => cancel === undefined) ? [] : [{ _tag: "Removed" }]
+  }
+  if (before.cancel !== undefined) return [{ _tag: before.cancel === "removed" ? "Removed" : "Cancelled" }]
+  if (before.hasNext === true && outcome === undefined) return []
+  return [outcome?.state === "dead" ? { _tag: "Dead", message: outcome.failure ?? "" } : { _tag: "Completed" }]
 }
 
 const entered = ({ failure = "", ready, state }: JobRecord): ReadonlyArray<Described> => {
@@ -76,40 +88,58 @@ const entered = ({ failure = "", ready, state }: JobRecord): ReadonlyArray<Descr
 }
 
 /** Returns the events that follow from comparing a job's record before and after the commit. */
-const ofRecords = (id: string, change: JobChange): ReadonlyArray<Described> => {
-  const { after, before, endsRun } = change
-  if (after === undefined) return before === undefined ? [] : [lastEvent(before, change)]
-  // The cast is right, because `changesOf` treats a `used` record as absent.
+const ofRecords = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray<Described> => {
+  const { after: stored, before, beginsRun, endsRun } = change
+  if (stored === undefined) return lastEvent(before!, change, ofId)
+  // A job that became ready may have been taken in the same commit.
+  const after: JobRecord = beginsRun === true ? { ...stored, state: "waiting" } : stored
+  // The cast is right, because `changesOf` leaves out `used` records.
   const added: Described = { _tag: "Added", state: after.state as Exclude<JobRecord["state"], "used"> }
   if (before === undefined) return [added]
-  if (isReplaced(before, after, change)) return endsRun === true ? [lastEvent(before, change), added] : [added]
+  // The last job of an id is gone, and the same commit has added the id again. Serials then begin anew.
+  const isAnother = after.added !== before.added || (endsRun === true && isAddedAgain(before, after, ofId))
+  if (isAnother && before.follows === undefined)
+    return endsRun === true ? [...lastEvent(before, change, ofId), added] : [added]
   const isPutOff = after.state === "delayed" && after.ready !== before.ready
-  if (endsRun === true || isPutOff || (after.state !== before.state && after.state !== "active")) return entered(after)
+  if (endsRun === true || isPutOff || after.state !== before.state) return entered(after)
   if (isDone(after) || after.progress === undefined) return []
   const isSame = JSON.stringify(after.progress) === JSON.stringify(before.progress)
   return isSame ? [] : [{ _tag: "Progress", progress: decodeProgress(id, after.progress) }]
 }
 
-const eventsOf = (id: string, change: JobChange): ReadonlyArray<Described> => {
-  const { beginsRun, endsRun, failure } = change
-  const events = [...ofRecords(id, change)]
-  // An import also writes the cells of failures. Only a failure in a commit that ends a run has just happened.
-  if (failure !== undefined && endsRun === true)
-    events.unshift({ _tag: "Failed", attempt: failure.attempt, message: failure.message })
-  if (beginsRun === true) events.push({ _tag: "Started" })
-  return events
+/**
+ * If a run ends without a failure, as after an interruption, its job waits again with the same time. So a waiting job
+ * with another time must be a new job, unless the old job has failed or was put off.
+ */
+const isAddedAgain = (before: JobRecord, after: JobRecord, { failure }: IdChange): boolean => {
+  if (before.cancel !== undefined) return after.state !== "cancelled"
+  const hasMoved = after.state === "waiting" && after.ready !== before.ready
+  return hasMoved && failure === undefined && before.postponed === undefined
 }
+
+const eventsOf = (id: string, ofId: IdChange): ReadonlyArray<Described> =>
+  [...ofId.jobs]
+    .toSorted(([a], [b]) => a - b)
+    .flatMap(([, change]) => {
+      const { failure } = ofId
+      const events = [...ofRecords(id, change, ofId)]
+      // An import also writes the cells of failures. Only a failure in a commit that ends a run has just happened.
+      if (failure !== undefined && change.endsRun === true)
+        events.unshift({ _tag: "Failed", attempt: failure.attempt, message: failure.message })
+      if (change.beginsRun === true) events.push({ _tag: "Started" })
+      return events
+    })
 
 /**
  * Streams the events of a job queue. `Changes.commits` needs a commit to have at most one event for each changed key in
- * `ranges`. That holds here.
+ * `ranges`. That holds here, with the locators. They give no events, but a schedule adds and starts a job in one entry.
  */
 export const events = (
   base: Collection<any>,
   cells: JobCells,
   options: Changes.Options | undefined
 ): Stream.Stream<JobEvent | Changes.Gap, StoreError, any> => {
-  const prefixes = [cells.failures.prefix, cells.lists.active, cells.jobs].toSorted()
+  const prefixes = [cells.failures.prefix, cells.outcomes, cells.entries, cells.jobs].toSorted()
   const ranges = prefixes.map((start) => ({ start, end: prefixEnd(start) }))
   return Changes.commits(base, ranges, options, (record, handledIndex) =>
     base.operation("events", () =>

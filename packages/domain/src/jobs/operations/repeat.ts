@@ -10,8 +10,9 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { isDone, JobCells, keysAfter } from "../stored/JobCells.ts"
-import { findJob, type JobQueue } from "./JobQueue.ts"
+import { isDone, JobCells } from "../stored/JobCells.ts"
+import { keysAfter } from "../stored/JobKeys.ts"
+import { decodeValue, findJob, type JobQueue } from "./JobQueue.ts"
 import { Overlap } from "../types/JobSchemas.ts"
 import { dateMillis, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
@@ -77,11 +78,12 @@ export const setSchedule = <A>(
 }
 
 export const listSchedules = <A>(
-  { base, cells, ids }: JobQueue<A>,
+  queue: JobQueue<A>,
   tx: TxView,
   after: string | undefined,
   limit: number
 ): ReadonlyArray<JobSchedule<A>> => {
+  const { base, cells, ids } = queue
   if (after !== undefined) ids.encode(cells.jobs, after)
   const { end, start } = keysAfter(cells.schedules)
   const found = tx
@@ -92,12 +94,14 @@ export const listSchedules = <A>(
     tx,
     found.map((id) => [cells, id])
   )
-  return base.values.convertAll(found, (id) => {
-    const { record, value } = cells.getJob(tx, id)!
+  const jobs = found.map((id) => cells.getJob(tx, id)!)
+  tx.prefetch(cells.valueKeys(jobs), [])
+  return base.values.convertAll(jobs, (job) => {
+    const { id, record } = job
     const { end, last, overlap, skipped = 0, start, times } = record.schedule!
     return {
       id,
-      value: Result.getSuccess(base.values.decodeOrError(tx, value!, cells.jobs + encodePart(id))),
+      value: Result.getSuccess(decodeValue(queue, tx, job)),
       times: typeof times === "number" ? times : cronOf(times),
       startMillis: start,
       endMillis: end,

@@ -2,33 +2,38 @@
  * Reads and writes the jobs of a `DJobs` queue in the store. The functions are synchronous and run inside a transaction.
  * `JobStates.ts` decides what follows from a change.
  *
- * Each job has two cells. The job's *own cell* is under its id, and has its record and its value. Its *entry* is in the
- * list of its state, which is ordered by priority or time. The key of the entry follows from the record, so a job can
- * be found both by its id and by its position in a list.
+ * A job is its entry (`JobKeys.ts`), which has its record and its value. A worker thus gets its jobs with the reply to
+ * its take, and the entry's version alone shows that a run still has its job. Two more cells exist only where needed:
  *
- * A take must not conflict, so the store itself moves entries from the waiting list to the active list (`take`). The
- * store can't change the job's own cell in that step. So a job whose record says `waiting` may be active, and only its
- * entry tells.
- *
- * The entries of waiting, active and blocked jobs hold a copy of the job if it is small. A worker thus gets its jobs
- * with the reply to its take, and needs no read. Each change of a job also writes its entry.
+ * - A *locator* under the job's id says where the entry is. A job that is at the position that its id ends with has
+ *   none (`generatedIds.ts`). The store's take changes no locator, so a job that should be waiting may be active.
+ * - A large value has a cell of its own, which no change of state touches.
  */
+import type { Cell, Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
-import { decodePart } from "../../core/keys/KeyDecode.ts"
-import { signalPart } from "../../core/keys/Signals.ts"
-import { jsonOf } from "../../core/values/JsonValue.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter, Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import type { Cell, Range } from "../../core/commits/Commit.ts"
-import { CancelledRuns } from "./CancelledRuns.ts"
-import { FailureLog } from "./FailureLog.ts"
-import { IdleWorkers } from "./IdleWorkers.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
-import { copyOfJob, type JobContent, decodeJob, type JobRecord, encodeJob, type ListPosition } from "./JobValue.ts"
+import { CancelledRuns } from "./CancelledRuns.ts"
+import { FailureLog } from "./FailureLog.ts"
+import { firstPosition, idWithout } from "./generatedIds.ts"
+import { IdleWorkers } from "./IdleWorkers.ts"
+import {
+  entryOf,
+  isTaken,
+  JobKeys,
+  type Place,
+  placeOf,
+  runSuffix,
+  type StoredJob,
+  type TimedState
+} from "./JobKeys.ts"
+import { decodeJob, type JobRecord, type ListPosition } from "./JobValue.ts"
 
 /**
  * The room that `add` leaves beside a job's value for its record, in bytes. The record grows when the job starts or
@@ -40,17 +45,14 @@ export const maxRecordBytes = 4_096
 /** Most jobs that one transaction moves because their time has come. */
 export const maxTimedJobs = 256
 
-/** Largest job that is copied into its entry, in bytes. A worker reads a larger one by its id. */
-const maxCopiedBytes = 2_048
-
 /**
- * Most jobs of one take. With this many copies, a take stays below `maxTakenBytes`. So if a take returns fewer jobs
- * than it asked for, the waiting list is empty.
+ * Largest value that is stored in its entry, in bytes. A take of `maxTakenJobs` such entries stays below
+ * `maxTakenBytes`. A worker reads larger values after its take, all in one round trip.
  */
-export const maxTakenJobs = 128
+const maxInlineBytes = 4_096
 
-/** Returns what a take appends to the key of an entry: the session and the start time, which identify the run. */
-export const runSuffix = (session: string, started: number): Key => encodePart(session) + encodePart(started)
+/** Most jobs of one take. */
+export const maxTakenJobs = 128
 
 /**
  * Returns how many attempts a job has had. `failures` and `crashes` count those that have ended badly. An active or
@@ -60,7 +62,7 @@ export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): num
   failures + crashes + (state === "active" || state === "completed" ? 1 : 0)
 
 /** Whether a job has ended permanently. */
-export const isDone = ({ state }: JobRecord): boolean =>
+export const isDone = ({ state }: Pick<JobRecord, "state">): boolean =>
   state === "completed" || state === "dead" || state === "cancelled" || state === "used"
 
 /**
@@ -68,10 +70,6 @@ export const isDone = ({ state }: JobRecord): boolean =>
  * depends on how its handler ends.
  */
 export const isDecided = ({ cancel, postponed }: JobRecord): boolean => cancel !== undefined || postponed !== undefined
-
-/** Returns until when a job that is gone still needs a `used` record, to keep its id taken or its result readable. */
-export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: ListPosition): number =>
-  Math.max(uniqueUntil, finished + keepResult)
 
 /** The part of a job that determines its position in a list. */
 export const listPositionOf = (
@@ -88,11 +86,6 @@ export const listPositionOf = (
   position: group?.position
 })
 
-/** A job with its id. */
-export interface StoredJob extends JobContent {
-  readonly id: string
-}
-
 /** What a process remembers of a job that it has taken (see `ActiveJob.ts`). */
 interface TakenJob {
   readonly id: string
@@ -106,33 +99,7 @@ interface JobPage {
   readonly isMore: boolean
 }
 
-/** The states whose lists are ordered by a time alone. */
-export type TimedState = "delayed" | "completed" | "dead" | "cancelled" | "used"
-
-/** Bytes of a number in a key. */
-const numberLength = 9
-
 const marker = new Value(encodeString("", 0))
-/** Whether the value of an entry is a copy of its job. */
-export const isCopy = (entry: Value): boolean => entry.size > marker.size
-
-/**
- * Whether the entries of a state's list hold a copy of a small job. The keys of these lists also have two parts before
- * the id, and all others have one.
- */
-const hasCopy = (state: JobRecord["state"]): boolean => state === "waiting" || state === "active" || state === "blocked"
-
-/**
- * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: if the
- * prefix ends in a string, it would also cover longer strings that continue with a zero byte.
- */
-export const keysAfter = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
-
-/**
- * Returns the state under which a job is counted. The store's take changes no counter, so waiting and active jobs share
- * one. Active jobs are few, so `count` counts their entries and subtracts them.
- */
-const counterOf = (state: JobRecord["state"]) => (state === "active" ? "waiting" : state)
 
 /** Names a worker among those of all processes. `slot` is unique within the session. */
 export interface WorkerName {
@@ -140,146 +107,166 @@ export interface WorkerName {
   readonly slot: string
 }
 
-const states = [...JobSchemas.states, "used"] as const
+/** Whether a job can't be found by its id alone. */
+const needsLocator = ({ id, record }: StoredJob): boolean =>
+  !isTaken(record.state) || idWithout(id, record) === undefined
 
-export class JobCells {
-  readonly name: string
-  /** `(name, true, id)`: the jobs. */
-  readonly jobs: Key
-  /** `(name, false, state)`: the lists. */
-  readonly lists: Readonly<Record<JobRecord["state"], Key>>
-  /**
-   * Prefix of the *next* jobs: `(name, null, "next", id)`. A next job was added while the job with the same id ran, and
-   * starts when that job is done.
-   */
-  readonly next: Key
-  /**
-   * Key of the cell that names the scheduler: `(name, null, "scheduler", signal)`. The scheduler is the one worker that
-   * makes delayed jobs ready (`Maintenance.ts`).
-   */
-  readonly scheduler: Key
+/** Whether two records have the same locator, under the same key. */
+const isLocatedAlike = (before: JobRecord, after: JobRecord): boolean => {
+  const place = placeOf(after)
+  const isSameKey = (before.follows === undefined) === (after.follows === undefined)
+  return isSameKey && placeOf(before).every((part, i) => part === place[i])
+}
+
+export class JobCells extends JobKeys {
   readonly idleWorkers: IdleWorkers
   readonly cancelledRuns: CancelledRuns
-  /**
-   * Prefix of the slots of groups: `(name, null, "slot", group, slot)`. Each job that counts towards the limit of its
-   * group has such a cell, whose value is that limit (`groups.ts`).
-   */
-  readonly slots: Key
-  /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
-  readonly children: Key
-  /**
-   * Prefix of an index of the schedules: `(name, null, "schedule", id)`. Schedules are stored as delayed jobs, and
-   * listing them would otherwise have to read all of these.
-   */
-  readonly schedules: Key
   readonly failures: FailureLog
-  readonly #counters: Key
 
   constructor(name: string) {
-    this.name = name
-    this.slots = encode([name, null, "slot"])
-    this.children = encode([name, null, "children"])
-    this.schedules = encode([name, null, "schedule"])
+    super(name)
     this.failures = new FailureLog(name)
-    this.jobs = encode([name, true])
-    this.lists = Object.fromEntries(states.map((state) => [state, encode([name, false, state])])) as typeof this.lists
-    this.next = encode([name, null, "next"])
-    this.scheduler = encode([name, null, "scheduler"]) + signalPart(name)
     this.idleWorkers = new IdleWorkers(name)
     this.cancelledRuns = new CancelledRuns(name, this.idleWorkers)
-    this.#counters = encode([name, null])
   }
 
-  // One job ----------------------------------------------------------------------------------------------------------
+  // Finding a job ----------------------------------------------------------------------------------------------------
 
   /**
-   * Returns the job with this id. If its record says `waiting`, looks at its entry to find out whether the job is
-   * active.
+   * Returns the job with this id. If a next job has the id, too, this is the job that runs first. `mayBeFirst` says that
+   * the job is probably at its first position, which is then fetched together with the locator.
    */
-  getJob(tx: TxView, id: string): StoredJob | undefined {
-    const stored = tx.get(this.jobs + encodePart(id))
-    if (stored === undefined) return undefined
-    const job = { id, ...decodeJob(stored) }
-    if (job.record.state !== "waiting") return job
-    const waitingKey = this.listKey(id, job.record)
-    if (tx.get(waitingKey) !== undefined) return job
-    return this.#asActive(tx.range(this.runsOf(waitingKey))[0]!.key, job)
+  getJob(tx: TxView, id: string, mayBeFirst = true): StoredJob | undefined {
+    const first = this.#firstKey(id)
+    if (mayBeFirst && first !== undefined && !this.#hasAdded(tx, first)) this.prefetchId(tx, id, [])
+    const key = this.#find(tx, id, first)
+    if (key === undefined) return undefined
+    const isWaiting = key.startsWith(this.lists.waiting)
+    if (key !== first && !this.#hasAdded(tx, key))
+      tx.prefetch([key, this.next + encodePart(id)], isWaiting ? [this.runsOf(key)] : [])
+    const value = tx.get(key)
+    if (value !== undefined) return this.jobAt({ key, value })
+    const [active] = isWaiting ? tx.range(this.runsOf(key)) : []
+    return active && this.jobAt(active)
+  }
+
+  /** Fetches `keys`, the locator of an id, and the entry at its first position. */
+  prefetchId(tx: TxView, id: string, keys: ReadonlyArray<Key>): void {
+    const first = this.#firstKey(id)
+    const all = [...keys, this.jobs + encodePart(id)]
+    if (first === undefined) tx.prefetch(all, [])
+    else tx.prefetch([...all, first], [this.runsOf(first)])
+  }
+
+  /** Returns the next job with this job's id, if there is any. */
+  nextOf(tx: TxView, { id, record }: Omit<StoredJob, "value">): StoredJob | undefined {
+    return record.hasNext === true ? this.nextWithId(tx, id) : undefined
+  }
+
+  nextWithId(tx: TxView, id: string): StoredJob | undefined {
+    const key = this.#located(tx, this.next, id)
+    return key === undefined ? undefined : this.jobWithKey(tx, key)
+  }
+
+  /** Returns the state of a job from its locator, which a take does not change. So an active job counts as waiting. */
+  locatedState(tx: TxView, id: string): JobRecord["state"] | undefined {
+    const locator = tx.get(this.jobs + encodePart(id))
+    return locator && (jsonOf(locator) as Place)[0]
+  }
+
+  /** Reads the locator of a blocked job, and returns the other keys that `getJob` will read, for a prefetch. */
+  keysOfBlocked(tx: TxView, id: string): ReadonlyArray<Key> {
+    const key = this.#located(tx, this.jobs, id)
+    return key === undefined ? [] : [key, this.next + encodePart(id)]
+  }
+
+  #located(tx: TxView, prefix: Key, id: string): Key | undefined {
+    const locator = tx.get(prefix + encodePart(id))
+    // The cast is right, because only `replace` writes locators.
+    return locator && this.keyAt(id, jsonOf(locator) as Place)
+  }
+
+  /** Returns the key of the waiting entry that an id ends with. */
+  #firstKey(id: string): Key | undefined {
+    const position = firstPosition(id)
+    return position && this.keyAt(id, ["waiting", position.priority, position.ready])
   }
 
   /**
-   * Returns the range that holds the entry of a waiting job after the store has moved that entry to the active list.
+   * Whether this transaction has written the entry with this key. Nothing must be fetched for such an entry. The time in
+   * its key may change each time the operation runs, so the operation would fetch again and again.
    */
-  private runsOf(waitingKey: Key): Range {
-    const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
-    return { start, end: prefixEnd(start), limit: 1 }
+  #hasAdded(tx: TxView, key: Key | undefined): boolean {
+    return key !== undefined && tx.determines(key) && tx.get(key) !== undefined
+  }
+
+  /** Returns the only key that a job with this id can have, unless it is active. */
+  #find(tx: TxView, id: string, first: Key | undefined): Key | undefined {
+    return this.#hasAdded(tx, first) ? first : (this.#located(tx, this.jobs, id) ?? first)
   }
 
   /**
-   * Fetches `ranges`, and all that `getJob` will read of these jobs. That takes one round trip, a second if some
-   * records say `waiting`, and a third if some of those jobs are active.
+   * Fetches `ranges`, and all that `getJob` and `nextOf` will read of these jobs. That takes one round trip, a second if some of
+   * them have a locator, and a third if some are active or have a next job.
    */
   static prefetchJobs(
     tx: TxView,
-    jobs: ReadonlyArray<readonly [JobCells, string]>,
+    refs: ReadonlyArray<readonly [JobCells, string]>,
     ranges: ReadonlyArray<Range> = []
   ): void {
-    const keys = jobs.map(([cells, id]) => cells.jobs + encodePart(id))
-    tx.prefetch(keys, ranges)
-    const next: Array<Key> = []
-    const entries = jobs.flatMap(([cells, id], i) => {
-      const stored = tx.get(keys[i]!)
-      const record = stored && decodeJob(stored).record
-      if (record?.hasNext === true) next.push(cells.next + encodePart(id))
-      return record?.state === "waiting" ? [{ cells, key: cells.listKey(id, record) }] : []
+    const jobs = refs.flatMap(([cells, id]) => {
+      const first = cells.#firstKey(id)
+      return cells.#hasAdded(tx, first) ? [] : [{ cells, id, first }]
     })
-    tx.prefetch([...entries.map(({ key }) => key), ...next], [])
     tx.prefetch(
-      [],
-      entries.flatMap(({ cells, key }) => (tx.get(key) === undefined ? [cells.runsOf(key)] : []))
+      jobs.flatMap(({ cells, first, id }) => [cells.jobs + encodePart(id), ...(first === undefined ? [] : [first])]),
+      [...ranges, ...jobs.flatMap(({ cells, first }) => (first === undefined ? [] : [cells.runsOf(first)]))]
+    )
+    const located = jobs.flatMap(({ cells, id }) => {
+      const key = cells.#located(tx, cells.jobs, id)
+      return key === undefined || cells.#hasAdded(tx, key) ? [] : [{ cells, id, key }]
+    })
+    tx.prefetch(
+      located.flatMap(({ cells, id, key }) => [key, cells.next + encodePart(id)]),
+      located.flatMap(({ cells, key }) => (key.startsWith(cells.lists.waiting) ? [cells.runsOf(key)] : []))
+    )
+    tx.prefetch(
+      located.flatMap(({ cells, id }) => cells.#located(tx, cells.next, id) ?? []),
+      []
     )
   }
 
-  /** Returns the job whose entry in the active list has this key, if it is still there. */
-  activeJob(tx: TxView, key: Key): StoredJob | undefined {
-    const entry = tx.get(key)
-    return entry && this.jobOfEntry(tx, "active", { key, value: entry })
+  /** Fetches what `nextOf` reads for these jobs, after the keys of their locators were fetched. */
+  protected prefetchNext(tx: TxView, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void {
+    tx.prefetch(
+      jobs.flatMap(({ id }) => this.#located(tx, this.next, id) ?? []),
+      []
+    )
+  }
+
+  /** Returns the job whose entry has this key, if it is still there. */
+  jobWithKey(tx: TxView, key: Key): StoredJob | undefined {
+    const value = tx.get(key)
+    return value && this.jobAt({ key, value })
   }
 
   /**
-   * Like `activeJob`, for a run of this process. If the entry is still the one that the process has taken, this reuses
+   * Like `jobWithKey`, for a run of this process. If the entry is still the one that the process has taken, this reuses
    * the record that was decoded then.
    */
   activeJobOf(tx: TxView, { entry, id, key, record }: TakenJob): StoredJob | undefined {
-    const isSame = entry !== undefined && isCopy(entry.value) && tx.get(key) === entry.value
-    return isSame ? { id, value: decodeJob(entry.value).value, record } : this.activeJob(tx, key)
+    const isSame = entry !== undefined && tx.get(key) === entry.value
+    return isSame ? { id, value: decodeJob(entry.value).value, record } : this.jobWithKey(tx, key)
   }
 
-  /**
-   * Returns the job of an entry in the list of `state`. Returns `undefined` if the job is gone. That can only happen if
-   * the entry was not read in this transaction, but comes from the reply to a take.
-   */
-  jobOfEntry(tx: TxView, state: JobRecord["state"], { key, value }: Item): StoredJob | undefined {
-    const id = this.idAt(state, key)
-    const stored = isCopy(value) ? value : tx.get(this.jobs + encodePart(id))
-    if (stored === undefined) return undefined
-    const job = { id, ...decodeJob(stored) }
-    return state === "active" ? this.#asActive(key, job) : job
+  /** Returns the value of a job that is stored, wherever that value is. */
+  getValue(tx: TxView, { id, record, value }: StoredJob): Value | undefined {
+    return value ?? tx.get(this.valueKey(id, record.serial))
   }
 
-  /**
-   * Returns the keys that `activeJob` reads for an active entry: the entry itself, and the job's own cell unless the entry
-   * is known to hold a copy. A worker fetches these keys for all jobs of a round together.
-   */
-  keysOfActive(key: Key, entry: Value | undefined): ReadonlyArray<Key> {
-    return entry !== undefined && isCopy(entry) ? [key] : [key, this.jobs + encodePart(this.idAt("active", key))]
-  }
-
-  /** Returns a job as active, with the session and the start time that the key of its active entry has. */
-  #asActive(key: Key, { id, record, value }: StoredJob): StoredJob {
-    const sessionAt = this.lists.active.length + 2 * numberLength + encodePart(id).length
-    const { next, part: session } = decodePart(key, sessionAt)
-    const started = decodePart(key, next).part as number
-    return { id, value, record: { ...record, state: "active", session: session as string, started } }
+  /** Returns the keys that `getValue` reads for these jobs, for a prefetch. */
+  valueKeys(jobs: ReadonlyArray<StoredJob>): ReadonlyArray<Key> {
+    return jobs.flatMap(({ id, record }) => (record.valueBytes === undefined ? [] : [this.valueKey(id, record.serial)]))
   }
 
   /** Lets the store make the first `count` waiting jobs active, at the commit. */
@@ -293,45 +280,26 @@ export class JobCells {
    */
   activeEntries(tx: TxView, run: Key): ReadonlyArray<Item> {
     const { active } = this.lists
-    return tx
-      .peek({ start: active, end: prefixEnd(active) })
-      .filter(({ key }) => key.startsWith(run, decodePart(key, active.length + 2 * numberLength).next))
+    return tx.peek({ start: active, end: prefixEnd(active) }).filter(({ key }) => this.runAt(key).startsWith(run))
   }
+
+  // Writing a job ----------------------------------------------------------------------------------------------------
 
   /**
-   * Returns the key of a job's entry in the list of its state. Waiting and active jobs are sorted by priority and time,
-   * blocked jobs by group and position, and all others by a time.
+   * Writes a job: its entry, and the locator, counters, slots and wake-ups that follow from it. `before` is the same job
+   * as it is stored so far, if it is. Other jobs are not changed: `JobStates` tells groups and parents.
    */
-  listKey(id: string, at: ListPosition): Key {
-    const { finished, group, position, priority, ready, session, started, state } = at
-    const list = this.lists[state]
-    const idPart = encodePart(id)
-    if (state === "waiting") return list + encodePart(priority) + encodePart(ready) + idPart
-    // In the blocked list, jobs that wait for their children come first. The wait queues of the groups follow.
-    if (state === "blocked")
-      return list + encode(position === undefined ? [null, ready] : [group!.key, position]) + idPart
-    if (state === "active")
-      return list + encodePart(priority) + encodePart(ready) + idPart + runSuffix(session!, started!)
-    return list + encodePart(state === "delayed" ? ready : state === "used" ? usedUntil(at) : finished!) + idPart
-  }
-
-  /** The id in the key of an entry. */
-  idAt(state: JobRecord["state"], key: Key): string {
-    let at = this.lists[state].length
-    if (hasCopy(state)) at = decodePart(key, at).next
-    return decodePart(key, at + numberLength).part as string
-  }
-
-  /**
-   * Writes a job: its own cell, its entry, and the counters, slots and wake-ups that follow from them. `before` is the
-   * job that has this id so far, if any. Other jobs are not changed: `JobStates` tells groups and parents.
-   */
-  replace(tx: TxView, before: StoredJob | undefined, after: StoredJob): void {
+  replace(tx: TxView, before: StoredJob | undefined, given: StoredJob): void {
+    const after = this.#storeValue(tx, before, given)
     const from = before === undefined ? undefined : this.listKey(before.id, before.record)
     const to = this.listKey(after.id, after.record)
     const { state } = after.record
-    const stored = encodeJob(after)
     if (from !== undefined && from !== to) tx.delete(from)
+    tx.set(to, entryOf(after))
+    if (before === undefined || !isLocatedAlike(before.record, after.record)) {
+      if (before !== undefined && needsLocator(before)) tx.delete(this.#locatorKey(before))
+      if (needsLocator(after)) tx.set(this.#locatorKey(after), jsonValue(placeOf(after.record)))
+    }
     this.failures.trim(tx, after.id, before?.record.logged, after.record.logged)
     if (before?.record.slot !== after.record.slot) {
       if (before?.record.slot !== undefined) tx.delete(this.#slotKey(before.record))
@@ -342,15 +310,28 @@ export class JobCells {
       if (after.record.schedule === undefined) tx.delete(this.schedules + encodePart(after.id))
       else tx.set(this.schedules + encodePart(after.id), marker)
     }
-    if (hasCopy(state)) tx.set(to, stored.size > maxCopiedBytes ? marker : copyOfJob(stored))
-    else if (from !== to) tx.set(to, marker)
-    if (before === undefined || counterOf(before.record.state) !== counterOf(state)) {
-      if (before !== undefined) this.#adjustCount(tx, before.record.state, -1)
+    const was = before?.record.state
+    if (was !== state && !(was !== undefined && isTaken(was) && isTaken(state))) {
+      if (was !== undefined) this.#adjustCount(tx, was, -1)
       this.#adjustCount(tx, state, 1)
     }
     if (state === "waiting" && from !== to) this.idleWorkers.wakeOne(tx)
     this.cancelledRuns.update(tx, before, after)
-    tx.set(this.jobs + encodePart(after.id), stored)
+  }
+
+  /** Moves a large value that a job is given into a cell of its own. Returns the job as its entry has it. */
+  #storeValue(tx: TxView, before: StoredJob | undefined, job: StoredJob): StoredJob {
+    const { id, record, value } = job
+    if (value === undefined) return job
+    if (before?.record.valueBytes !== undefined) tx.delete(this.valueKey(id, before.record.serial))
+    if (value.size <= maxInlineBytes)
+      return record.valueBytes === undefined ? job : { id, value, record: { ...record, valueBytes: undefined } }
+    tx.set(this.valueKey(id, record.serial), value)
+    return { id, value: undefined, record: { ...record, valueBytes: value.size } }
+  }
+
+  #locatorKey({ id, record }: StoredJob): Key {
+    return (record.follows === undefined ? this.jobs : this.next) + encodePart(id)
   }
 
   #slotKey({ group, slot }: JobRecord): Key {
@@ -359,36 +340,36 @@ export class JobCells {
 
   /** Deletes the cells that `replace` has written. */
   protected erase(tx: TxView, job: StoredJob): void {
-    if (job.record.slot !== undefined) tx.delete(this.#slotKey(job.record))
-    if (job.record.schedule !== undefined) tx.delete(this.schedules + encodePart(job.id))
-    tx.delete(this.listKey(job.id, job.record))
+    const { id, record } = job
+    tx.delete(this.listKey(id, record))
+    if (needsLocator(job)) tx.delete(this.#locatorKey(job))
+    if (record.valueBytes !== undefined) tx.delete(this.valueKey(id, record.serial))
+    if (record.slot !== undefined) tx.delete(this.#slotKey(record))
+    if (record.schedule !== undefined) tx.delete(this.schedules + encodePart(id))
     this.cancelledRuns.update(tx, job, undefined)
-    this.#adjustCount(tx, job.record.state, -1)
-    this.failures.trim(tx, job.id, job.record.logged, undefined)
-    tx.delete(this.jobs + encodePart(job.id))
+    this.#adjustCount(tx, record.state, -1)
+    this.failures.trim(tx, id, record.logged, undefined)
   }
 
   #adjustCount(tx: TxView, state: JobRecord["state"], delta: number): void {
-    if (state !== "used") tx.add(this.#counters + encodePart(counterOf(state)), delta)
+    if (state !== "used") tx.add(this.counterKey(state), delta)
   }
 
-  /** Returns the key of the counter of the jobs in a state, such as `completed`. */
-  counterKey(state: TimedState): Key {
-    return this.#counters + encodePart(state)
-  }
+  // Lists ------------------------------------------------------------------------------------------------------------
 
   /**
    * Fetches all counts in one round trip. Busy workers would change them between two round trips, and the transaction
    * would have to run again.
    */
   prefetchCounts(tx: TxView): void {
-    const counters = new Set(JobSchemas.states.map((state) => this.#counters + encodePart(counterOf(state))))
+    const counters = new Set(JobSchemas.states.map((state) => this.counterKey(state)))
     tx.prefetch([...counters], [{ start: this.lists.active, end: prefixEnd(this.lists.active) }])
   }
 
+  /** Active jobs are few, so this counts their entries, and subtracts them from the counter of the waiting jobs. */
   count(tx: TxView, state: State): number {
     if (state === "active") return tx.range({ start: this.lists.active, end: prefixEnd(this.lists.active) }).length
-    return tx.counter(this.#counters + encodePart(state)) - (state === "waiting" ? this.count(tx, "active") : 0)
+    return tx.counter(this.counterKey(state)) - (state === "waiting" ? this.count(tx, "active") : 0)
   }
 
   /** Returns jobs of a list, from `start` and before `end`. */
@@ -397,15 +378,7 @@ export class JobCells {
     state: JobRecord["state"],
     { end = prefixEnd(this.lists[state]), limit, start = this.lists[state] }: Partial<Range>
   ): ReadonlyArray<StoredJob> {
-    const entries = tx.range({ start, end, limit })
-    const ids = entries.filter(({ value }) => !isCopy(value)).map(({ key }) => this.idAt(state, key))
-    if (ids.length > 1) {
-      tx.prefetch(
-        ids.map((id) => this.jobs + encodePart(id)),
-        []
-      )
-    }
-    return entries.map((entry) => this.jobOfEntry(tx, state, entry)!)
+    return tx.range({ start, end, limit }).map((entry) => this.jobAt(entry))
   }
 
   /** Returns the first jobs of a list whose time is at most `millis`, as many as `listBatch` allows. */
@@ -431,8 +404,9 @@ export class JobCells {
       for (const job of page) {
         if (bytes > maxBytes) return { jobs, isMore: true }
         jobs.push(job)
-        const size = job.value?.size ?? 0
-        bytes += size < maxCopiedBytes ? 2 * size : size
+        // A large value stays where it is, but a schedule copies it into its job.
+        const { schedule, valueBytes = 0 } = job.record
+        bytes += entryOf(job).size + (schedule === undefined ? 0 : valueBytes)
         if (isDone(job.record)) bytes += this.failures.bytesToDelete(job.id, job.record.logged)
       }
       if (page.length < limit) return { jobs, isMore: false }
@@ -446,11 +420,6 @@ export class JobCells {
     const list = this.lists[state]
     const next = tx.range({ start: this.#endAfter(state, millis), end: prefixEnd(list), limit: 1 })[0]
     return next === undefined ? undefined : this.timeAt(state, next.key)
-  }
-
-  /** The time in the key of an entry, in whole milliseconds. */
-  timeAt(state: TimedState, key: Key): number {
-    return Math.floor(decodePart(key, this.lists[state].length).part as number)
   }
 
   /**

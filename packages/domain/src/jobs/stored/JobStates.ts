@@ -3,7 +3,6 @@
  * group may start, and so may its parents. So every change of state passes through `#enter`, `#end` or `delete`, which
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  */
-import type { Key } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -12,19 +11,11 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Reason } from "./failureOf.ts"
 import * as Flows from "./flows.ts"
 import * as Groups from "./groups.ts"
-import {
-  attemptsOf,
-  isDecided,
-  isDone,
-  JobCells,
-  maxRecordBytes,
-  maxTimedJobs,
-  type StoredJob,
-  usedUntil,
-  withoutRun
-} from "./JobCells.ts"
-import { decodeJob, encodeJob, type JobContent, type JobRecord } from "./JobValue.ts"
+import { attemptsOf, isDecided, isDone, JobCells, maxRecordBytes, maxTimedJobs, withoutRun } from "./JobCells.ts"
+import { isTaken, type StoredJob, usedUntil } from "./JobKeys.ts"
+import type { Follows, JobRecord } from "./JobValue.ts"
 import { finiteMillis } from "./newJob.ts"
+import * as Outcomes from "./outcomes.ts"
 import { scheduledId, timeAfter, unlessEnded } from "./StoredSchedule.ts"
 
 /** After so many of its processes have died during its runs, a job is dead. The job itself may be what kills them. */
@@ -76,6 +67,9 @@ export interface Completion {
   readonly result: Partial<JobRecord> | undefined
 }
 
+/** A job that a caller has given, and that is not stored yet. */
+export type Given = StoredJob & { readonly value: Value }
+
 export class JobStates extends JobCells {
   // Every change -----------------------------------------------------------------------------------------------------
 
@@ -83,17 +77,13 @@ export class JobStates extends JobCells {
    * Adds a job that a caller has given, and deletes the job `before` that had its id. Throws `StoreError`:
    * `LimitExceeded` if the value leaves no room for the record, and what `Flows.link` throws.
    */
-  put(
-    tx: TxView,
-    before: StoredJob | undefined,
-    job: StoredJob & { readonly value: Value },
-    children?: Flows.Children
-  ): void {
+  put(tx: TxView, before: StoredJob | undefined, job: Given, children?: Flows.Children): void {
     checkRoomToGrow(tx, this.jobs, job.value, maxRecordBytes)
     if (children === undefined) return this.#add(tx, before, job)
-    if (before !== undefined) this.delete(tx, before)
-    const { failure, isPending } = Flows.link(tx, this, job.id, children)
-    const record = { ...job.record, children: children.jobs.length }
+    const serial = before && this.#succeed(tx, before)
+    const mayWait = job.record.state === "delayed" || job.record.group !== undefined
+    const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
+    const record = { ...job.record, serial, children: children.jobs.length }
     if (failure === undefined) this.#enter(tx, undefined, { ...job, record }, isPending)
     else
       this.replace(tx, undefined, { ...job, record: { ...record, state: "dead", failure, finished: tx.nowMillis() } })
@@ -101,16 +91,19 @@ export class JobStates extends JobCells {
 
   /**
    * Replaces the value and the options of a waiting, delayed or blocked job by those of `given`. The job keeps its
-   * parents and children. A next job with its id is dropped, because it is older than `given`.
+   * parents and children. It also replaces a next job with its id, which is older than `given`.
    *
    * If `moves` is set, the job also takes the time of `given`. Otherwise it keeps its time, and its place in its group
    * if the group stays the same. Throws `StoreError` (`LimitExceeded`) if the value leaves no room for the record.
    */
-  update(tx: TxView, job: StoredJob, given: StoredJob & { readonly value: Value }, moves: boolean): void {
+  update(tx: TxView, job: StoredJob, given: Given, moves: boolean): void {
     checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
-    const { added, children, group, hasNext, parents, position, ready, slot, state } = job.record
-    if (hasNext === true) tx.delete(this.next + encodePart(job.id))
-    const record = { ...given.record, added, children, parents }
+    const { added, children, group, position, ready, slot, state, told } = job.record
+    const next = this.nextOf(tx, job)
+    if (next !== undefined) Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
+    const { lastSerial, serial } = (next ?? job).record
+    const parents = Flows.joinLinks(job.record.parents, next?.record.parents)
+    const record = { ...given.record, added, children, parents, told, serial, lastSerial }
     if (!moves && group?.key === record.group?.key)
       return this.replace(tx, job, { ...given, record: { ...record, state, ready, group, slot, position } })
     const time = moves ? record : { state: state === "delayed" ? state : ("waiting" as const), ready }
@@ -121,8 +114,16 @@ export class JobStates extends JobCells {
   }
 
   #add(tx: TxView, before: StoredJob | undefined, job: StoredJob): void {
-    if (before !== undefined) this.delete(tx, before)
-    this.#enter(tx, undefined, job)
+    if (before === undefined) return this.#enter(tx, undefined, job)
+    this.#enter(tx, undefined, { ...job, record: { ...job.record, serial: this.#succeed(tx, before) } })
+  }
+
+  /** Deletes a schedule or a job that is done, because a new job takes its id. Returns the serial of the new job. */
+  #succeed(tx: TxView, before: StoredJob): number | undefined {
+    this.delete(tx, before)
+    if (!isDone(before.record)) return undefined
+    Outcomes.keep(tx, this, before.id, Outcomes.outcomeOf(before.record))
+    return Outcomes.lastSerialOf(before.record) + 1
   }
 
   /**
@@ -145,59 +146,61 @@ export class JobStates extends JobCells {
    */
   #enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
     let { record } = after
+    if (record.state === "delayed" && before?.record.state === "active" && this.#givesWay(tx, before)) return
     // A job that comes back from a run, or has a slot of its group, has passed these two checks before.
     if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
       if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
         record = { ...record, state: "blocked" }
       else if (record.group !== undefined) record = Groups.join(tx, this, record)
     }
+    if (record.follows !== undefined) record = { ...record, state: "blocked" }
     this.replace(tx, before, record === after.record ? after : { ...after, record })
   }
 
   /**
    * Ends a job with its final `record`. The job is deleted instead if it is not to be kept (`isKept`), or if a next job
-   * with its id takes its place. Returns the parents that no longer wait for this job. The caller must pass them to
-   * `#tellParents`.
+   * has its id. Returns the parents that no longer wait for this job. The caller must pass them to `#tellParents`.
    */
   #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
-    const stays = isKept && job.record.hasNext !== true
-    const { parents, settled } = Flows.settle(tx, this, job, job.record.cancel === "removed" ? removed : record, stays)
+    const { cancel, hasNext } = job.record
+    const { parents, settled } = Flows.settle(tx, this, job, cancel === "removed" ? removed : record, isKept)
     Groups.leave(tx, this, job, (leaving) => {
-      if (!stays) return this.#discard(tx, leaving)
-      this.replace(tx, leaving, { ...job, record: { ...record, position: undefined, slot: undefined, parents } })
+      if (!isKept || hasNext === true) return this.#discard(tx, leaving)
+      const told = Flows.toldAfter(record, settled)
+      this.replace(tx, leaving, { ...job, record: { ...record, position: undefined, slot: undefined, parents, told } })
     })
-    if (!stays) this.#fillPlace(tx, job, record)
+    if (hasNext === true) {
+      const outcome = Outcomes.outcomeOf(record)
+      Outcomes.keep(tx, this, job.id, cancel === "removed" ? { serial: outcome.serial, state: "gone" } : outcome)
+      // A dead job that is gone can't be retried. So the parents that would wait for that wait for the next job.
+      this.#startNext(tx, job, { parents })
+    } else if (!isKept) this.#keepId(tx, job.id, record)
     return settled
   }
 
-  /** Deletes a job, and the next job with its id. Tells its group and its parents. */
+  /** Deletes a job, and the next job with its id. Tells their groups and their parents. */
   delete(tx: TxView, job: StoredJob): void {
+    this.#dropNext(tx, job, removed)
     const { settled } = Flows.settle(tx, this, job, removed, false)
-    if (job.record.hasNext === true) tx.delete(this.next + encodePart(job.id))
     Groups.leave(tx, this, job, (leaving) => this.#discard(tx, leaving))
     JobStates.#tellParents(tx, settled)
   }
 
   #discard(tx: TxView, job: StoredJob): void {
     this.erase(tx, job)
+    Outcomes.forget(tx, this, job)
     if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
   }
 
-  /**
-   * Called when a job was deleted. If there is a next job with its id, that job takes its place. Otherwise, if the id
-   * must stay taken or the result readable, a `used` record takes its place.
-   */
-  #fillPlace(tx: TxView, job: StoredJob, ended = job.record): void {
-    const next = this.nextOf(tx, job)
-    if (next !== undefined) {
-      tx.delete(this.next + encodePart(job.id))
-      return this.#enter(tx, undefined, next)
-    }
+  /** Called when a job was deleted. Leaves a `used` record if the id must stay taken, or the result readable. */
+  #keepId(tx: TxView, id: string, ended: JobRecord): void {
     const { added, finished, keepResult, priority, ready, result, resultShape, state, uniqueUntil } = ended
-    if (state === "used" || (uniqueUntil ?? keepResult) === undefined) return
+    if ((uniqueUntil ?? keepResult) === undefined) return
+    if (state !== "completed" && state !== "dead" && state !== "cancelled") return
     const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result, resultShape }
-    const record: JobRecord = { state: "used", priority, added, ready, uniqueUntil, ...kept }
-    if (usedUntil(record) > tx.nowMillis()) this.replace(tx, undefined, { id: job.id, value: undefined, record })
+    const lastSerial = Outcomes.lastSerialOf(ended) || undefined
+    const record: JobRecord = { state: "used", ended: state, lastSerial, priority, added, ready, uniqueUntil, ...kept }
+    if (usedUntil(record) > tx.nowMillis()) this.replace(tx, undefined, { id, value: undefined, record })
   }
 
   /**
@@ -207,7 +210,7 @@ export class JobStates extends JobCells {
   static #tellParents(tx: TxView, settled: ReadonlyArray<Flows.Settled>): void {
     for (const { failure, id, queue } of Flows.parentsToChange(tx, settled)) {
       const states = new JobStates(queue)
-      const parent = states.getJob(tx, id)
+      const parent = states.getJob(tx, id, false)
       if (parent === undefined || isDone(parent.record)) continue
       const { record } = parent
       const now = tx.nowMillis()
@@ -232,15 +235,19 @@ export class JobStates extends JobCells {
   /** Deletes a job that is done, because it was kept long enough. */
   removeFinished(tx: TxView, job: StoredJob): void {
     this.delete(tx, job)
-    this.#fillPlace(tx, job)
+    this.#keepId(tx, job.id, job.record)
   }
 
-  /** Fetches what the ends of these jobs read of their groups and parents, in one round trip. */
-  prefetchEnds(tx: TxView, records: ReadonlyArray<JobRecord>): void {
+  /** Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more. */
+  prefetchEnds(tx: TxView, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void {
+    const records = jobs.map(({ record }) => record)
     const linked = records.filter(({ group, parents }) => group !== undefined || parents !== undefined)
-    if (linked.length === 0) return
+    const followed = jobs.filter(({ record }) => record.hasNext === true)
+    if (linked.length + followed.length === 0) return
     const { keys, ranges } = Flows.readsOfEnds(linked)
-    tx.prefetch(keys, [...ranges, ...Groups.readsOfEnds(this, linked)])
+    const locators = followed.map(({ id }) => this.next + encodePart(id))
+    tx.prefetch([...keys, ...locators], [...ranges, ...Groups.readsOfEnds(this, linked)])
+    if (followed.length > 1) this.prefetchNext(tx, followed)
   }
 
   /** Fetches what these jobs read of their groups, children and schedules when they start, in one round trip. */
@@ -249,7 +256,11 @@ export class JobStates extends JobCells {
     const groups = new Set(entering.flatMap(({ record }) => record.group?.key ?? []))
     const parents = entering.filter(({ record }) => record.children !== undefined)
     tx.prefetch(
-      jobs.flatMap((job) => this.#lastOf(job) ?? []),
+      [
+        ...jobs.flatMap((job) => this.#lastOf(job) ?? []).map((id) => this.jobs + encodePart(id)),
+        ...this.valueKeys(jobs.filter(({ record }) => record.schedule !== undefined)),
+        ...Flows.readsOfRetries(jobs.map(({ record }) => record))
+      ],
       [
         ...[...groups].flatMap((key) => Groups.readsOfJoin(this, key)),
         ...parents.map(({ id }) => Flows.lastPending({ queue: this.name, id }, 1))
@@ -260,7 +271,7 @@ export class JobStates extends JobCells {
   // Cancelling and putting off ---------------------------------------------------------------------------------------
 
   /**
-   * Cancels a job that is not done, and drops the next job with its id. An active job is only marked, and stays active
+   * Cancels a job that is not done, and the next job with its id. An active job is only marked, and stays active
    * until its run ends.
    */
   cancel(tx: TxView, job: StoredJob): void {
@@ -273,8 +284,9 @@ export class JobStates extends JobCells {
     this.#stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
   }
 
-  #stop(tx: TxView, job: StoredJob, { hasNext, ...record }: JobRecord): void {
-    if (hasNext === true) tx.delete(this.next + encodePart(job.id))
+  #stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobRecord): void {
+    const next = this.#dropNext(tx, job, { state: marked.cancel! })
+    const record = next === undefined ? marked : { ...marked, lastSerial: Outcomes.lastSerialOf(next.record) }
     if (record.state === "active") this.replace(tx, job, { ...job, record })
     else this.#endAsDecided(tx, { ...job, record })
   }
@@ -297,18 +309,55 @@ export class JobStates extends JobCells {
 
   // The next job with an id ------------------------------------------------------------------------------------------
 
-  /** Stores a next job, which starts when the job `active` with the same id is done. Replaces an earlier next job. */
-  putNext(tx: TxView, active: StoredJob, next: JobContent & { readonly value: Value }): void {
-    checkRoomToGrow(tx, this.jobs, next.value, maxRecordBytes)
-    tx.set(this.next + encodePart(active.id), encodeJob(next))
-    if (active.record.hasNext !== true) this.move(tx, active, { ...active.record, hasNext: true })
+  /**
+   * Adds a next job, which is blocked until the job `first` with the same id is done. If there is a next job already,
+   * `given` replaces its value, and keeps its parents. It also keeps its place in its group, unless one has a delay.
+   */
+  putNext(tx: TxView, first: StoredJob, given: Given, isDebounced = false): void {
+    const before = this.nextOf(tx, first)
+    const was = before?.record.follows
+    const follows: Follows = {
+      isDelayed: given.record.state === "delayed" || undefined,
+      isDebounced: isDebounced || was?.isDebounced
+    }
+    const record = { ...given.record, follows, serial: Outcomes.lastSerialOf(first.record) + 1 }
+    const moves = isDebounced || (follows.isDelayed ?? was?.isDelayed ?? false)
+    if (before !== undefined) return this.update(tx, before, { ...given, record }, moves)
+    checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
+    this.replace(tx, first, { ...first, record: { ...first.record, hasNext: true } })
+    this.#enter(tx, undefined, { ...given, record })
   }
 
-  /** Returns the next job with this job's id, if there is any. */
-  nextOf(tx: TxView, { id, record }: StoredJob): StoredJob | undefined {
-    if (record.hasNext !== true) return undefined
-    const stored = tx.get(this.next + encodePart(id))
-    return stored && { id, ...decodeJob(stored) }
+  /** Lets the next job of a deleted job start. It inherits the `parents` and `children` that are given. */
+  #startNext(tx: TxView, first: StoredJob, { children, parents }: Pick<JobRecord, "children" | "parents">): void {
+    const next = this.nextOf(tx, first)
+    if (next === undefined) return
+    const { follows, ...rest } = next.record
+    const record = { ...rest, children, parents: Flows.joinLinks(parents, rest.parents) }
+    if (record.position !== undefined) return this.replace(tx, next, { ...next, record })
+    const isDelayed = follows?.isDelayed === true && Math.floor(record.ready) > tx.nowMillis()
+    this.#enter(tx, next, { ...next, record: { ...record, state: isDelayed ? "delayed" : "waiting" } }, false)
+  }
+
+  /** Deletes the next job with this job's id, and tells its group and its parents. Returns that job. */
+  #dropNext(tx: TxView, job: StoredJob, ending: { readonly state: string }): StoredJob | undefined {
+    const next = this.nextOf(tx, job)
+    if (next === undefined) return undefined
+    const { settled } = Flows.settle(tx, this, next, ending, false)
+    Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
+    JobStates.#tellParents(tx, settled)
+    return next
+  }
+
+  /**
+   * Called when a run ends in a delay. A job that is debounced a moment later would replace the delayed job. One that
+   * was debounced during the run must not wait behind it, so it replaces that job now. Returns whether it did.
+   */
+  #givesWay(tx: TxView, job: StoredJob): boolean {
+    if (this.nextOf(tx, job)?.record.follows?.isDebounced !== true) return false
+    Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
+    this.#startNext(tx, job, job.record)
+    return true
   }
 
   // Schedules --------------------------------------------------------------------------------------------------------
@@ -331,31 +380,35 @@ export class JobStates extends JobCells {
     else this.move(tx, job, { ...job.record, ready: next, schedule })
   }
 
-  /** Returns the key of a schedule's last job, if that job must be done before the schedule adds another. */
-  #lastOf({ id, record: { schedule } }: StoredJob): Key | undefined {
+  /** Returns the id of a schedule's last job, if that job must be done before the schedule adds another. */
+  #lastOf({ id, record: { schedule } }: StoredJob): string | undefined {
     if (schedule?.last === undefined || schedule.overlap === "allow") return undefined
-    return this.jobs + encodePart(scheduledId(id, schedule.last))
+    return scheduledId(id, schedule.last)
   }
 
   /**
-   * Whether a schedule must skip its time, because its last job is not done. Reads only that job's own cell. Reading
+   * Whether a schedule must skip its time, because its last job is not done. Reads only that job's locator. Reading
    * its entry, too, would conflict with the worker that takes the job.
    */
   #isBusy(tx: TxView, schedule: StoredJob): boolean {
     const last = this.#lastOf(schedule)
-    const stored = last === undefined ? undefined : tx.get(last)
-    return stored !== undefined && !isDone(decodeJob(stored).record)
+    const state = last === undefined ? undefined : this.locatedState(tx, last)
+    return state !== undefined && !isDone({ state })
   }
 
   /** Adds the job for a time of a schedule. */
   #addScheduled(tx: TxView, schedule: StoredJob, ready: number): void {
     const id = scheduledId(schedule.id, ready)
     const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ready }
+    const value = this.getValue(tx, schedule)
+    // Only an incomplete import leaves a schedule without a value.
+    if (value === undefined) return
+    const job = { id, record, value }
     const before = this.getJob(tx, id)
     // The id of a scheduled job contains its time. `retry` of the schedule may come in the very millisecond of a job
     // that exists. If that job runs, the new job follows it. If it still waits, it serves for both.
-    if (before?.record.state === "active") this.putNext(tx, before, { value: schedule.value!, record })
-    else if (before === undefined || isDone(before.record)) this.#add(tx, before, { id, value: schedule.value, record })
+    if (before?.record.state === "active") this.putNext(tx, before, job)
+    else if (before === undefined || isDone(before.record)) this.#add(tx, before, job)
   }
 
   // States -----------------------------------------------------------------------------------------------------------
@@ -376,16 +429,47 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Implements `retry`: makes a job that is delayed or done wait again, and resets its attempts. For a schedule, adds a
-   * job now instead. The schedule's next time stays as it is.
+   * Implements `retry`: makes a job that is delayed or done wait again, and resets its attempts. A job that was put off
+   * and still runs waits again when its run ends. For a schedule, adds a job now instead. The schedule's next time stays
+   * as it is.
    */
   restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
-    const { added, children, hasNext, logged, parents, schedule, slot, trace, uniqueUntil } = job.record
-    const kept = { ...optionsOf(job.record), added, uniqueUntil, hasNext, slot, children, parents, logged, trace }
-    if (schedule === undefined) return this.move(tx, job, { ...kept, state: "waiting", ready })
+    const { added, children, hasNext, lastSerial, logged, schedule, serial, slot, trace, uniqueUntil, valueBytes } =
+      job.record
+    if (job.record.state === "active") return this.move(tx, job, { ...job.record, postponed: ready })
+    if (schedule === undefined) {
+      const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
+      const links = this.#recallParents(tx, job)
+      return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, state: "waiting", ready })
+    }
     const isBusy = this.#isBusy(tx, job)
     this.#addScheduled(tx, job, ready)
     if (!isBusy) this.move(tx, job, { ...job.record, schedule: { ...schedule, last: ready, skipped: undefined } })
+  }
+
+  /**
+   * Makes the parents that have an outcome of a retried job wait for it again, unless they have gone on. A parent has
+   * gone on if it can start, has a slot of its group, or has completed. Returns the job's links afterwards.
+   */
+  #recallParents(tx: TxView, { id, record }: StoredJob): Pick<JobRecord, "parents" | "told"> {
+    const child = { queue: this.name, id }
+    const told = (record.told ?? []).filter((link) => Flows.hasOutcome(tx, link, child))
+    const recalled = told.filter((link) => {
+      const states = new JobStates(link.queue)
+      const parent = states.getJob(tx, link.id, false)
+      if (parent === undefined) return false
+      const { hasNext, position, slot, state } = parent.record
+      if (isTaken(state) || state === "completed" || slot !== undefined || hasNext === true) return false
+      Flows.reopen(tx, link, child)
+      // In the wait queue of its group, the parent would get a slot and start. It joins again after its children.
+      if (position !== undefined) {
+        const blocked = { ...parent, record: { ...parent.record, position: undefined } }
+        Groups.leave(tx, states, parent, (leaving) => states.replace(tx, leaving, blocked))
+      }
+      return true
+    })
+    const others = told.filter((link) => !recalled.includes(link))
+    return { parents: Flows.joinLinks(record.parents, recalled), told: Flows.joinLinks(others) }
   }
 
   /**
@@ -421,12 +505,11 @@ export class JobStates extends JobCells {
     this.move(tx, job, { ...withoutRun(record), ...fields, failure: reason.message, logged })
     if (isDecided(record)) return
     const failure = { attempt: attemptsOf(record), started: record.started!, session: record.session!, ...reason }
-    if (fields.state !== "dead" || record.hasNext !== true) return this.failures.set(tx, id, logged, failure)
-    // The job has died, and the next job with its id has replaced it. The failure is logged under the new job, because
-    // it would otherwise leave no trace.
-    const next = this.getJob(tx, id)
-    if (next === undefined) return
-    this.replace(tx, next, { ...next, record: { ...next.record, logged: 1 } })
+    const after = record.hasNext === true ? this.getJob(tx, id, false) : undefined
+    if (after === undefined || after.record.serial === record.serial) return this.failures.set(tx, id, logged, failure)
+    // The next job with its id has replaced the job. The failure is logged under the new job, because it would otherwise
+    // leave no trace.
+    this.replace(tx, after, { ...after, record: { ...after.record, logged: 1 } })
     this.failures.set(tx, id, 1, failure)
   }
 
@@ -449,7 +532,7 @@ export class JobStates extends JobCells {
       .slice(0, max)
       .map(({ key }) => key)
     tx.prefetch([...keys, this.scheduler], [])
-    const jobs = keys.flatMap((key) => this.activeJob(tx, key) ?? [])
+    const jobs = keys.flatMap((key) => this.jobWithKey(tx, key) ?? [])
     this.idleWorkers.removeSession(tx, session)
     this.cancelledRuns.removeSession(tx, session)
     if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)

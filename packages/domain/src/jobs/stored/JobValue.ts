@@ -8,22 +8,29 @@
  * | 3 | the header: codec 8, and the schema number of the job's value |
  * | 4 | length of the record in bytes, big endian |
  * | | the record, in UTF-8 |
- * | | the job's value with its own header. Nothing if only the id is left |
+ * | | the job's value with its own header. Nothing if the value has a cell of its own, or only the id is left |
  */
 import type * as Schema from "effect/Schema"
 import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
-import type { JobRef, State } from "../types/JobTypes.ts"
+import type { FinishedState, JobRef, State } from "../types/JobTypes.ts"
 import type { StoredSchedule } from "./StoredSchedule.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
 export interface JobRecord {
   /**
    * `used` is no state of a job, but what is left of a job that is gone: its id is still taken, or its result is still
-   * kept. Only a record that keeps a result has `finished`.
+   * kept. `ended` says how that job has ended. Only a record that keeps a result has `finished`.
    */
   readonly state: State | "used"
+  readonly ended?: FinishedState | undefined
+  /** Tells the jobs of one id apart. Each has a higher serial than the one before. `undefined` means 0. */
+  readonly serial?: number | undefined
+  /** The serial of a next job that was cancelled with this job. Whoever waits for it gets this job's outcome. */
+  readonly lastSerial?: number | undefined
+  /** Set if the job's value has a cell of its own: the size of that value. */
+  readonly valueBytes?: number | undefined
   readonly priority: number
   readonly added: number
   /** Since when the job can start, or when it will be able to. */
@@ -61,11 +68,10 @@ export interface JobRecord {
   readonly maxAttempts?: number | undefined
   /** How long the result is kept after the job has completed, in milliseconds. */
   readonly keepResult?: number | undefined
-  /**
-   * Whether another job with this id was added during a run. That next job has a cell of its own, and starts when this
-   * job is done.
-   */
+  /** Whether another job with this id was added during a run. That *next* job is blocked until this job is done. */
   readonly hasNext?: boolean | undefined
+  /** Set while this job is a next job. */
+  readonly follows?: Follows | undefined
   readonly group?: Group | undefined
   /**
    * The job's slot in its group. A job without a slot has a `position` in the group's wait queue instead. A job that is
@@ -76,6 +82,16 @@ export interface JobRecord {
   /** How many children the job has. `parents` are the jobs that wait for this job (`flows.ts`). */
   readonly children?: number | undefined
   readonly parents?: ReadonlyArray<ParentLink> | undefined
+  /** The parents that have an outcome of this job. They wait again if the job is retried in time. */
+  readonly told?: ReadonlyArray<ParentLink> | undefined
+}
+
+/** How a next job was added. */
+export interface Follows {
+  /** Whether it has a delay. It then joins its group only after the job before it is done. */
+  readonly isDelayed?: boolean | undefined
+  /** Whether it replaces the job before it, if the run of that job ends in a delay. */
+  readonly isDebounced?: boolean | undefined
 }
 
 export interface Group {
@@ -103,9 +119,9 @@ export type ListPosition = Pick<
   | "position"
 >
 
-/** The content of a stored job. */
+/** The content of a job's entry. The record may lack what the key of the entry has (`JobKeys.ts`). */
 export interface JobContent {
-  readonly record: JobRecord
+  readonly record: Partial<JobRecord>
   readonly value: Value | undefined
 }
 
@@ -158,36 +174,6 @@ class JobValue extends Value {
 /** Makes the value of a job. The record must not change afterwards. */
 export const encodeJob = (content: JobContent): Value => new JobValue(content)
 
-class JobCopy extends Value {
-  private readonly job: Value
-  private encodedBytes: Uint8Array | undefined
-
-  constructor(job: Value) {
-    super(undefined, jobTag, 0, 0)
-    this.decoded = job.decoded
-    this.job = job
-  }
-
-  override get size(): number {
-    return this.job.size
-  }
-
-  override get bytes(): Uint8Array {
-    return (this.encodedBytes ??= bytesOf(this))
-  }
-
-  override copyTo(target: Uint8Array, at: number): void {
-    this.job.copyTo(target, at)
-    target[at + 1] = target[at + 2] = 0
-  }
-}
-
-/**
- * Copies a result of `encodeJob` for the job's entry. `migrate` finds old values by their schema numbers, and must
- * rewrite each job only once. So the copy has the schema number 0.
- */
-export const copyOfJob = (job: Value): Value => new JobCopy(job)
-
 /** Returns the content of a job's value. Throws `RangeError` or `SyntaxError` for other bytes. */
 export const decodeJob = (stored: Value): JobContent => {
   if (stored.codec === jobTag) return stored.decoded as JobContent
@@ -198,7 +184,8 @@ export const decodeJob = (stored: Value): JobContent => {
   for (let i = headerBytes; i < start; i++) length = length * 256 + bytes[i]!
   const end = start + length
   if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its record`)
-  const record = JSON.parse(decoder.decode(bytes.subarray(start, end))) as JobRecord
+  // The record of a plain job is `{}`.
+  const record: JobContent["record"] = length === 2 ? {} : JSON.parse(decoder.decode(bytes.subarray(start, end)))
   // The job's value gets a copy of its bytes. A view would keep the whole response of the store in memory.
   const content = { record, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
   stored.codec = jobTag

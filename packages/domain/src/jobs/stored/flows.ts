@@ -4,6 +4,9 @@
  * The parent's queue has a cell for each child. That cell is *pending* until the child has ended. Then it is *settled*,
  * and has the child's outcome, so the child itself may be deleted.
  *
+ * A parent waits for a job, not for an id: the link is in the record of the job that had the id when the parent was
+ * added. A job that replaces that one inherits its links.
+ *
  * The record of a child names its parents, which may be in other queues. A user who may write the child's queue could
  * forge such a link. So a child changes only a pending cell that names this child.
  *
@@ -19,7 +22,8 @@ import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { OnChildFailure } from "../types/AddTypes.ts"
-import { isDone, JobCells, keysAfter, type StoredJob } from "./JobCells.ts"
+import { isDone, JobCells } from "./JobCells.ts"
+import { keysAfter, type StoredJob } from "./JobKeys.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import type { JobRecord, ParentLink } from "./JobValue.ts"
@@ -49,7 +53,7 @@ export interface Children {
 }
 
 /** A parent of which a child has just ended. If `failure` is set, the parent must not start, and this says why. */
-export interface Settled extends JobRef {
+export interface Settled extends ParentLink {
   readonly failure: string | undefined
 }
 
@@ -65,6 +69,8 @@ const childrenOf = ({ id, queue }: JobRef): Key => {
   if (id !== last.id || queue !== last.queue) last = { queue, id, prefix: encode([queue, null, "children", id]) }
   return last.prefix
 }
+
+const locatorOf = ({ id, queue }: JobRef): Key => encode([queue, true, id])
 
 export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
   childrenOf(parent) + encodePart(isSettled) + encodePart(index)
@@ -87,9 +93,10 @@ const byParent = <A extends JobRef>(links: ReadonlyArray<A>): Iterable<ReadonlyA
  */
 export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
   const links = records.flatMap(({ parents = [] }) => parents)
+  const parents = Array.from(byParent(links), ([parent]) => parent!)
   return {
-    keys: links.map((link) => childKey(link, false, link.index)),
-    ranges: Array.from(byParent(links), ([parent]) => lastPending(parent!, 2))
+    keys: [...links.map((link) => childKey(link, false, link.index)), ...parents.map(locatorOf)],
+    ranges: parents.map((parent) => lastPending(parent, 2))
   }
 }
 
@@ -106,8 +113,9 @@ export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): Re
     const [last] = tx.peek(lastPending(parent, 2))
     if (last === undefined || !tx.hasWritten(last.key)) return hasPending(tx, parent) ? [] : [parent]
     // This transaction has settled the last pending child, and perhaps those before it. One read must get past all of
-    // these to find another pending child. The parent's own cell comes with it, because the parent may start now.
-    tx.prefetch([new JobCells(parent.queue).jobs + encodePart(parent.id)], [lastPending(parent, 2 * ended.length + 1)])
+    // these to find another pending child. The parent comes with it, because it may start now.
+    const keys = new JobCells(parent.queue).keysOfBlocked(tx, parent.id)
+    tx.prefetch(keys, [lastPending(parent, 2 * ended.length + 1)])
     return tx.range(lastPending(parent, ended.length + 1)).length > 0 ? [] : [parent]
   })
 }
@@ -146,14 +154,25 @@ const isAwaited = ({ isOptional }: StoredChild, { state }: Ending, stays: boolea
   state === "dead" && stays && isOptional !== true
 
 /**
- * Returns the pending cell by which the parent `link` waits for a job, if that cell names this job. So the link of a
- * parent that was removed has no effect, even if its id belongs to another job by now. Nor can a forged link read or
- * change anything in another queue.
+ * Returns the pending or the settled cell that the parent `link` has for a job, if that cell names this job. So the link
+ * of a parent that was removed has no effect, even if its id belongs to another job by now. Nor can a forged link read
+ * or change anything in another queue.
  */
-const pendingCell = (tx: TxView, link: ParentLink, { id, queue }: JobRef): StoredChild | undefined => {
-  const stored = tx.get(childKey(link, false, link.index))
+const cellOf = (tx: TxView, link: ParentLink, isSettled: boolean, { id, queue }: JobRef): StoredChild | undefined => {
+  const stored = tx.get(childKey(link, isSettled, link.index))
   const child = stored && (jsonOf(stored) as StoredChild)
   return child?.queue === queue && child.id === id ? child : undefined
+}
+
+const isSameLink = (a: ParentLink, b: ParentLink): boolean =>
+  a.queue === b.queue && a.id === b.id && a.index === b.index
+
+type Links = JobRecord["parents"]
+
+/** Returns the links of both lists, each once. */
+export const joinLinks = (first: Links = [], second: Links = []): Links => {
+  const all = [...first.filter((link) => !second.some((other) => isSameLink(link, other))), ...second]
+  return all.length === 0 ? undefined : all
 }
 
 /**
@@ -164,7 +183,7 @@ export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: E
   const settled: Array<Settled> = []
   const waiting: Array<ParentLink> = []
   for (const link of job.record.parents ?? []) {
-    const child = pendingCell(tx, link, { queue: name, id: job.id })
+    const child = cellOf(tx, link, false, { queue: name, id: job.id })
     if (child === undefined) continue
     if (isAwaited(child, ending, stays)) waiting.push(link)
     else {
@@ -175,6 +194,35 @@ export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: E
   return { settled, parents: waiting.length === 0 ? undefined : waiting }
 }
 
+/** Returns `told` of a job after more parents have got its outcome. It keeps the latest `maxParents`. */
+export const toldAfter = ({ told }: JobRecord, added: ReadonlyArray<ParentLink>): Links =>
+  joinLinks(
+    told,
+    added.map(({ id, index, queue }) => ({ queue, id, index }))
+  )?.slice(-maxParents)
+
+/** Returns what `hasOutcome` reads for these jobs, for a prefetch. */
+export const readsOfRetries = (records: ReadonlyArray<JobRecord>): ReadonlyArray<Key> =>
+  records.flatMap(({ told = [] }) => told.map((link) => childKey(link, true, link.index)))
+
+/** Whether the parent `link` still has an outcome of this child. */
+export const hasOutcome = (tx: TxView, link: ParentLink, child: JobRef): boolean =>
+  cellOf(tx, link, true, child) !== undefined
+
+/** Drops the outcome that the parent `link` has of a child, which is pending again. */
+export const reopen = (tx: TxView, link: ParentLink, child: JobRef): void => {
+  const { isOptional } = cellOf(tx, link, true, child)!
+  tx.delete(childKey(link, true, link.index))
+  tx.set(childKey(link, false, link.index), jsonValue(pendingChild(child, isOptional === true)))
+}
+
+const pendingChild = ({ id, queue }: JobRef, isOptional: boolean): StoredChild => ({
+  queue,
+  id,
+  state: "pending",
+  ...(isOptional && { isOptional })
+})
+
 export const cellsByQueue = (): ((queue: string) => JobCells) => {
   const known = new Map<string, JobCells>()
   return (queue) => known.get(queue) ?? known.set(queue, new JobCells(queue)).get(queue)!
@@ -182,10 +230,10 @@ export const cellsByQueue = (): ((queue: string) => JobCells) => {
 
 /**
  * Makes existing jobs the children of the new job `id`. Returns whether any child is pending, and as `failure` why the
- * new job must not start, if a child has already ended without a result. Throws `StoreError`: `InvalidInput` if a child
- * does not exist, or `LimitExceeded`.
+ * new job must not start, if a child has already ended without a result. `mayWait` says that the new job may have to
+ * wait even if no child is pending. Throws `StoreError`: `InvalidInput` if a child does not exist, or `LimitExceeded`.
  */
-export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children) => {
+export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children, mayWait: boolean) => {
   if (jobs.length > maxChildren)
     throw jobLimitExceeded("A job would have", "children", "maxChildren", maxChildren, jobs.length)
   const cellsOf = cellsByQueue()
@@ -193,32 +241,49 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     tx,
     jobs.map(({ id, queue }) => [cellsOf(queue), id])
   )
-  let isPending = false
-  const failures = jobs.map(({ id: childId, queue }, index) => {
+  let failure: string | undefined
+  const ended: Array<readonly [JobRef, ParentLink]> = []
+  for (const [index, ref] of jobs.entries()) {
     const parent: ParentLink = { queue: cells.name, id, index }
-    const child: StoredChild = {
-      queue,
-      id: childId,
-      state: "pending",
-      ...(onFailure === "continue" && { isOptional: true })
-    }
-    if (queue === cells.name && childId === id) throw cycle(parent, child)
-    const job = cellsOf(queue).getJob(tx, childId)
-    if (job === undefined || job.record.state === "used" || job.record.schedule !== undefined) {
-      throw invalidJobInput(
-        `There is no ${nameOf(child)} to wait for. It may be done and gone, so add children in the transaction of their parent`
-      )
-    }
-    if (isDone(job.record) && !isAwaited(child, job.record, true)) return record(tx, parent, child, job.record)
-    const parents = [...stillWaiting(tx, child, job, parent), parent]
-    if (parents.length > maxParents)
-      throw jobLimitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
-    isPending = true
-    tx.set(childKey(parent, false, index), jsonValue(child))
-    cellsOf(queue).replace(tx, job, { ...job, record: { ...job.record, parents } })
-    return undefined
-  })
-  return { isPending, failure: failures.find((failure) => failure !== undefined) }
+    const child = pendingChild(ref, onFailure === "continue")
+    if (child.queue === cells.name && child.id === id) throw cycle(parent, child)
+    const ending = linkChild(tx, cellsOf(child.queue), parent, child)
+    if (ending === undefined) continue
+    const refusal = record(tx, parent, child, ending)
+    failure ??= refusal
+    ended.push([child, parent])
+  }
+  const isPending = ended.length < jobs.length
+  // A child that has ended may be retried while its parent still waits. So it must know that parent.
+  for (const [child, parent] of isPending || mayWait || failure !== undefined ? ended : []) {
+    const job = cellsOf(child.queue).getJob(tx, child.id)!
+    const record = { ...job.record, told: toldAfter(job.record, [parent]) }
+    if (record.state !== "used") cellsOf(child.queue).replace(tx, job, { ...job, record })
+  }
+  return { isPending, failure }
+}
+
+/** Makes a parent wait for the newest job with a child's id. If that job has ended, returns how instead. */
+const linkChild = (tx: TxView, cells: JobCells, parent: ParentLink, child: StoredChild): Ending | undefined => {
+  const first = cells.getJob(tx, child.id)
+  if (first === undefined || first.record.schedule !== undefined) {
+    throw invalidJobInput(
+      `There is no ${nameOf(child)} to wait for. It may be done and gone, so add children in the transaction of their parent`
+    )
+  }
+  if (first.record.state === "used") return { ...first.record, state: first.record.ended! }
+  const job = cells.nextOf(tx, first) ?? first
+  if (isDone(job.record) && !isAwaited(child, job.record, true)) return job.record
+  const parents = [...stillWaiting(tx, child, job, parent), parent]
+  if (parents.length > maxParents)
+    throw jobLimitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
+  tx.set(childKey(parent, false, parent.index), jsonValue(child))
+  cells.replace(tx, job, { ...job, record: { ...job.record, parents } })
+  // A removed parent with the same id may have left the same link in the older job. That job would settle the new cell.
+  const older = job === first ? [] : (first.record.parents ?? [])
+  const others = older.filter((link) => !isSameLink(link, parent))
+  if (others.length < older.length) cells.replace(tx, first, { ...first, record: { ...first.record, parents: others } })
+  return undefined
 }
 
 /**
@@ -231,11 +296,9 @@ const stillWaiting = (
   { record: { parents = [] } }: StoredJob,
   added: ParentLink
 ): ReadonlyArray<ParentLink> => {
-  const others = parents.filter(
-    ({ id, index, queue }) => queue !== added.queue || id !== added.id || index !== added.index
-  )
+  const others = parents.filter((link) => !isSameLink(link, added))
   if (others.length < maxParents) return others
-  return others.filter((link) => pendingCell(tx, link, child) !== undefined)
+  return others.filter((link) => cellOf(tx, link, false, child) !== undefined)
 }
 
 const cycle = (parent: JobRef, child: JobRef) =>
@@ -252,7 +315,7 @@ export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<Job
   for (const [key, { id, queue }] of ancestors) {
     if (wanted.has(key)) throw cycle(job, wanted.get(key)!)
     for (const link of cellsOf(queue).getJob(tx, id)?.record.parents ?? []) {
-      if (pendingCell(tx, link, { id, queue }) !== undefined) ancestors.set(childrenOf(link), link)
+      if (cellOf(tx, link, false, { id, queue }) !== undefined) ancestors.set(childrenOf(link), link)
     }
   }
 }

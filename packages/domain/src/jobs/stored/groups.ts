@@ -6,6 +6,9 @@
  * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
  * goes to the end of the waiting list. So groups take turns.
  *
+ * A next job joins its group when it is added. If its turn comes while the job with its id is not done, it has the slot
+ * and stays blocked.
+ *
  * `join` reads the end of the group's wait queue, and `leave` reads its beginning. So the two conflict only while that
  * queue is almost empty.
  */
@@ -14,7 +17,8 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { type JobCells, keysAfter, type StoredJob } from "./JobCells.ts"
+import type { JobCells } from "./JobCells.ts"
+import { keysAfter, type StoredJob } from "./JobKeys.ts"
 import type { Group, JobRecord } from "./JobValue.ts"
 import { startMillis } from "./newJob.ts"
 
@@ -79,11 +83,11 @@ export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job:
   const { group, position, slot: freed } = job.record
   if (group === undefined) return remove(job)
   const first = (): StoredJob | undefined => cells.listJobs(tx, "blocked", firstOf(cells, group.key))[0]
-  const admit = (next: StoredJob, slot: number): void =>
-    cells.replace(tx, next, {
-      ...next,
-      record: { ...next.record, state: "waiting", ready: startMillis(tx), position: undefined, slot }
-    })
+  const admit = (next: StoredJob, slot: number): void => {
+    const state = next.record.follows === undefined ? "waiting" : "blocked"
+    const record: JobRecord = { ...next.record, state, ready: startMillis(tx), position: undefined, slot }
+    cells.replace(tx, next, { ...next, record })
+  }
   const heir = freed === undefined ? undefined : first()
   // In the usual case the next job has the same limit, and simply inherits the slot. The slot's cell is then neither
   // read nor written. `withSlot` hides the change from `replace`, which would delete and set that cell.

@@ -11,6 +11,7 @@ import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
+import { idSuffix, stepsPerMilli } from "./generatedIds.ts"
 import type { Group, JobRecord } from "./JobValue.ts"
 import { traceOf } from "../worker/observeRun.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
@@ -30,12 +31,6 @@ const byEngine = sharedByCopies("addedJobs", () => new WeakMap<object, AddedJobs
 
 /** Characters of an engine's name that new ids begin with: 72 random bits. */
 const prefixCharacters = 12
-
-/**
- * The fraction of a millisecond by which the times of two jobs differ at least. A time of this century needs 42 of the
- * 53 bits of a float64, which leaves 11.
- */
-const stepMillis = 2 ** -11
 
 /**
  * A transaction keeps its time while it reads, so it may lag behind others. A lag of more than this many milliseconds
@@ -145,13 +140,14 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
   const unique = uniqueMillis(added, now)
   const uniqueUntil =
     uniqueFor === undefined ? undefined : finiteMillis(now + millisOf("The time of uniqueFor", uniqueFor))
+  const ready = start > now ? finiteMillis(start + (unique - added.millis)) : unique
   return {
-    id: id ?? `${added.prefix}.${added.count++}`,
+    id: id ?? added.prefix + (added.count++).toString(36) + (idSuffix({ priority, ready }) ?? ""),
     record: {
       state: start > now ? "delayed" : "waiting",
       priority,
       added: now,
-      ready: start > now ? finiteMillis(start + (unique - added.millis)) : unique,
+      ready,
       uniqueUntil,
       maxAttempts:
         maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),
@@ -177,7 +173,7 @@ export const startMillis = (tx: TxView): number => uniqueMillis(addedJobsOf(tx),
 const uniqueMillis = (added: AddedJobs, now: number): number => {
   if (now < added.millis - maxLagMillis) added.millis = added.lastMillis = Number.NEGATIVE_INFINITY
   added.millis = Math.max(added.millis, now)
-  return (added.lastMillis = Math.max(now, added.lastMillis + stepMillis))
+  return (added.lastMillis = Math.max(now, added.lastMillis + 1 / stepsPerMilli))
 }
 
 const addedJobsOf = ({ store }: TxView): AddedJobs => {

@@ -18,8 +18,8 @@ import type * as JobSchemas from "./JobSchemas.ts"
 import type { JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
 
 /**
- * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, or for
- * other jobs of its group. `active`: a handler runs. `completed`: its handler has succeeded. `dead`: it has failed too often.
+ * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, for
+ * other jobs of its group, or for an older job with its id. `active`: a handler runs. `completed`: its handler has succeeded. `dead`: it has failed too often.
  * `cancelled`: `cancel` has ended it.
  */
 export type State = typeof JobSchemas.State.Type
@@ -145,7 +145,7 @@ export interface Run<in out B = unknown, out R = Store> extends JobRef {
    * does, and nothing is stored twice. Without it, the job is completed after the handler has succeeded.
    *
    * - Conflicts: changes of this job, such as a cancel. For a job with a group or parents, also changes of those.
-   * - Cost: 1 read, 2 writes. Groups, parents and jobs that are kept add more.
+   * - Cost: 1 read, 1 write. Ids, groups, parents and jobs that are kept add more.
    *
    * @example
    * ```ts run
@@ -175,8 +175,8 @@ export interface Run<in out B = unknown, out R = Store> extends JobRef {
    * Puts the job off, without using an attempt. The job runs again `delay` after this call. End the handler afterwards
    * in any way: its result or error is ignored.
    *
-   * **While the handler runs**, the job stays active, and counts for `maxActive` and for its group. So `retry` returns
-   * `false` for it. If you call `postpone` again, the last call counts.
+   * **While the handler runs**, the job stays active, and counts for `maxActive` and for its group. `retry` lets it
+   * start again as soon as the handler has ended. If you call `postpone` again, the last call counts.
    *
    * **When the handler has ended**, or its process has died, the job is delayed. If its time has passed already, it
    * waits at once. It keeps its slot in its group.
@@ -187,14 +187,14 @@ export interface Run<in out B = unknown, out R = Store> extends JobRef {
    * **In a race with `complete`**, the first commit wins, and the other call fails with `JobLost`.
    *
    * - Conflicts: changes of this job, such as a cancel.
-   * - Cost: reads the job, and writes it and its entry.
+   * - Cost: 1 read, 1 write.
    */
   readonly postpone: (delay: Duration.Input) => Effect.Effect<void, JobLost | StoreError, R>
   /**
    * Shows others how far the handler is, as `Job.progress`. Takes anything that is JSON.
    *
    * - Conflicts: changes of this job, such as a cancel.
-   * - Cost: reads the job, and writes it and its entry.
+   * - Cost: 1 read, 1 write.
    */
   readonly progress: (progress: Schema.Json) => Effect.Effect<void, JobLost | StoreError, R>
 }
@@ -223,7 +223,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
      * Adds a job and returns its id.
      *
      * - Conflicts: none for a plain job. With an `id`, a group or children, other changes of these.
-     * - Cost: 2 writes, 1 addition, and the wake-up of one worker. It reads only an `id`, a group and children.
+     * - Cost: 1 write (2 with an `id` or a delay), 1 addition, and the wake-up of one worker. It reads only an `id`, a group and children.
      *
      * @example
      * ```ts run
@@ -269,8 +269,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly addMany: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
   /**
-   * Waits until the job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
-   * results. If a newer job has replaced or followed it, the result is that of the newer one. Fails with `NoJobResult`
+   * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
+   * results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult`
    * if the job is dead, cancelled or gone. A queue without `result` keeps no completed jobs by default, so add the job
    * with `keepResult`. A job starts only after its commit, so wait outside of the transaction that adds it.
    *
@@ -379,7 +379,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     handler: (value: A, run: Run<B, R>) => Effect.Effect<C, E, R2>
   ) => Effect.Effect<C, E | JobLost | JobTimedOut | StoreError, R | R2>
   /**
-   * Returns a job, or `None` if there is none. `View.make(jobs.get(id))` follows it.
+   * Returns the newest job with an id, or `None` if there is none. `View.make(jobs.get(id))` follows it.
    *
    * - Errors: `Undecodable` if its result was written under a Schema that `result` can't read.
    * - Conflicts: changes of the job.
@@ -408,7 +408,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
-   * - Cost: 1 range, 1 read per job.
+   * - Cost: 1 range, and 1 read for each value above 4 kB.
    *
    * @example
    * ```ts run
@@ -534,12 +534,13 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Starts a job again as soon as possible, and resets its attempts. Returns whether it did.
    *
-   * **A delayed job** stops waiting for its time or its backoff.
+   * **A delayed job** stops waiting for its time or its backoff. So does a job that was put off and is still active.
    *
    * **A completed, dead or cancelled job** runs again with the same value and options. Its result is dropped, and its
-   * `failures` stay. Like a new job, it is blocked while its group is full or a child is pending.
+   * `failures` stay. Like a new job, it is blocked while its group is full or a child is pending. Its parents wait for
+   * it again, unless they have gone on.
    *
-   * **A waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that does not
+   * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that does not
    * exist. **A schedule** adds a job now, and keeps its next time.
    *
    * **In a race with the end of a run**, the first commit wins. If the job is still active, this returns `false`, and

@@ -35,6 +35,7 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
+import { maxTakenBytes } from "../../core/commits/Limits.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
@@ -46,7 +47,8 @@ import type { LeasedHandlers, Unreadable } from "../../collections/queue/leases/
 import { interruptedByItself } from "../../collections/queue/leases/leasedRuns.ts"
 import type { SharedSlots } from "./SharedSlots.ts"
 import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
-import { keysAfter, maxTakenJobs, runSuffix } from "../stored/JobCells.ts"
+import { maxTakenJobs } from "../stored/JobCells.ts"
+import { keysAfter, runSuffix } from "../stored/JobKeys.ts"
 import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
@@ -111,6 +113,10 @@ interface RoundResult<A, B> {
 
 /** The header of this file explains the states. */
 type DispatcherState = "unknown" | "busy" | "idle" | "woken"
+
+/** Whether a take may have stopped at `maxTakenBytes`, and left jobs behind. A job with many parents has a large entry. */
+const mayBeCut = (entries: ReadonlyArray<Item | Entry>): boolean =>
+  entries.reduce((sum, each) => sum + ("cell" in each ? each.cell : each).value.size, 0) > maxTakenBytes / 4
 
 export class Dispatcher<A, B> {
   readonly #queue: Dispatched<A, B>
@@ -215,11 +221,11 @@ export class Dispatcher<A, B> {
     if (isKnown && count > 0) tx.assume(session.existsKey, this.#known!.exists)
     if (count > 0 && this.#controls !== "limited") tx.assume(limits.controls, this.#controls)
     for (const { job } of succeeded) if (job.entry !== undefined) tx.assume(job.key, job.entry)
-    const ofJobs = succeeded.flatMap(({ job }) => cells.keysOfActive(job.key, job.entry?.value))
+    const ofJobs = succeeded.map(({ job }) => job.key)
     tx.prefetch(count > 0 ? [session.existsKey, limits.controls, ...ofJobs] : ofJobs, [])
     cells.prefetchEnds(
       tx,
-      succeeded.map(({ job }) => job.record)
+      succeeded.map(({ job }) => job)
     )
     const value = count > 0 ? tx.get(session.existsKey) : undefined
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
@@ -296,7 +302,7 @@ export class Dispatcher<A, B> {
     const opened = taken?.length === 0 ? Effect.succeed([]) : Effect.catchIf(together, isTooLarge, oneByOne)
     return Effect.flatMap(opened, (jobs) => {
       round.isHandedOver = true
-      this.#state = entries.length === count ? "busy" : joinsIdle ? "idle" : "unknown"
+      this.#state = entries.length === count || mayBeCut(entries) ? "busy" : joinsIdle ? "idle" : "unknown"
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
         if ("unreadable" in job) unreadable = job
@@ -401,7 +407,7 @@ export class Dispatcher<A, B> {
       base.operation("worker.cancel", (tx) => {
         const entries = cells.activeEntries(tx, runSuffix(session.id, started))
         for (const { key } of entries.slice(0, max)) {
-          const job = cells.activeJob(tx, key)
+          const job = cells.jobWithKey(tx, key)
           if (job !== undefined) cells.endInterrupted(tx, job)
         }
         for (const key of keys) cells.idleWorkers.leave(tx, key)

@@ -12,7 +12,8 @@ import { toCounter } from "../../core/values/Value.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import { inSmallerBatches } from "./inSmallerBatches.ts"
-import { keysAfter, maxTimedJobs } from "../stored/JobCells.ts"
+import { maxTimedJobs } from "../stored/JobCells.ts"
+import { keysAfter } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
 
@@ -36,7 +37,9 @@ export const removeExcess = Effect.fnUntraced(function* (
       }
     )
   const first = yield* look(1)
-  const { excess, oldest } = first.excess > 1 ? yield* look(Math.min(first.excess, maxTimedJobs)) : first
+  // Entries have their results, so many of them may be too large for one response.
+  const { excess, oldest } =
+    first.excess > 1 ? yield* inSmallerBatches(look, Math.min(first.excess, maxTimedJobs)) : first
   if (oldest.length === 0) return false
   const removed = yield* inSmallerBatches((batch) =>
     base.operation("keep", (tx) => {

@@ -1,0 +1,196 @@
+/**
+ * The keys of a `DJobs` queue, and the *entries* of its jobs. A job is one entry, with its record and its value, in the
+ * list of its state. The key of the entry follows from the record.
+ *
+ * A take must not conflict, so the store itself moves entries from the waiting list to the active list. The store can't
+ * change an entry in that step. So in these two lists the key has the state, the priority, the time and the run, and
+ * the stored record leaves them out.
+ */
+import type { Range } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { signalPart } from "../../core/keys/Signals.ts"
+import type { Value } from "../../core/values/Value.ts"
+import type { Item } from "../../transaction/run/TxView.ts"
+import * as JobSchemas from "../types/JobSchemas.ts"
+import { idSuffix, idWithout, type Position } from "./generatedIds.ts"
+import { decodeJob, encodeJob, type JobRecord, type ListPosition } from "./JobValue.ts"
+
+/** A job with its id. `value` is `undefined` if it has a cell of its own (`JobCells.getValue`), and in a `used` record. */
+export interface StoredJob {
+  readonly id: string
+  readonly record: JobRecord
+  readonly value: Value | undefined
+}
+
+/** The states whose lists are ordered by a time alone. */
+export type TimedState = "delayed" | "completed" | "dead" | "cancelled" | "used"
+
+type List = JobRecord["state"]
+
+/** The list of an entry, and the parts of its key before the id. An active job has the place in which it has waited. */
+export type Place =
+  | readonly ["waiting", priority: number, ready: number]
+  | readonly ["blocked", group: string | null, position: number]
+  | readonly [TimedState, millis: number]
+
+const lists = [...JobSchemas.states, "used"] as const
+
+/** Bytes of a number in a key. */
+const numberLength = 9
+
+/** In the waiting and the active list, this precedes a whole id. Without it, the position is the end of the id. */
+const wholeId = encodePart(true)
+
+/** Returns what a take appends to the key of an entry: the session and the start time, which identify the run. */
+export const runSuffix = (session: string, started: number): Key => encodePart(session) + encodePart(started)
+
+/** Returns until when a job that is gone still needs a `used` record, to keep its id taken or its result readable. */
+export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: ListPosition): number =>
+  Math.max(uniqueUntil, finished + keepResult)
+
+/**
+ * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: if the
+ * prefix ends in a string, it would also cover longer strings that continue with a zero byte.
+ */
+export const keysAfter = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
+
+/** Whether the store moves entries into or out of a list. */
+export const isTaken = (state: List): state is "waiting" | "active" => state === "waiting" || state === "active"
+
+/** Waiting and active jobs are sorted by priority and time, blocked jobs by group and position, all others by a time. */
+export const placeOf = (at: ListPosition): Place => {
+  const { finished, group, position, priority, ready, state } = at
+  if (isTaken(state)) return ["waiting", priority, ready]
+  // In the blocked list, jobs that wait for other jobs come first. The wait queues of the groups follow.
+  if (state === "blocked") return position === undefined ? [state, null, ready] : [state, group!.key, position]
+  return [state, state === "delayed" ? ready : state === "used" ? usedUntil(at) : finished!]
+}
+
+/** Returns the value of a job's entry. */
+export const entryOf = ({ record, value }: StoredJob): Value => {
+  if (!isTaken(record.state)) return encodeJob({ record, value })
+  const { added, priority: _1, ready, session: _2, started: _3, state: _4, ...rest } = record
+  return encodeJob({ record: added === Math.floor(ready) ? rest : { added, ...rest }, value })
+}
+
+const takenPart = (id: string, position: Position): Key => {
+  const short = idWithout(id, position)
+  const idPart = short === undefined ? wholeId + encodePart(id) : encodePart(short)
+  return encodePart(position.priority) + encodePart(position.ready) + idPart
+}
+
+export class JobKeys {
+  readonly name: string
+  /** `(name, false, state)`: the lists. */
+  readonly lists: Readonly<Record<List, Key>>
+  /** `(name, false)`: all lists. */
+  readonly entries: Key
+  /** `(name, true, id)`: the *locator* of an id, which has the `Place` of its job. */
+  readonly jobs: Key
+  /** `(name, null, "next", id)`: the locator of a next job, which was added while the job with the same id ran. */
+  readonly next: Key
+  /** `(name, null, "value", id, serial)`: the values that are too large for their entries. */
+  readonly values: Key
+  /** `(name, null, "outcome", id)`: how the last job has ended whose id a newer job has now (`outcomes.ts`). */
+  readonly outcomes: Key
+  /**
+   * Key of the cell that names the scheduler: `(name, null, "scheduler", signal)`. The scheduler is the one worker that
+   * makes delayed jobs ready (`Maintenance.ts`).
+   */
+  readonly scheduler: Key
+  /**
+   * Prefix of the slots of groups: `(name, null, "slot", group, slot)`. Each job that counts towards the limit of its
+   * group has such a cell, whose value is that limit (`groups.ts`).
+   */
+  readonly slots: Key
+  /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
+  readonly children: Key
+  /**
+   * Prefix of an index of the schedules: `(name, null, "schedule", id)`. Schedules are stored as delayed jobs, and
+   * listing them would otherwise have to read all of these.
+   */
+  readonly schedules: Key
+  readonly #others: Key
+
+  constructor(name: string) {
+    this.name = name
+    const others = (this.#others = encode([name, null]))
+    this.entries = encode([name, false])
+    this.lists = Object.fromEntries(lists.map((list) => [list, this.entries + encodePart(list)])) as typeof this.lists
+    this.jobs = encode([name, true])
+    this.next = others + encodePart("next")
+    this.values = others + encodePart("value")
+    this.outcomes = others + encodePart("outcome")
+    this.scheduler = others + encodePart("scheduler") + signalPart(name)
+    this.slots = others + encodePart("slot")
+    this.children = others + encodePart("children")
+    this.schedules = others + encodePart("schedule")
+  }
+
+  /**
+   * Returns the key of the counter of the jobs in a state. The store's take changes no counter, so waiting and active
+   * jobs share one.
+   */
+  counterKey(state: List): Key {
+    return this.#others + encodePart(state === "active" ? "waiting" : state)
+  }
+
+  valueKey(id: string, serial = 0): Key {
+    return this.values + encodePart(id) + encodePart(serial)
+  }
+
+  /** Returns the key of a job's entry. */
+  listKey(id: string, at: ListPosition): Key {
+    if (at.state !== "active") return this.keyAt(id, placeOf(at))
+    return this.lists.active + takenPart(id, at) + runSuffix(at.session!, at.started!)
+  }
+
+  keyAt(id: string, place: Place): Key {
+    const list = this.lists[place[0]]
+    if (place[0] === "waiting") return list + takenPart(id, { priority: place[1], ready: place[2] })
+    return list + encodePart(place[1]) + (place[0] === "blocked" ? encodePart(place[2]) : "") + encodePart(id)
+  }
+
+  /** Returns the range that holds a waiting job's entry after the store has moved that entry to the active list. */
+  runsOf(waitingKey: Key): Range {
+    const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
+    return { start, end: prefixEnd(start), limit: 1 }
+  }
+
+  /** Returns the `runSuffix` in the key of an active entry. */
+  runAt(key: Key): Key {
+    const at = this.lists.active.length + 2 * numberLength
+    return key.slice(decodePart(key, key[at] === wholeId ? at + 1 : at).next)
+  }
+
+  /** The time in the key of an entry, in whole milliseconds. */
+  timeAt(state: TimedState, key: Key): number {
+    return Math.floor(decodePart(key, this.lists[state].length).part as number)
+  }
+
+  /** Returns the job of an entry in any list. */
+  jobAt({ key, value: entry }: Item): StoredJob {
+    const { record, value } = decodeJob(entry)
+    // The casts are right, because `listKey` and `entryOf` have made this cell.
+    const list = decodePart(key, this.entries.length)
+    const state = list.part as List
+    const first = decodePart(key, list.next)
+    if (!isTaken(state)) {
+      const id = decodePart(key, first.next + (state === "blocked" ? numberLength : 0)).part as string
+      return { id, record: record as JobRecord, value }
+    }
+    const priority = first.part as number
+    const ready = decodePart(key, first.next).part as number
+    const at = first.next + numberLength
+    const isWhole = key[at] === wholeId
+    const idPart = decodePart(key, isWhole ? at + 1 : at)
+    const id = (idPart.part as string) + (isWhole ? "" : idSuffix({ priority, ready }))
+    const added = Math.floor(ready)
+    if (state === "waiting") return { id, record: { added, ...record, state, priority, ready }, value }
+    const { next, part: session } = decodePart(key, idPart.next)
+    const started = decodePart(key, next).part as number
+    return { id, record: { added, ...record, state, priority, ready, session: session as string, started }, value }
+  }
+}
