@@ -49,7 +49,9 @@ const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   })
 
 const problemsOf = (map: object): Effect.Effect<ReadonlyArray<string>, StoreError, Store> =>
-  Effect.map(Description.of(map)!.indexUpkeep!.problems, (all) => all.map(({ kind }) => kind))
+  Effect.map(Description.of(map)!.indexUpkeep!.problems({ maxEntries: Infinity, pace: (step) => step }), (all) =>
+    all.map(({ kind }) => kind)
+  )
 
 /** A migration turns euros into cents. `Next` is the Schema after it. */
 const pricesOf = <S extends Schema.Codec<{ readonly price: number }, unknown>>(name: string, Next: S) => {
@@ -199,6 +201,61 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* late.set(2, { email: "Bob" })
       assert.deepEqual(yield* keysOf(before.by.email.entries()), [1, 2])
       assert.deepEqual(yield* keysOf(usersOf(name, { of: lowerCase, version: 2 }).by.email.get("ada")), [1])
+    })
+  },
+  {
+    name: "index change: check finds one entry that a changed `of` misses, also when resumed, and migrate mends it",
+    run: Effect.gen(function* () {
+      const name = "changed-one-entry"
+      const [before, after] = [
+        () => usersOf(name, { unique: true }),
+        () => usersOf(name, { unique: true, of: lowerCase })
+      ]
+      const running = before()
+      yield* running.setMany(Array.from({ length: 560 }, (_, i) => [i, { email: i === 530 ? "Ada" : `${i}` }] as const))
+      const cursors: Array<string> = []
+      const stop = ({ compared, cursor, size }: Migrations.IndexProgress) => (
+        cursors.push(cursor),
+        Effect.fail([compared, size])
+      )
+      assert.deepEqual(yield* Effect.flip(Migrations.check([after()], { onIndexProgress: stop })), [500, 560])
+      assert.deepEqual(
+        yield* Effect.flip(Migrations.check([before()], { onIndexProgress: stop, resumeAt: [...cursors] })),
+        [60, 560]
+      )
+      const [found] = yield* Migrations.check([after()], { resumeAt: cursors.slice(0, 1) })
+      assert.match(`${found?.severity} ${found?.message}`, /^error .*other keys for entry 530/)
+      assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
+
+      const mended = after()
+      yield* Migrations.migrate(mended)
+      assert.deepEqual(yield* keysOf(mended.by.email.get("ada")), [530])
+      assert.equal(yield* reasonOf(mended.set(1_000, { email: "ADA" })), "NotUnique")
+      assert.equal((yield* cellsOf(name, null, "by")).length, 560)
+      // Processes with the other `of` must not miss the entry in turn.
+      for (const old of [running, before()]) assert.equal(yield* reasonOf(old.by.email.get("Ada")), "SchemaMismatch")
+    })
+  },
+  {
+    name: "index change: migrate mends an index after a corrected migration, and refuses an `of` that is not repeatable",
+    run: Effect.gen(function* () {
+      const name = "changed-corrected"
+      const pricesBy = (round: (cents: number) => number, of = (cents: number) => [cents]) =>
+        DMap.indexed(name, {
+          key: Schema.Int,
+          value: Schema.Int,
+          migrations: [DMap.migration(Schema.String, (euros) => round(100 * Number(euros)))],
+          indexes: { cents: { key: Schema.Int, of } }
+        })
+      const texts = Array.from({ length: 40 }, (_, i) => [i, i === 20 ? "0.29" : "1"] as const)
+      yield* DMap.make(name, { key: Schema.Int, value: Schema.String }).setMany(texts)
+      assert.deepEqual(yield* keysOf(pricesBy(Math.floor).by.cents.get(28)), [20])
+      assert.deepEqual(yield* problemsOf(pricesBy(Math.round)), ["changed"])
+      yield* Migrations.migrate(pricesBy(Math.round))
+      assert.deepEqual(yield* keysOf(pricesBy(Math.round).by.cents.get(29)), [20])
+      let calls = 0
+      const error = yield* Effect.flip(Migrations.migrate(pricesBy(Math.round, () => [calls++])))
+      assert.match(error.message, /must always return the same keys/)
     })
   },
   {

@@ -24,12 +24,14 @@ import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
+import type { Proof, ProofOptions } from "../../collections/map/indexProof.ts"
 import { dropInSteps, type DropProgress } from "./drop.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
-import { type MigrateProgress, Rewriter } from "./rewrite.ts"
+import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 
 export type { DropProgress } from "./drop.ts"
+export type { IndexProgress } from "../../collections/map/indexProof.ts"
 export type { MigrateProgress } from "./rewrite.ts"
 export { type BackOptions, migration, type Migration, migrationBack } from "../../schema/Migration.ts"
 
@@ -55,7 +57,7 @@ const outsideTransactions = (what: string): Effect.Effect<void, StoreError> =>
       : invalid(`Migrations.${what} runs transactions of its own. Nothing was done. Call it outside a transaction`)
   )
 
-export interface MigrateOptions<E, R> {
+export interface MigrateOptions<E, R> extends ProofOptions<E, R> {
   /** Runs after each step, so up to hundreds of times in a second. */
   readonly onProgress?: ((progress: MigrateProgress) => Effect.Effect<unknown, E, R>) | undefined
   /** Most values in one transaction. Default 256. More finish sooner, and make other writers wait longer. */
@@ -68,27 +70,30 @@ export interface MigrateOptions<E, R> {
  *
  * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
  * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
- * `Updated`. Values of a newer version of the application stay, unless you have a migration from its Schema.
+ * `Updated`, with `isMigration: true`. Values of a newer version of the application stay, unless you have a migration
+ * from its Schema.
  *
- * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. At the
- * end it drops the indexes that were built for the old Schema.
+ * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. After
+ * the values, it compares each index with all entries, as `check` does, and builds one anew that lacks any. At the end it
+ * drops the indexes that were built for the old Schema.
  *
  * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses three times as long as the
  * step took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
  * what is done.
  *
- * **Stop processes with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
- * the migration is gone, reading that value fails with `Undecodable`, and a process that starts then can't open the
- * collection (`SchemaMismatch`). Put the migration back and call `migrate` again.
+ * **It fences off old processes.** Once it has converted the values that it found, every write under a Schema that needs a
+ * migration fails with `SchemaMismatch`, also in processes that start later. So stop these processes first. A process
+ * whose values need no migration goes on.
  *
  * Errors, after which you keep the migrations and call it again:
- * - `SchemaMismatch`: a migration is missing or does not match, or an index needs a new `version`. No value was written.
+ * - `SchemaMismatch`: a migration is missing or does not match, and no value was written. Or an index's `of` gives other
+ *   keys each time.
  * - `Undecodable`: some values can't be converted. The error names them. It tries the others, up to 100 failures.
  * - `Unavailable`: old values keep appearing, or the store can't be reached.
  * - `InvalidInput`: it was called inside a transaction.
  *
  * - Conflicts: writers of the values of a step. The step gives way to them.
- * - Cost: reads the collection twice, and writes each old value once.
+ * - Cost: reads the collection twice, and once more for each index. Writes each old value once.
  *
  * @example
  * ```ts run
@@ -124,7 +129,9 @@ export const migrate = <C extends Named, E = never, R = never>(
     const indexes = Description.of(collection)?.indexUpkeep
     if (indexes !== undefined) yield* indexes.complete
     const done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
-    if (indexes !== undefined) yield* indexes.dropMigrated
+    if (indexes === undefined) return done
+    yield* indexes.mend({ ...options, maxEntries: Infinity, pace: thenPause })
+    yield* indexes.dropMigrated
     return done
   })
 
@@ -207,12 +214,20 @@ export interface Mismatch {
   readonly message: string
 }
 
-const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
+export interface CheckOptions<E, R> extends ProofOptions<E, R> {
+  /** The comparison of an index with its map ends after about so many entries. Default: all, and 2,000 in `layerCheck`. */
+  readonly maxIndexEntries?: number | undefined
+}
+
+/** The default of `maxIndexEntries` in `layerCheck`, which delays each start of a process. */
+const indexEntriesAtStart = 2_000
+
+const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, proof: Proof<E, R>) {
   const { name, registration } = yield* baseOf(collection)
   const { mismatches, unusedMigrations, warnings } = yield* registration.inspect()
   // A map that can't be opened can't look at its indexes.
   const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
-  const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems
+  const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems(proof)
   return [
     ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
     ...[...warnings, ...unusedMigrations].map((message): Mismatch => ({
@@ -232,12 +247,15 @@ const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
  * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the
  * application can read all that is stored. Use it in CI, against the store of production or a copy of it.
  *
+ * It compares each index with all entries of its map, and so notices an `of` or a migration that has changed without a new
+ * `version`. For a large map, keep the last `cursor` of `onIndexProgress`. After an interruption, pass it in `resumeAt`.
+ *
  * It only reads, so the right to read these collections is enough.
  *
  * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses. A mismatch is no error.
  * - Conflicts: none for others, because it only reads.
- * - Cost: one read for each collection, and a few for each index. If you have deleted a migration without `migrate`, it
- *   also reads the collection up to its first old value.
+ * - Cost: one read for each collection, and the whole map for each index. If you have deleted a migration without
+ *   `migrate`, it also reads the collection up to its first old value.
  *
  * @example
  * ```ts run
@@ -257,13 +275,18 @@ const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
  * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
  * ```
  */
-export const check = <const C extends ReadonlyArray<Named>>(
-  collections: C
-): Effect.Effect<ReadonlyArray<Mismatch>, StoreError, Description.ServicesOf<C[number]>> =>
-  Effect.map(
-    Effect.andThen(outsideTransactions("check"), Effect.forEach(collections, mismatchesOf, { concurrency: 8 })),
-    (found) => found.flat()
-  )
+export const check = <const C extends ReadonlyArray<Named>, E = never, R = never>(
+  collections: C,
+  options?: CheckOptions<E, R>
+): Effect.Effect<ReadonlyArray<Mismatch>, StoreError | E, Description.ServicesOf<C[number]> | R> =>
+  Effect.gen(function* () {
+    const { maxIndexEntries: maxEntries = Infinity } = options ?? {}
+    yield* outsideTransactions("check")
+    if (!(maxEntries >= 0))
+      return yield* invalid(`maxIndexEntries must be 0 or more, not ${maxEntries}. Nothing was done`)
+    const proof: Proof<E, R> = { ...options, maxEntries, pace: (step) => Effect.tap(step, Effect.yieldNow) }
+    return (yield* Effect.forEach(collections, (each) => mismatchesOf(each, proof), { concurrency: 8 })).flat()
+  })
 
 /**
  * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
@@ -273,14 +296,18 @@ export const check = <const C extends ReadonlyArray<Named>>(
  * const Data = Migrations.layerCheck([users, orders]).pipe(Layer.provideMerge(Store.layer(backend)))
  * ```
  *
- * - Cost: as `check`.
+ * - Cost: as `check`, but it compares only the first 2,000 entries with each index (`maxIndexEntries`).
  */
-export const layerCheck = <const C extends ReadonlyArray<Named>>(
-  collections: C
-): Layer.Layer<never, StoreError, Description.ServicesOf<C[number]>> =>
+export const layerCheck = <const C extends ReadonlyArray<Named>, E = never, R = never>(
+  collections: C,
+  options?: CheckOptions<E, R>
+): Layer.Layer<never, StoreError | E, Description.ServicesOf<C[number]> | R> =>
   Layer.effectDiscard(
     Effect.gen(function* () {
-      const found = yield* check(collections)
+      const found = yield* check(collections, {
+        ...options,
+        maxIndexEntries: options?.maxIndexEntries ?? indexEntriesAtStart
+      })
       for (const { message, severity } of found) if (severity === "warning") yield* Effect.logWarning(message)
       const errors = found.filter(({ severity }) => severity === "error")
       if (errors.length === 0) return

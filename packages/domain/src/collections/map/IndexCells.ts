@@ -16,6 +16,7 @@ import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.t
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { hasSameContent } from "../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
@@ -88,6 +89,7 @@ export class IndexCells<K, V> {
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
   readonly #indexKeys: IndexKeys
+  readonly #computed = new WeakMap<TxView, Map<Key, { value: Value; found: Result.Result<EntryCells, StoreError> }>>()
 
   constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: IndexOptions<any, K, V>) {
     this.id = generation.id
@@ -129,6 +131,23 @@ export class IndexCells<K, V> {
       if (isNew) throw error
       return Result.fail(cannotIndex(cellKey, `\`of\` throws, or returns an invalid key: ${String(error)}`))
     }
+  }
+
+  /**
+   * Like `cellsOf`, for a caller that goes on to read these cells. Its operation runs again after that fetch. If `of` then
+   * gave other keys, as with a clock in it, the operation would fetch for ever. So an attempt computes them once.
+   */
+  cellsToRead(tx: TxView, cellKey: Key, value: Value | undefined): Result.Result<EntryCells, StoreError> {
+    if (value === undefined) return Result.succeed(noCells)
+    if (!this.#computed.has(tx)) this.#computed.set(tx, new Map())
+    const computed = this.#computed.get(tx)!
+    const known = computed.get(cellKey)
+    const isSame = (other: Value) =>
+      schemaNumberOf(other.bytes) === schemaNumberOf(value.bytes) && hasSameContent(other, value)
+    if (known !== undefined && isSame(known.value)) return known.found
+    const found = this.cellsOf(tx, cellKey, value)
+    computed.set(cellKey, { value, found })
+    return found
   }
 
   /** Returns the arguments of `of` for an entry. */
@@ -259,7 +278,7 @@ export class IndexCells<K, V> {
   compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
     const expected = entrySuffixes.flatMap((entrySuffix) => {
       const cellKey = this.base.items + entrySuffix
-      const cells = Result.getOrElse(this.cellsOf(tx, cellKey, tx.get(cellKey)), () => noCells)
+      const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, tx.get(cellKey)), () => noCells)
       return [...cells].slice(-maxComparedCells).map((cell) => ({ entrySuffix, key: cell + entrySuffix }))
     })
     tx.prefetch(
@@ -269,12 +288,22 @@ export class IndexCells<K, V> {
     const missing = expected.find(
       ({ entrySuffix, key }) => tx.get(key) === undefined && tx.get(this.changedEntries + entrySuffix) === undefined
     )
-    if (missing === undefined) return undefined
+    return missing && this.differsAt(missing.entrySuffix)
+  }
+
+  /** Returns the error for an entry whose stored index keys are not those of this process. */
+  differsAt(entrySuffix: Key): StoreError {
     const next = (this.#options.version ?? 1) + 1
     return schemaMismatch(
-      `The ${this.label} has other keys for entry ${formatEntry(missing.entrySuffix)} than this process computes, so its \`of\` or a migration has changed. Nothing was read or written. Give the index \`version: ${next}\`, and it is built anew`,
+      `The ${this.label} has other keys for entry ${formatEntry(entrySuffix)} than this process computes, so its \`of\` or a migration has changed. Nothing was read or written. ` +
+        `Give the index \`version: ${next}\`, and it is built anew. If no process with the other code runs, Migrations.migrate mends it, too`,
       { collection: this.base.name }
     )
+  }
+
+  /** Whether this process can decode an entry. If it then finds no index keys for the entry, `of` is the reason. */
+  canDecode(tx: TxView, cellKey: Key, value: Value): boolean {
+    return Result.isSuccess(this.#decodeEntry(tx, cellKey, value))
   }
 
   /**

@@ -12,6 +12,7 @@ import {
   generationsKey,
   generationsOf
 } from "../../core/commits/Generations.ts"
+import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
@@ -28,6 +29,22 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly value: Shape.Shape
   /** The Schemas that migrations convert from, also those that have left the application. */
   readonly migrations: ReadonlyArray<Shape.Shape>
+  /** Set if `migrate` has built this generation because another one lacked cells. */
+  readonly mends?: Mending | undefined
+}
+
+/** An entry for which two versions of `of` give different keys. `hash` is that of its index keys at `version`. */
+export interface Witness {
+  readonly entrySuffix: Key
+  readonly version: Version
+  readonly hash: number
+}
+
+export interface Mending {
+  /** The generation that is replaced. */
+  readonly id: number
+  /** A process with the other `of` has the same definition. It learns from these entries that it must not use the cells. */
+  readonly witnesses: ReadonlyArray<Witness>
 }
 
 export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: prefixEnd(prefix) })
@@ -51,7 +68,7 @@ const fits = (stored: Definition, own: Definition): boolean =>
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
 
 /** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
-export type DeclaredDefinition = Omit<Definition, "value" | "migrations">
+export type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "mends">
 
 const none: ReadonlyArray<Generation> = []
 
@@ -130,9 +147,14 @@ export class IndexRecords {
     })
   }
 
+  /** Returns the generation that is to replace the one with this id, if an earlier `migrate` has added it. */
+  replacementOf(tx: TxView, id: number): Generation | undefined {
+    return this.list(tx).find((each) => each.state !== "dropping" && this.definitionOf(tx, each.id)?.mends?.id === id)
+  }
+
   /** Adds a generation. From this commit on, each writer updates the generation or leaves notes in it. */
-  add(tx: TxView, declared: DeclaredDefinition): Generation {
-    const own = this.#complete(tx, declared)
+  add(tx: TxView, declared: DeclaredDefinition, mends?: Mending): Generation {
+    const own = { ...this.#complete(tx, declared), mends }
     const list = this.list(tx)
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.

@@ -228,7 +228,9 @@ export class MapIndexes<K, V> {
         const generation = this.records.find(tx, definition)
         if (generation === undefined) return undefined
         const index = new IndexCells(this.base, this.key, generation, options)
-        if (generation.state === "ready") index.mismatch = Entries.compareSample(index, tx, limit())
+        if (generation.state !== "ready") return index
+        const witnesses = this.records.definitionOf(tx, generation.id)!.mends?.witnesses.slice(0, limit()) ?? []
+        index.mismatch = Entries.compareWitnesses(index, tx, witnesses) ?? Entries.compareSample(index, tx, limit())
         return index
       })
     return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(() => 0))
@@ -281,7 +283,7 @@ export class MapIndexes<K, V> {
    * progress is in the store. So several processes may build at once, and another process can finish the build of one
    * that has died.
    */
-  #build(index: IndexCells<K, V>): Effect.Effect<void, StoreError, any> {
+  build(index: IndexCells<K, V>): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const step = this.#buildStep(index)
       let reported = 0
@@ -314,7 +316,7 @@ export class MapIndexes<K, V> {
       })
       const build = Effect.gen({ self: this }, function* () {
         const index = (yield* inUse) ?? (yield* this.#choose(declared, indexes))
-        if (index.mismatch === undefined) yield* this.#build(index)
+        if (index.mismatch === undefined) yield* this.build(index)
       })
       yield* builder.withPermit(build)
     }

@@ -15,11 +15,12 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { isExpiredNow, outdatedIndex, presenceMarker } from "../base/Collection.ts"
 import { type EntryCells, formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
-import { jsonOf, jsonValue, rangeWithin } from "./IndexRecords.ts"
+import { jsonOf, jsonValue, rangeWithin, type Witness } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
 
@@ -83,7 +84,7 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): ReadEntry => {
   return {
     entrySuffix,
     isLive: value !== undefined && !isExpiredNow(tx, value),
-    found: index.cellsOf(tx, cellKey, value)
+    found: index.cellsToRead(tx, cellKey, value)
   }
 }
 
@@ -275,6 +276,65 @@ export const flawsOfChanged = (index: Index, tx: TxView, limit: number): Readonl
   const entries = readEntries(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit), Infinity)
   const failed = entries.filter(({ found }) => Result.isFailure(found))
   return [...flawsOf(index, tx, failed).values()]
+}
+
+/**
+ * Compares up to `limit` entries after a suffix with all their index cells. Returns how many it has compared, those that
+ * break the invariant, the last one, and whether there may be more.
+ */
+export const compareStep = (index: Index, tx: TxView, after: Key | undefined, limit: number) => {
+  const entrySuffixes = suffixesIn(tx, index.base.items, after, limit)
+  const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
+  const cellsOf = ({ entrySuffix, found }: ReadEntry) =>
+    Result.isSuccess(found) ? [...found.success].map((cell) => cell + entrySuffix) : []
+  const live = entries.filter(({ isLive }) => isLive).map((entry) => ({ ...entry, keys: cellsOf(entry) }))
+  tx.prefetch(
+    live.flatMap(({ keys }) => keys),
+    []
+  )
+  const lacksCells = ({ entrySuffix, found, keys }: (typeof live)[number]) => {
+    const cellKey = index.base.items + entrySuffix
+    // If this process can't decode the entry, it trusts the process that could.
+    if (Result.isFailure(found)) return index.canDecode(tx, cellKey, tx.get(cellKey)!)
+    return keys.some((key) => tx.get(key) === undefined)
+  }
+  const suspects = live.filter(lacksCells).map(({ entrySuffix }) => entrySuffix)
+  tx.prefetch(
+    suspects.map((entrySuffix) => index.changedEntries + entrySuffix),
+    []
+  )
+  return {
+    count: entries.length,
+    missing: suspects.filter((entrySuffix) => tx.get(index.changedEntries + entrySuffix) === undefined),
+    last: entries.at(-1)?.entrySuffix,
+    hasMore: entrySuffixes.length === limit || entries.length < entrySuffixes.length
+  }
+}
+
+/** Returns a stored entry as a witness of this process's `of`. */
+export const witnessOf = (index: Index, tx: TxView, entrySuffix: Key): Witness => {
+  const { found } = readEntry(index, tx, entrySuffix)
+  // The prefix of the cells is left out, because it differs between generations.
+  const keys = Result.isSuccess(found) ? [...found.success].map((cell) => cell.slice(index.cells.length)).sort() : null
+  return { entrySuffix, version: tx.versionOf(index.base.items + entrySuffix), hash: murmur3(JSON.stringify(keys)) }
+}
+
+/** Compares this process's `of` with the witnesses of a generation, as far as their entries are unchanged. */
+export const compareWitnesses = (
+  index: Index,
+  tx: TxView,
+  witnesses: ReadonlyArray<Witness>
+): StoreError | undefined => {
+  tx.prefetch(
+    witnesses.map(({ entrySuffix }) => index.base.items + entrySuffix),
+    []
+  )
+  const other = witnesses.find(({ entrySuffix, hash, version }) => {
+    const cellKey = index.base.items + entrySuffix
+    if (tx.versionOf(cellKey) !== version || !index.canDecode(tx, cellKey, tx.get(cellKey)!)) return false
+    return witnessOf(index, tx, entrySuffix).hash !== hash
+  })
+  return other && index.differsAt(other.entrySuffix)
 }
 
 /** Compares the first and the last `limit` entries of a complete index with what this process's `of` returns. */

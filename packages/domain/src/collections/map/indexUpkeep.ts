@@ -1,13 +1,15 @@
-/** Lists, checks, completes and drops the stored indexes of a map. */
+/** Lists, checks, completes, mends and drops the stored indexes of a map. */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { mismatchOf } from "../../schema/Comparison.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
-import type { MapIndexes } from "./MapIndexes.ts"
+import { findMissing, type Proof, replace } from "./indexProof.ts"
+import type { Declared, MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
@@ -16,12 +18,15 @@ const maxDroppedCells = 1_024
 /** Most flaws of one index that a check lists. */
 const maxListedFlaws = 10
 
+/** How often `mend` builds an index anew before it concludes that `of` gives other keys each time. */
+const maxReplacements = 2
+
 /** What is wrong with an index that a process declares. */
 export interface IndexProblem {
   readonly index: string
   /**
    * - `unbuilt`: the first use builds it, if the user may write.
-   * - `changed`: its `of` has changed without a new `version`, so it can't be read.
+   * - `changed`: its `of` has changed without a new `version`, so it lacks entries.
    * - `flawed`: entries share a unique key, or can't be indexed.
    */
   readonly kind: "unbuilt" | "changed" | "flawed"
@@ -60,10 +65,11 @@ export class IndexUpkeep {
 
   /**
    * Drops the indexes that were built by processes without this process's migrations. After `migrate`, such processes
-   * can't read any value, so their indexes are of no use.
+   * can't read any value, so their indexes are of no use. Also removes what is left of the indexes that `mend` has replaced.
    */
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
-    return this.#drop((tx, id) => this.#indexes.records.isBeforeMigration(tx, id))
+    const { records } = this.#indexes
+    return this.#drop((tx, id) => records.stateOf(tx, id) === "dropping" || records.isBeforeMigration(tx, id))
   }
 
   #drop(isSelected: (tx: TxView, id: number) => boolean): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
@@ -110,7 +116,7 @@ export class IndexUpkeep {
   }
 
   /** Compares the declared indexes with the store. Only reads. */
-  get problems(): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError, any> {
+  problems<E, R>(proof: Proof<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {
       const problems: Array<IndexProblem> = []
@@ -128,8 +134,11 @@ export class IndexUpkeep {
             `The index ${JSON.stringify(name)} of map ${JSON.stringify(indexes.base.name)} is new or has changed. Its first use must index ${size} entries. Migrations.migrate does that ahead of it`
           )
         }
-        if (index?.mismatch !== undefined) add("changed", index.mismatch.reason.message)
-        else if (index !== undefined) for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
+        if (index === undefined) continue
+        const [missing] = index.mismatch === undefined ? yield* findMissing(indexes, index, proof) : []
+        const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
+        if (mismatch !== undefined) add("changed", mismatch.reason.message)
+        else for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
       }
       return problems
     }).pipe(outsideTransactions)
@@ -137,14 +146,38 @@ export class IndexUpkeep {
 
   /** Builds the declared indexes, and indexes what other processes have changed. */
   get complete(): Effect.Effect<void, StoreError, any> {
+    return outsideTransactions(this.#indexes.complete)
+  }
+
+  /** Proves the declared indexes, and builds those anew that lack entries. Removes the records of mended flaws. */
+  mend<E, R>(proof: Proof<E, R>): Effect.Effect<void, StoreError | E, any> {
+    const mendAll = Effect.forEach(this.#indexes.declared, (declared) => this.#mend(declared, proof), { discard: true })
+    return outsideTransactions(mendAll)
+  }
+
+  #mend<E, R>(declared: Declared<any, any>, proof: Proof<E, R>): Effect.Effect<void, StoreError | E, any> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {
-      yield* indexes.complete
-      for (const { definition } of indexes.declared) {
-        const index = (yield* indexes.operation((tx) => indexes.usedIn(tx, definition.name)))!
-        if (index.mismatch !== undefined) return yield* index.mismatch
-        yield* this.#flaws(index, true)
+      // A new generation is proved, too. An interrupted call with other code may have built a part of it.
+      for (let replaced = 0; ; replaced++) {
+        yield* indexes.complete
+        const index = (yield* indexes.operation((tx) => indexes.usedIn(tx, declared.definition.name)))!
+        // If the index is known to differ, a cursor may lie behind the entries that show it.
+        const whole = index.mismatch === undefined ? proof : { ...proof, resumeAt: [] }
+        const missing = yield* findMissing(indexes, index, whole)
+        const mismatch = missing.length === 0 ? index.mismatch : index.differsAt(missing[0]!)
+        if (mismatch === undefined) return yield* Effect.asVoid(this.#flaws(index, true))
+        if (replaced === maxReplacements) return yield* neverAgrees(index)
+        yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is built anew`)
+        yield* replace(indexes, declared, index, missing)
       }
-    }).pipe(outsideTransactions)
+    })
   }
 }
+
+const neverAgrees = ({ base, label }: IndexCells<any, any>): StoreError =>
+  mismatchOf(
+    base.name,
+    `The ${label} was built anew, and lacks entries again. Reads of it may miss them. ` +
+      "Its `of` must always return the same keys for an entry. Correct it, or stop the processes that have another one, and run Migrations.migrate again"
+  )
