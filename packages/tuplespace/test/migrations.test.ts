@@ -33,14 +33,12 @@ it.live("tuples are found by their new fields, in their old order, once they are
     assert.equal((yield* Migrations.check([second]))[0]?.severity, "error")
     assert.equal((yield* Migrations.migrate(second)).rewritten, 3)
     assert.deepEqual(yield* third.takeDeadLetters, [["MAIL", "#1"]])
-    yield* first.out(["mail", 4])
-    assert.include((yield* Effect.flip(second.count([any, any]))).message, "old process")
+    assert.include((yield* Effect.flip(first.out(["mail", 4]))).message, "must not write")
     assert.deepEqual(yield* second.takeAll(["MAIL", any]), [
       ["MAIL", "#2"],
       ["MAIL", "#3"]
     ])
-    assert.equal((yield* Migrations.migrate(second)).rewritten, 1)
-    assert.deepEqual(yield* third.takeIfPresent(["MAIL", any]), Option.some(["MAIL", "#4"] as const))
+    assert.deepEqual(yield* third.takeIfPresent(["MAIL", any]), Option.none())
   }).pipe(Effect.provide(Store.layerMemory))
 )
 

@@ -66,6 +66,8 @@ export class CollectionValues<A> {
    */
   registerSchema(tx: TxView): number {
     const schemas = this.#registration.schemasIn(tx.store)
+    // An operation of another collection may write this one, as when it moves a value.
+    tx.addWriteFence(schemas.fence)
     return schemas.number ?? this.#registration.register(tx, schemas)
   }
 

@@ -19,7 +19,7 @@ import type { Shape } from "../core/values/Shape.ts"
 import { describe, differences } from "../core/values/ShapeDifference.ts"
 import type { PreparedMigration } from "./Migration.ts"
 import { newerReader, type ValueReader } from "./newerValues.ts"
-import type { Description, SchemaRecord, StoredSchemas } from "./SchemaRecords.ts"
+import type { Description, FencedSchema, SchemaRecord, StoredSchemas } from "./SchemaRecords.ts"
 
 /** How an application reads the values of a schema that its own codec can't read as they are. */
 export type Reading =
@@ -115,10 +115,69 @@ export class Comparison {
 
   /** The migrations that the store has recorded. */
   get #recordedSteps(): ReadonlyArray<Lineage.Step> {
-    return this.stored.history.migrations.map(({ from, to }) => {
-      const shape = descriptionOf(this.stored.records.find(({ number }) => number === to)!).value!
-      return { from, to: { shape, number: to } }
+    const { migrations, readThrough } = this.stored.history
+    return [
+      ...migrations.map(({ from, to }) => ({ from, to: this.#numbered(to) })),
+      // Until such a Schema has a number, it lies after those that were registered then, and before all later ones.
+      ...readThrough.map(({ after, from, to }) => ({ from, to: this.#withNumber(to, after + 0.5) }))
+    ]
+  }
+
+  #numbered(number: number): Lineage.Numbered {
+    return { shape: descriptionOf(this.stored.records.find((each) => each.number === number)!).value!, number }
+  }
+
+  /** Returns a shape with the number of its schema, or with `otherwise` if the store has none. */
+  #withNumber(shape: Shape, otherwise = Number.POSITIVE_INFINITY): Lineage.Numbered {
+    const record = this.#records.find((each) => {
+      const { value } = descriptionOf(each)
+      return value !== undefined && Lineage.isSame(value, shape)
     })
+    return { shape, number: record?.number ?? otherwise }
+  }
+
+  get #linesOfStore(): ReadonlyArray<Lineage.Line> {
+    return (this.#recordedLines ??= Lineage.linesOf(this.#recordedSteps))
+  }
+
+  /** Whether the store knows of a migration from this shape to the application's Schema. */
+  #isRecorded({ shape }: PreparedMigration): boolean {
+    const own = this.#declared.description.value!
+    return this.#recordedSteps.some(({ from, to }) => Lineage.isSame(from, shape) && Lineage.isSame(to.shape, own))
+  }
+
+  /**
+   * Returns the `from` of the migrations that the store does not know yet, if one of them converts stored values.
+   * `isInvisible` says that such values also fit the application's Schema. Only the record would then tell a later release
+   * that they need a migration.
+   */
+  unrecorded(verdicts: ReadonlyArray<Verdict>): {
+    readonly shapes: ReadonlyArray<Shape>
+    readonly isInvisible: boolean
+  } {
+    const { dropped, retired } = this.stored.history
+    const unknown = this.#forward.filter((each) => !this.#isRecorded(each))
+    const converted = verdicts
+      .filter(({ reading }) => reading?.how === "migrate" && unknown.includes(reading.migrations[0]!))
+      .filter(({ number }) => !dropped.includes(number) && !retired.includes(number))
+    const own = this.#declared.description.value!
+    return {
+      shapes: converted.length === 0 ? [] : unknown.map(({ shape }) => shape),
+      isInvisible: converted.some(({ number }) => Lineage.fits(this.#numbered(number).shape, own))
+    }
+  }
+
+  /**
+   * Returns the record of a `migrate` that has fenced off the application's Schema. A Schema that has never written has no
+   * number. It is fenced off if it lies before a finished migration.
+   */
+  get fence(): FencedSchema | undefined {
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    return this.stored.history.fenced.find(({ isLifted, number, to }) =>
+      this.isRegistered
+        ? number === own.number
+        : isLifted !== true && own.shape !== undefined && Lineage.isBefore(own, this.#numbered(to), this.#linesOfStore)
+    )
   }
 
   /**
@@ -141,8 +200,7 @@ export class Comparison {
 
   /** Returns the line that the recorded migrations from a shape draw, if there are any. */
   #recordedLine(shape: Shape): Lineage.Line | undefined {
-    this.#recordedLines ??= Lineage.linesOf(this.#recordedSteps)
-    return this.#recordedLines.find(({ from }) => Lineage.isSame(from, shape))
+    return this.#linesOfStore.find(({ from }) => Lineage.isSame(from, shape))
   }
 
   /**
@@ -156,11 +214,7 @@ export class Comparison {
 
   #whyNotMatching(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
     if (isBack === true && this.#fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
-    const record = this.#records.find((each) => {
-      const { value } = descriptionOf(each)
-      return value !== undefined && Lineage.isSame(value, shape)
-    })
-    return Lineage.whyNotMatching(stored, { shape, number: record?.number ?? Number.POSITIVE_INFINITY }, this.#lines)
+    return Lineage.whyNotMatching(stored, this.#withNumber(shape), this.#lines)
   }
 
   /**
@@ -192,6 +246,29 @@ export class Comparison {
   }
 
   verdictOn(record: SchemaRecord): Verdict {
+    const verdict = this.#compareWith(record)
+    if (verdict.reading !== undefined || !this.#isBeforeOwnMigration(record)) return verdict
+    const message =
+      `${this.#label} has values of schema number ${record.number} that still need an earlier migration. This process's Schema has their shape again, so it would take them for its own. ` +
+      "Nothing was read or written. Run Migrations.migrate with the release that has that migration. If this release is a rollback, make its migration with Migrations.migrationBack"
+    return { ...verdict, mismatch: mismatchOf(this.#declared.name, message), dependsOnValues: true }
+  }
+
+  /**
+   * Whether the values of a schema lie before the `from` of one of the application's new migrations. That happens if a
+   * later migration leads back to an earlier shape. Once the store knows that migration, no old value was left, and values
+   * of that shape are new ones.
+   */
+  #isBeforeOwnMigration(record: SchemaRecord): boolean {
+    if (!this.#records.includes(record) || this.stored.history.retired.includes(record.number)) return false
+    return this.#forward.some(
+      (each) =>
+        !this.#isRecorded(each) &&
+        Lineage.isBefore(this.#numbered(record.number), this.#withNumber(each.shape), this.#linesOfStore)
+    )
+  }
+
+  #compareWith(record: SchemaRecord): Verdict {
     const { number } = record
     if (record === this.own) return { number, reading: undefined }
     if (!this.#records.includes(record)) return { number, reading: this.#readingOfDropped(record) }
@@ -218,8 +295,8 @@ export class Comparison {
   }
 
   /**
-   * Returns how to read the values of a dropped schema. Such values exist if a process still had the collection open,
-   * and wrote after the drop. They are read if they fit or have a migration, and refused otherwise.
+   * Returns how to read the values of a dropped schema. Such values exist only if an interrupted take has put
+   * them back after the drop. They are read if they fit or have a migration, and refused otherwise.
    */
   #readingOfDropped(record: SchemaRecord): Reading | undefined {
     const { key, kind, value } = descriptionOf(record)
@@ -370,8 +447,8 @@ const droppedReading: Reading = {
   isNewer: false,
   error: (key) =>
     undecodable(
-      `The value of ${format(key)} belongs to a dropped collection of the same name, which a process still had open. ` +
-        "It is unchanged. Stop that process, then overwrite or remove the value, or add a migration from its Schema",
+      `The value of ${format(key)} belongs to a dropped collection of the same name. ` +
+        "It is unchanged. Overwrite or remove the value, or add a migration from its Schema",
       { key: format(key) }
     )
 }

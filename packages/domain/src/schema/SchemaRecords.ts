@@ -39,15 +39,41 @@ export interface History {
    * the number of the schema that it converts to.
    */
   readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
+  /**
+   * The migrations through which processes have read before they wrote. Their own schemas had no numbers yet. `after` is
+   * the highest number at the time.
+   */
+  readonly readThrough: ReadonlyArray<{ readonly from: Shape; readonly to: Shape; readonly after: number }>
+  /** The schemas under which `migrate` has forbidden to write. */
+  readonly fenced: ReadonlyArray<FencedSchema>
   /** The numbers of the schemas whose values `migrate` has all rewritten. */
   readonly retired: ReadonlyArray<number>
   /** Schemas from before the collection was dropped. */
   readonly dropped: ReadonlyArray<number>
   /** Whether a drop has begun and not ended. */
   readonly isDropping: boolean
+  /** The generation that the last drop has begun (`generation.ts`), or 0. */
+  readonly droppedIn: number
 }
 
-export const noHistory: History = { migrations: [], retired: [], dropped: [], isDropping: false }
+/** A schema whose values `migrate` has converted to the schema `to`, and the generation that began then. */
+export interface FencedSchema {
+  readonly number: number
+  readonly to: number
+  readonly generation: number
+  /** Set when the schema has come into use again. */
+  readonly isLifted?: true
+}
+
+export const noHistory: History = {
+  migrations: [],
+  readThrough: [],
+  fenced: [],
+  retired: [],
+  dropped: [],
+  isDropping: false,
+  droppedIn: 0
+}
 
 /** All schemas of a collection by their numbers, also those that were dropped. */
 export interface StoredSchemas {
@@ -107,7 +133,9 @@ const withHistory = (records: ReadonlyArray<SchemaRecord>, cell: Item | undefine
     records,
     get history() {
       return (history ??=
-        cell === undefined ? noHistory : parse(cell.value, cell.key, (text) => JSON.parse(text) as History))
+        cell === undefined
+          ? noHistory
+          : parse(cell.value, cell.key, (text): History => ({ ...noHistory, ...(JSON.parse(text) as History) })))
     }
   }
 }
@@ -116,9 +144,9 @@ const withHistory = (records: ReadonlyArray<SchemaRecord>, cell: Item | undefine
 export const readStored = (tx: TxView, name: string): StoredSchemas =>
   storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
 
-/** Fetches what `readStored` reads, together with another key. */
-export const prefetchStored = (tx: TxView, name: string, other: Key): void =>
-  tx.prefetch([SystemKeys.restoreMarker, other], [keysBelow(schemasPrefix + encodePart(name))])
+/** Fetches what `readStored` reads, together with other keys. */
+export const prefetchStored = (tx: TxView, name: string, others: ReadonlyArray<Key>): void =>
+  tx.prefetch([SystemKeys.restoreMarker, ...others], [keysBelow(schemasPrefix + encodePart(name))])
 
 /** Like `readStored`, for cells that were read already. */
 export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>

@@ -3,13 +3,14 @@
  * collection's other Schemas.
  *
  * Before its first operation on a store, a collection compares its Schema with the stored schemas (`Comparison.ts`).
- * That only reads. The schema and its migrations are registered by the first write, in that write's transaction. So if
- * a release is rolled back before it has written, it leaves no schema that could confuse the older release. Later
- * writes read no schema.
+ * The schema is registered by the first write, in that write's transaction. So if a release is rolled back before it has
+ * written, it leaves no schema that could confuse the older release. Later writes read no schema. Only the migrations
+ * that convert stored values are recorded at once, because a later release must not read these values without them.
  */
 import * as Effect from "effect/Effect"
 import { corrupt, limitExceeded, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import type { Cell } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format } from "../core/keys/KeyDecode.ts"
@@ -19,12 +20,14 @@ import { describe } from "../core/values/ShapeDifference.ts"
 import type { Value } from "../core/values/Value.ts"
 import { maxSchemaNumber, schemaNumberOf } from "../core/values/ValueCodec.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import type { WriteFence } from "../transaction/engine/writeFences.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { Opening } from "../transaction/run/OperationSpec.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { hasValueOf } from "./valueCells.ts"
 import { Codec } from "./Codec.ts"
 import { Comparison, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
+import { generationKey, isFenced, isSuccessor, lifted, usedSince, wasDropped, wasMigrated } from "./generation.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
 import type { ValueReader } from "./newerValues.ts"
 import * as Records from "./SchemaRecords.ts"
@@ -44,6 +47,9 @@ export interface KnownSchemas {
   registered?: { readonly tx: TxView; readonly key: Key; readonly value: Value; readonly number: number } | undefined
   /** How to read the values of each schema number. `undefined`: with the collection's own codec, as they are. */
   readonly readings: Map<number, Reading | undefined>
+  /** The generation since which this process uses the collection (`generation.ts`). */
+  readonly since: number
+  readonly fence: WriteFence
 }
 
 export interface RegistrationOptions {
@@ -69,6 +75,21 @@ export interface Findings {
   readonly warnings: ReadonlyArray<string>
   /** Reports of the migrations that match no stored schema. Those that are serious are in `mismatches` instead. */
   readonly unusedMigrations: ReadonlyArray<string>
+  /** The migrations that the store must record before the application reads. */
+  readonly unrecorded: ReturnType<Comparison["unrecorded"]>
+}
+
+/** Who opens a collection: the application, `migrate` at its start, or `migrate` again in a new generation. */
+type Purpose = "use" | "migrate" | "go on migrating"
+
+/** What an opening has read in one transaction. */
+interface Opened {
+  readonly store: object
+  readonly comparison: Comparison
+  readonly verdicts: ReadonlyArray<Verdict>
+  readonly generation: number
+  /** The cell of the generation. */
+  readonly cell: Cell | undefined
 }
 
 /** The schemas of one collection. Reads them once per store. */
@@ -108,26 +129,49 @@ export class Registration {
       const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
       return isWithoutEffect ? [] : [{ ...migration, shape: codec.shape, codec }]
     })
-    this.open = this.#open(false)
+    this.open = this.#open("use")
   }
 
-  #open(isToMigrate: boolean): Effect.Effect<void, StoreError, any> {
-    return Effect.flatMap(this.inspect(isToMigrate), ({ mismatches: [first], schemas, store, unusedMigrations }) => {
-      if (first !== undefined) return Effect.fail(first)
+  #open(purpose: Purpose): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { mismatches, schemas, store, unrecorded, unusedMigrations } = yield* this.inspect(purpose)
+      if (mismatches.length > 0) return yield* mismatches[0]!
+      if (unrecorded.shapes.length > 0) yield* this.#recordMigrations(unrecorded.isInvisible)
       this.#schemasByStore.set(store, schemas)
       // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
       // result from its cache.
       this.#lastStore = undefined
-      return Effect.forEach(unusedMigrations, (report) => Effect.logWarning(report), { discard: true })
+      for (const report of unusedMigrations) yield* Effect.logWarning(report)
     })
   }
+
+  /**
+   * Records the migrations through which this process reads. If that fails, as for a user who may only read, the process
+   * goes on unless the record `isNeeded`: without the migration, a later release would not notice any difference.
+   */
+  #recordMigrations(isNeeded: boolean): Effect.Effect<void, StoreError, any> {
+    const record = Operation.make(this.#options.store, `${this.name}.open`, (tx) => {
+      const comparison = this.#compare(tx)
+      const { history, records } = comparison.stored
+      const { shapes } = comparison.unrecorded(records.map((each) => this.#verdictOn(comparison, each)))
+      if (shapes.length === 0 || history.isDropping) return
+      const added = shapes.map((from) => ({ from, to: this.description.value!, after: records.at(-1)!.number }))
+      Records.writeHistory(tx, this.name, { ...history, readThrough: [...history.readThrough, ...added] })
+    })
+    return Effect.catch(record, (error) => {
+      if (!isNeeded) return Effect.void
+      return Effect.fail(error.reason._tag === "Denied" ? cannotRecord(this.name) : error)
+    })
+  }
+
+  readonly fenceIn = (store: object): WriteFence => this.schemasIn(store).fence
 
   /**
    * Makes the opening for `migrate`. It reads the stored schemas again, and accepts old values even if
    * `mustMigrateFirst` is set.
    */
   openingToMigrate(): Opening<any> {
-    return { name: this.name, open: this.#open(true), openedIn: undefined }
+    return { name: this.name, open: this.#open("migrate"), fenceIn: this.fenceIn, openedIn: undefined }
   }
 
   /**
@@ -166,24 +210,29 @@ export class Registration {
   // Opening ----------------------------------------------------------------------------------------------------------
 
   /** Compares the application's schema with the stored ones. Only reads. */
-  inspect(isToMigrate = false): Effect.Effect<Findings, StoreError, any> {
+  inspect(purpose: Purpose = "use"): Effect.Effect<Findings, StoreError, any> {
     const { mustMigrateFirst = false, store } = this.#options
-    const compared = Operation.make(store, `${this.name}.open`, (tx) => {
-      if (this.usuallyAbsent !== undefined) {
-        Records.prefetchStored(tx, this.name, this.usuallyAbsent)
-        tx.getUsuallyAbsent(this.usuallyAbsent)
-      }
+    const compared = Operation.make(store, `${this.name}.open`, (tx): Opened => {
+      const { usuallyAbsent } = this
+      const key = generationKey(this.name)
+      Records.prefetchStored(tx, this.name, usuallyAbsent === undefined ? [key] : [key, usuallyAbsent])
+      if (usuallyAbsent !== undefined) tx.getUsuallyAbsent(usuallyAbsent)
       const comparison = this.#compare(tx)
       const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
-      return { engine: tx.store, comparison, verdicts }
+      const value = tx.get(key)
+      const cell = value && { value, version: tx.versionOf(key) }
+      return { store: tx.store, comparison, verdicts, generation: tx.counter(key), cell }
     })
-    return Effect.flatMap(compared, ({ comparison, engine, verdicts }) => {
-      const all = mustMigrateFirst && !isToMigrate ? this.#refuseMigrated(comparison, verdicts) : verdicts
+    return Effect.flatMap(compared, (opened) => {
+      const { comparison, verdicts } = opened
+      const all = mustMigrateFirst && purpose === "use" ? this.#refuseMigrated(comparison, verdicts) : verdicts
       // Ordinary writes may have replaced all values of an old schema. Unlike `migrate`, they don't mark it as retired.
       // So only a search through the collection can tell whether a value is left.
       const isRefused = ({ dependsOnValues, mismatch, number }: Verdict) =>
         dependsOnValues === true ? hasValueOf(store, this.name, number) : Effect.succeed(mismatch !== undefined)
-      return Effect.map(Effect.filter(all, isRefused), (refused) => this.#findings(engine, comparison, all, refused))
+      return Effect.map(Effect.filter(all, isRefused), (refused) =>
+        this.#findings({ ...opened, verdicts: all }, refused, purpose)
+      )
     })
   }
 
@@ -211,15 +260,33 @@ export class Registration {
     return `Collection ${JSON.stringify(this.name)}`
   }
 
-  #findings(
-    store: object,
-    comparison: Comparison,
-    verdicts: ReadonlyArray<Verdict>,
-    refused: ReadonlyArray<Verdict>
-  ): Findings {
+  /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
+  #rightToWrite({ cell, comparison, generation, store, verdicts }: Opened, purpose: Purpose) {
+    const before = usedSince(store, this.name, this.#schemasByStore.get(store)?.since, generation)
+    const mayLift = isSuccessor(comparison, verdicts, purpose === "migrate")
+    const since = mayLift && purpose === "migrate" ? generation : before
+    const found = comparison.fence
+    const isRefused = found !== undefined && (found.generation > since || (found.isLifted !== true && !mayLift))
+    const fence: WriteFence = {
+      key: generationKey(this.name),
+      cell,
+      refusal: isRefused ? wasMigrated(this.name) : undefined,
+      // Many transactions may notice the new generation. Those that come late need not open the collection once more.
+      renew: Effect.suspend(() =>
+        this.fenceIn(store) === fence ? this.#open(purpose === "use" ? "use" : "go on migrating") : Effect.void
+      )
+    }
+    return { since, fence, isDropped: comparison.stored.history.droppedIn > before }
+  }
+
+  #findings(opened: Opened, refused: ReadonlyArray<Verdict>, purpose: Purpose): Findings {
+    const { comparison, store, verdicts } = opened
+    const { fence, isDropped, since } = this.#rightToWrite(opened, purpose)
     const { own, stored } = comparison
     const isComplete = own !== undefined && this.#historyAfterWrite(stored.history, own.number) === stored.history
-    const readings = new Map(verdicts.map(({ number, reading }) => [number, reading]))
+    // A dropped schema may come into use again, with migrations that change how its values are read.
+    const live = verdicts.filter(({ number }) => !stored.history.dropped.includes(number))
+    const readings = new Map(live.map(({ number, reading }) => [number, reading]))
     const advice =
       "If it is for these values, give it exactly their Schema. If it is from a Schema that you will deploy later, make it with Migrations.migrationBack"
     const unused = comparison.unusedMigrations(verdicts)
@@ -228,13 +295,15 @@ export class Registration {
     const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
     const mismatches = [
       ...(stored.history.isDropping ? [beingDropped(this.name)] : []),
+      ...(isDropped ? [wasDropped(this.name)] : []),
       ...this.#ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
       ...refused.map(({ mismatch }) => mismatch!),
       ...refusedUnused.map(({ report }) => mismatchOf(this.name, `${report}Nothing was read or written. ${advice}`))
     ]
     return {
       store,
-      schemas: { number: isComplete ? own.number : undefined, readings },
+      schemas: { number: isComplete ? own.number : undefined, readings, since, fence },
+      unrecorded: comparison.unrecorded(verdicts),
       mismatches,
       warnings: verdicts.flatMap(({ warning }) => (warning === undefined ? [] : [warning.trimEnd()])),
       unusedMigrations: unused.filter((each) => !refusedUnused.includes(each)).map(({ report }) => report + advice)
@@ -257,18 +326,23 @@ export class Registration {
   // Writing ----------------------------------------------------------------------------------------------------------
 
   /**
-   * Returns the history as it must be once this process has written: with its migrations, and with its schema neither
-   * retired nor dropped. Returns the same object if nothing changes.
+   * Returns the history as it must be once this process has written: with its migrations, and with its schema not
+   * fenced off, retired or dropped. Returns the same object if nothing changes.
    */
   #historyAfterWrite(history: Records.History, number: number): Records.History {
     const added = this.migrations
       .filter(({ isBack }) => isBack !== true)
       .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
       .map(({ shape }) => ({ from: shape, to: number }))
-    if (added.length === 0 && !history.retired.includes(number) && !history.dropped.includes(number)) return history
-    const migrations = [...history.migrations, ...added]
-    const retired = history.retired.filter((each) => each !== number)
-    return { ...history, migrations, retired, dropped: history.dropped.filter((each) => each !== number) }
+    const isInUse = !history.retired.includes(number) && !history.dropped.includes(number) && !isFenced(history, number)
+    if (added.length === 0 && isInUse) return history
+    return {
+      ...history,
+      migrations: [...history.migrations, ...added],
+      fenced: lifted(history, [number]),
+      retired: history.retired.filter((each) => each !== number),
+      dropped: history.dropped.filter((each) => each !== number)
+    }
   }
 
   /**
@@ -343,7 +417,7 @@ export class Registration {
     if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
     const { mismatch, reading } = this.#verdictOn(comparison, record)
     if (mismatch !== undefined) throw mismatch
-    if (tx.versionOf(record.key) > 0) schemas.readings.set(number, reading)
+    if (tx.versionOf(record.key) > 0 && !history.dropped.includes(number)) schemas.readings.set(number, reading)
     return reading
   }
 }
@@ -352,6 +426,13 @@ const beingDropped = (name: string): StoreError =>
   mismatchOf(
     name,
     `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If the drop was interrupted, run it again`
+  )
+
+const cannotRecord = (name: string): StoreError =>
+  mismatchOf(
+    name,
+    `Collection ${JSON.stringify(name)} has a new migration, and its old values also fit the new Schema. The store must record that, or a later release could read them unconverted. ` +
+      "This user may only read. Nothing was read or written. Use the collection once with this release, as a user who may write to it"
   )
 
 const fromBeforeRestore = (key: Key): StoreError =>

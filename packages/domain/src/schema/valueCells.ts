@@ -11,13 +11,17 @@ import { encodePart } from "../core/keys/KeyCodec.ts"
 import { schemaNumberOf } from "../core/values/ValueCodec.ts"
 import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
 import { inSmallSteps, type KeySpan } from "../transaction/scan.ts"
+import { generationKey } from "./generation.ts"
 import { keysBelow } from "./SchemaRecords.ts"
 
 /** Most cells of one read. */
 const pageCells = 1024
 
-/** All keys of a collection, without its schemas. */
-export const keysOf = (name: string): KeySpan => keysBelow(encodePart(name))
+/** All keys of a collection, without its schemas and its generation. */
+export const keysOf = (name: string): KeySpan => ({
+  start: successor(generationKey(name)),
+  end: keysBelow(encodePart(name)).end
+})
 
 export const numberOf = ({ cell }: Entry): number => schemaNumberOf(cell.value.bytes)
 

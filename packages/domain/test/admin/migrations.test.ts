@@ -1,8 +1,7 @@
-/** Migrations and drops between processes, with Schemas that wait, and new optional fields in generated Schemas. */
+/** Migrations there and back, with Schemas that wait, and new optional fields in generated Schemas. */
 import { assert, it } from "@effect/vitest"
-import { Context, Effect, Layer, Option, Schema, SchemaGetter } from "effect"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { Backend, Catalog, DDoc, DMap, DQueue, Migrations, Store } from "../../src/index.ts"
+import { Context, Effect, Option, Schema, SchemaGetter } from "effect"
+import { Catalog, DDoc, DMap, DQueue, Migrations, Store } from "../../src/index.ts"
 import { fails, gives } from "../../testing/collections/migrationLaws.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { drawAllowedChange } from "../../testing/schemas/changes.ts"
@@ -11,57 +10,25 @@ import { build, drawStruct } from "../../testing/schemas/Plan.ts"
 
 const key = Schema.String
 
-/** Runs effects in one of two processes, each with an engine of its own. */
-const twoProcesses = Effect.gen(function* () {
-  const backend = Layer.succeed(Backend, MemoryBackend.make())
-  const start = Effect.map(Layer.build(Layer.fresh(Store.layer(backend))), (context) => Effect.provideContext(context))
-  return [yield* start, yield* start] as const
-})
-
-it.live("a process that has a dropped collection open and a new one of that name never read each other's values", () =>
-  Effect.gen(function* () {
-    const [inStale, inOther] = yield* twoProcesses
-    // The bytes of one would be a valid value of the other.
-    const old = DMap.make("m", { key, value: Schema.Struct({ seconds: Schema.optionalKey(Schema.Int) }) })
-    const next = DMap.make("m", { key, value: Schema.Struct({ name: Schema.optionalKey(Schema.String) }) })
-    yield* inStale(Effect.forEach(["a", "b"], (each) => old.set(each, { seconds: 1 })))
-    yield* inOther(Effect.andThen(Migrations.drop("m"), next.set("a", { name: "Ada" })))
-    yield* inStale(old.set("late", { seconds: 2 }))
-    yield* inOther(fails(next.get("late"), "Undecodable", /dropped collection/))
-    yield* inStale(fails(old.get("a"), "SchemaMismatch"))
-    // Now it knows.
-    yield* inStale(fails(old.set("later", { seconds: 3 }), "SchemaMismatch"))
-    yield* inOther(gives(Effect.andThen(next.removeMany(["late"]), next.entries()), [["a", { name: "Ada" }]]))
-  }).pipe(Effect.scoped)
-)
-
-it.live("what a process writes after its collection was dropped is not lost to its next version", () =>
-  Effect.gen(function* () {
-    const [inStale, inOther] = yield* twoProcesses
-    const old = DMap.make("m", { key, value: Schema.Int })
-    yield* inStale(Effect.forEach(["a", "b"], (each) => old.set(each, 1)))
-    yield* inOther(Migrations.drop("m"))
-    yield* inStale(old.set("late", 2))
-    const next = DMap.make("m", { key, value: Schema.String, migrations: [Migrations.migration(Schema.Int, String)] })
-    yield* inOther(Migrations.migrate(next))
-    yield* inOther(gives(DMap.make("m", { key, value: Schema.String }).entries(), [["late", "2"]]))
-  }).pipe(Effect.scoped)
-)
-
-it.live("an old program that starts after migrate makes its schema count again", () =>
+it.live("an old program that starts after migrate is fenced off, until migrate has gone back", () =>
   Effect.gen(function* () {
     const migrations = [Migrations.migration(Schema.Int, String)]
     const old = () => DQueue.make("q", { value: Schema.Int })
-    const last = () => DQueue.make("q", { value: Schema.String })
+    const newer = DQueue.make("q", { value: Schema.String, migrations })
     yield* old().offer(1)
-    yield* Migrations.migrate(DQueue.make("q", { value: Schema.String, migrations }))
-    yield* gives(Migrations.check([last()]), [])
-    yield* old().offer(2)
-    yield* fails(last().poll, "SchemaMismatch")
-    const back = [Migrations.migration(Schema.String, Number)]
-    yield* Migrations.migrate(DQueue.make("q", { value: Schema.Int, migrations: back }))
+    yield* Migrations.migrate(newer)
+    yield* fails(old().offer(2), "SchemaMismatch")
+    yield* gives(Migrations.check([DQueue.make("q", { value: Schema.String })]), [])
+    const back = [Migrations.migrationBack(Schema.String, Number, { up: String })]
+    const step1 = DQueue.make("q", { value: Schema.Int, migrations: back })
+    yield* fails(step1.poll, "SchemaMismatch")
+    yield* Migrations.migrate(step1)
+    yield* Effect.all([step1.offer(2), old().offer(3)])
+    yield* fails(newer.offer("4"), "SchemaMismatch")
     // The command line writes under the schema that is in use, which is not the last one.
     assert.equal(Option.getOrThrow(yield* Catalog.get("q")).value?.ast._tag, "Number")
+    const again = DQueue.make("q", { value: Schema.String, migrations })
+    yield* gives(Effect.andThen(again.offer("4"), again.pollUpTo(9)), ["1", "2", "3", "4"])
   }).pipe(Effect.provide(Store.layerMemory))
 )
 

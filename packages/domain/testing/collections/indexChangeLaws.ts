@@ -144,8 +144,8 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         stored.map(({ isUsed, state }) => [isUsed, state]),
         [[true, "ready"]]
       )
-      // An old process that still runs builds its index again. The later program must not take that one.
-      assert.equal(yield* reasonOf(euros.by.price.get(3)), "Undecodable")
+      // An old process that still runs is fenced off, so it can't build its index again.
+      assert.equal(yield* reasonOf(euros.by.price.get(3)), "SchemaMismatch")
       assert.deepEqual(yield* keysOf(withoutMigration.by.price.get(300)), ["tea"])
       yield* DMap.dropUnusedIndexes(withoutMigration)
       assert.deepEqual(yield* DMap.storedIndexes(withoutMigration), stored)

@@ -11,6 +11,7 @@ import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { Catalog, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DStruct, DTopic } from "../../src/index.ts"
+import * as Archive from "../../src/admin/archive/Archive.ts"
 import * as Migrations from "../../src/admin/migrate/Migrations.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
@@ -75,12 +76,13 @@ const choiceLaws: ReadonlyArray<Law> = [
       const first = DMap.make(name, { key, value: Euros })
       const third = DMap.make(name, { key, value: Cents, migrations: [fromTaxed] })
       yield* first.set("a", { price: 1 })
-      yield* Migrations.migrate(DMap.make(name, { key, value: Taxed, migrations: [toTaxed] }))
+      const second = DMap.make(name, { key, value: Taxed, migrations: [toTaxed] })
+      yield* second.set("b", { price: 200, tax: 0 })
+      yield* fails(third.get("a"), "SchemaMismatch", /another process has a migration/)
+      yield* Migrations.migrate(second)
       yield* Migrations.migrate(third)
       yield* fails(first.get("a"), "Undecodable")
-      yield* first.set("late", { price: 2 })
-      yield* gives(third.get("a"), Option.some({ price: 100 }))
-      yield* fails(third.get("late"), "Undecodable")
+      yield* gives(third.values(), [{ price: 100 }, { price: 200 }])
     })
   },
   {
@@ -224,6 +226,45 @@ const choiceLaws: ReadonlyArray<Law> = [
   }
 ]
 
+const deletionLaws: ReadonlyArray<Law> = [
+  {
+    name: "a deleted migration is missed, although its release has only read",
+    run: Effect.gen(function* () {
+      const { first, second, third } = maps("law-only-read")
+      yield* first.set("tea", { price: 2 })
+      yield* gives(second.values(), [cents(2)])
+      assert.equal((yield* Migrations.check([third]))[0]?.severity, "error")
+      yield* fails(third.values(), "SchemaMismatch", /another process has a migration/)
+      const lines = yield* Stream.runCollect(Archive.export([first]))
+      yield* Migrations.drop(first)
+      yield* Stream.runDrain(Archive.import([first], Stream.fromIterable(lines)))
+      yield* fails(third.values(), "SchemaMismatch", /another process has a migration/)
+      // After a rollback, the release that has only read stands in nobody's way.
+      const migrations = [Migrations.migration(Euros, ({ price }) => `${price}`)]
+      yield* gives(Migrations.check([first, DMap.make(first.name, { key, value: Schema.String, migrations })]), [])
+      yield* Migrations.migrate(second)
+      yield* gives(third.values(), [cents(2)])
+    })
+  },
+  {
+    name: "a deleted migration is missed, although a later one leads back to the first shape",
+    run: Effect.gen(function* () {
+      const { first, second } = maps("law-full-circle")
+      const migrations = [Migrations.migration(Cents, ({ price }) => ({ price }))]
+      const later = () => DMap.make(first.name, { key, value: Euros, migrations })
+      yield* first.set("tea", { price: 2 })
+      yield* second.set("cake", cents(3))
+      assert.match((yield* Migrations.check([later()]))[0]!.message, /still need an earlier migration/)
+      yield* fails(later().values(), "SchemaMismatch")
+      yield* Migrations.migrate(second)
+      yield* later().set("milk", { price: 100 })
+      yield* gives(later().values(), [{ price: 300 }, { price: 100 }, { price: 200 }])
+      // The first release has the same Schema, and still counts in euros.
+      yield* fails(first.set("milk", { price: 1 }), "SchemaMismatch")
+    })
+  }
+]
+
 const migrateLaws: ReadonlyArray<Law> = [
   {
     name: "migrate goes on after an interruption, loses no write, and then the migration can go",
@@ -247,7 +288,7 @@ const migrateLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "what an old program writes during or after migrate is converted, or fails with advice",
+    name: "what an old program writes during migrate is converted, and then it is fenced off",
     run: Effect.gen(function* () {
       const { first, second, third } = maps("law-late")
       yield* first.setMany(numbered(8))
@@ -255,17 +296,43 @@ const migrateLaws: ReadonlyArray<Law> = [
         rewritten === 4 ? first.set("a", { price: 5 }) : Effect.void
       yield* Migrations.migrate(second, { valuesPerStep: 4, onProgress: behind })
       yield* gives(third.get("a"), Option.some(cents(5)))
-      yield* first.set("late", { price: 7 })
-      for (const map of [third, maps("law-late").third]) {
-        yield* fails(map.get("late"), "Undecodable", /put the migration back/)
+      for (const old of [first, maps("law-late").first]) {
+        yield* fails(old.set("late", { price: 7 }), "SchemaMismatch", /migrate has converted "law-late"/)
       }
-      yield* fails(Migrations.migrate(third), "Undecodable", /1 of its values[^]*"late"/)
-      yield* gives(rewritten(second), 1)
-      yield* gives(third.get("late"), Option.some(cents(7)))
-      const forever = () => first.set("a", { price: 5 })
+      const [found] = yield* Migrations.check([maps("law-late").first])
+      assert.equal(found?.severity, "error")
+      // An old program that never stops can't keep it from ending.
+      const busy = maps("law-busy")
+      const forever = () => Effect.ignore(busy.first.set("a", { price: 5 }))
       yield* forever()
-      yield* fails(Migrations.migrate(second, { onProgress: forever }), "Unavailable", /still writes/)
+      yield* Migrations.migrate(busy.second, { onProgress: forever })
+      yield* gives(busy.third.values(), [cents(5)])
     })
+  },
+  {
+    name: "change streams tell a rewrite by migrate from a change by a user",
+    run: Effect.gen(function* () {
+      const { first, second } = maps("law-marked")
+      yield* first.setMany(numbered(2))
+      const followed = yield* Stream.toPull(second.follow())
+      const [snapshot] = yield* followed
+      // This write stores the same bytes as `migrate` would.
+      yield* second.set("k1000", cents(0))
+      yield* Migrations.migrate(second)
+      yield* second.set("k1001", cents(1))
+      const later = Stream.fromPull(Effect.succeed(followed))
+      for (const changes of [second.changes({ from: snapshot.version }), later]) {
+        const marks = Stream.map(changes as Stream.Stream<{ key?: string; isMigration?: true }, StoreError>, (each) => [
+          each.key,
+          each.isMigration
+        ])
+        yield* gives(Stream.runCollect(Stream.take(marks, 3)), [
+          ["k1000", undefined],
+          ["k1001", true],
+          ["k1001", undefined]
+        ])
+      }
+    }).pipe(Effect.scoped, Effect.orDie)
   },
   {
     name: "migrate names the values that it can't convert, and converts the others",
@@ -275,6 +342,8 @@ const migrateLaws: ReadonlyArray<Law> = [
       const migrations = [Migrations.migration(Euros, ({ price }) => cents(price === 3 ? 0.001 : price))]
       yield* fails(rewritten(DMap.make("law-failures", { key, value: Cents, migrations })), "Undecodable", /"k1003"/)
       yield* fails(third.size, "SchemaMismatch")
+      // A migration that has failed stops no process.
+      yield* first.set("k1003", { price: 4 })
       yield* gives(rewritten(second), 1)
     })
   },
@@ -375,11 +444,14 @@ const partLaws: ReadonlyArray<Law> = [
         yield* old.setField("name", "Ada King")
         yield* gives(next.get, { first: "Ada", last: "King", age: 1 })
         yield* gives(old.getField("name"), "Ada King")
-        if (how === "write") yield* next.modifyField("age", (age) => age)
-        yield* Migrations.migrate(next)
+        yield* how === "write" ? next.modifyField("age", (age) => age) : Migrations.migrate(next)
         const last = DStruct.make(name, NewName)
         yield* gives(last.get, { first: "Ada", last: "King", age: 1 })
         yield* fails(old.getField("name"), "Undecodable")
+        if (how === "migrate") {
+          yield* fails(old.setField("age", 5), "SchemaMismatch")
+          continue
+        }
         yield* old.setField("age", 5)
         for (const each of [next, last]) yield* fails(each.getField("age"), "Undecodable", /old process/)
         yield* next.setField("age", 6)
@@ -487,4 +559,10 @@ const storeLaws: ReadonlyArray<Law> = [
   }
 ]
 
-export const migrationLaws: ReadonlyArray<Law> = [...choiceLaws, ...migrateLaws, ...partLaws, ...storeLaws]
+export const migrationLaws: ReadonlyArray<Law> = [
+  ...choiceLaws,
+  ...deletionLaws,
+  ...migrateLaws,
+  ...partLaws,
+  ...storeLaws
+]

@@ -159,6 +159,7 @@ export const changeOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Change<K, V
     index: Schema.Int,
     origin: Origin,
     isLocal: Schema.Boolean,
+    isMigration: Schema.optionalKey(Schema.Literal(true)),
     atMillis: Schema.Number
   }
   const now = { value: wire<V>(value) }

@@ -7,6 +7,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { Janitor } from "@weft/domain/testing/internal/ModelSessions"
 import type { ModelStore, Pending } from "@weft/domain/testing/internal/ModelStore"
+import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { Compiled } from "../../src/core/Template.ts"
 import type { Pair } from "../../src/internal/matchInStore.ts"
@@ -175,7 +176,8 @@ const base = new Collection<Tuple>({
 })
 
 // The model's stores have no schemas. All values count as written by this process.
-const ownSchema = { number: 1, readings: new Map() }
+const fence = { key: "", cell: undefined, refusal: undefined, renew: Effect.void }
+const ownSchema = { number: 1, readings: new Map(), since: 0, fence }
 base.registration.schemasIn = () => ownSchema
 
 export const makeCells = (maxReturns: number): SpaceCells<Tuple> => new SpaceCells(base, maxReturns)

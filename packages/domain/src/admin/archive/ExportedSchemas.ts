@@ -7,6 +7,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { equal } from "../../core/values/Shape.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { incompatibilities } from "../../schema/Comparison.ts"
+import { lifted } from "../../schema/generation.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
 import type { Heading } from "./exportFormat.ts"
 import { ValueText } from "./ValueText.ts"
@@ -25,7 +26,7 @@ export class ExportedSchemas {
   readonly #texts = new Map<number, ValueText>()
 
   constructor(heading: Heading) {
-    const { migrations = [], name, retired = [], schemas } = heading
+    const { migrations = [], name, readThrough = [], retired = [], schemas } = heading
     this.heading = heading
     const records = schemas.map(({ format, key, kind, value }, i) => ({
       key: Records.recordKey(name, i + 1),
@@ -36,7 +37,7 @@ export class ExportedSchemas {
     // The first line has the shapes as plain JSON.
     this.stored = {
       records,
-      history: { ...Records.noHistory, retired, migrations: migrations as Records.History["migrations"] }
+      history: { ...Records.noHistory, retired, migrations, readThrough } as Records.History
     }
     this.current = records.findLast(({ number }) => !retired.includes(number))?.number ?? records.length
   }
@@ -48,12 +49,17 @@ export class ExportedSchemas {
     const migrations = stored.history.migrations
       .map(({ from, to }) => ({ from, to: numbers.indexOf(to) + 1 }))
       .filter(({ to }) => to > 0)
+    const readThrough = stored.history.readThrough.map((each) => ({
+      ...each,
+      after: numbers.filter((number) => number <= each.after).length
+    }))
     const retired = numbers.flatMap((number, i) => (stored.history.retired.includes(number) ? [i + 1] : []))
     const heading = {
       name,
       // Nothing was ever written to the collection.
       schemas: records.length === 0 ? [own] : records.map(descriptionOf),
       ...(migrations.length === 0 ? {} : { migrations }),
+      ...(readThrough.length === 0 ? {} : { readThrough }),
       ...(retired.length === 0 ? {} : { retired })
     }
     return { numbers, schemas: new ExportedSchemas(JSON.parse(JSON.stringify(heading)) as Heading) }
@@ -110,12 +116,17 @@ export class ExportedSchemas {
     const migrations = this.stored.history.migrations
       .map(({ from, to }) => ({ from, to: numbers[to - 1]! }))
       .filter(({ from, to }) => !history.migrations.some((each) => each.to === to && equal(each.from, from)))
+    const readThrough = this.stored.history.readThrough
+      .map((each) => ({ ...each, after: Math.max(0, ...numbers.slice(0, each.after)) }))
+      .filter(({ from, to }) => !history.readThrough.some((each) => equal(each.from, from) && equal(each.to, to)))
     const inUse = numbers.filter((_, i) => !this.stored.history.retired.includes(i + 1))
     // An application may still write under a schema that the store has in use.
     const wasInUse = liveRecords(target).map(({ number }) => number)
     const next = {
       ...history,
       migrations: [...history.migrations, ...migrations],
+      readThrough: [...history.readThrough, ...readThrough],
+      fenced: lifted(history, inUse),
       retired: [
         ...history.retired,
         ...numbers.filter((number) => !wasInUse.includes(number) && !history.retired.includes(number))

@@ -7,13 +7,13 @@ import * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
-import { encode } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
 import { isTooLarge } from "../../transaction/scan.ts"
+import { keysOf } from "../../schema/valueCells.ts"
 import { readStored } from "../../schema/SchemaRecords.ts"
 import { ExportedSchemas } from "./ExportedSchemas.ts"
 import type { Line } from "./Layout.ts"
@@ -214,11 +214,11 @@ export class Importer {
    */
   #clear(collection: PreparedCollection, limit = maxClearedCells): Effect.Effect<void, StoreError, any> {
     const { base } = collection
-    const start = encode([base.name])
+    const { end, start } = keysOf(base.name)
     const step = operation(collection, (tx) => {
       const kept = generationsKey(base.meta)
       for (const span of [
-        { start: prefixEnd(kept), end: prefixEnd(start) },
+        { start: prefixEnd(kept), end },
         { start, end: kept }
       ]) {
         const cells = tx.range({ ...span, limit, reverse: true })

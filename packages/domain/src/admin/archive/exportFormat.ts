@@ -57,6 +57,7 @@ const Heading = Schema.Struct({
     })
   ),
   migrations: Schema.optionalKey(Schema.Array(Schema.Struct({ from: Shape, to: Schema.Int }))),
+  readThrough: Schema.optionalKey(Schema.Array(Schema.Struct({ from: Shape, to: Shape, after: Schema.Int }))),
   retired: Schema.optionalKey(Schema.Array(Schema.Int))
 }).check(
   Schema.makeFilter(({ migrations = [], schemas }) => migrations.every(({ to }) => schemas[to - 1] !== undefined), {

@@ -175,9 +175,9 @@ export interface DropOptions<E, R, Id> {
  * It removes 512 cells in each transaction. Until the end, opening the collection fails with `SchemaMismatch`. If it is
  * interrupted or killed, call it again. A few bytes remain for each Schema, so that its number is never used again.
  *
- * **Stop other processes that use the collection first.** One that has it open can still write and remove entries, also
- * those of a new collection with that name. Its values are never misread: if they don't fit the new collection, reading
- * them fails with `Undecodable`. It fails with `SchemaMismatch` once it meets a value that does not fit its own Schema.
+ * **It fences off other processes** that have the collection open. From its first step on, their writes fail with
+ * `SchemaMismatch` until they are started again. So they can't change a new collection with that name. The process that
+ * calls `drop` can go on using its handles.
  *
  * Fails with `InvalidInput` inside a transaction.
  *
@@ -224,7 +224,8 @@ const indexEntriesAtStart = 2_000
 
 const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, proof: Proof<E, R>) {
   const { name, registration } = yield* baseOf(collection)
-  const { mismatches, unusedMigrations, warnings } = yield* registration.inspect()
+  const { mismatches: refusals, schemas, unusedMigrations, warnings } = yield* registration.inspect()
+  const mismatches = schemas.fence.refusal === undefined ? refusals : [...refusals, schemas.fence.refusal]
   // A map that can't be opened can't look at its indexes.
   const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
   const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems(proof)

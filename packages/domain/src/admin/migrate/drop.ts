@@ -1,7 +1,7 @@
 /**
  * Removes all cells of a collection, in steps. The first step marks the collection, so that no process opens what is
- * left of it. The last one marks its schemas as dropped. Their numbers stay taken, because a running process may still
- * write under them, and the next collection of this name must not take such a value for one of its own.
+ * left of it. It also raises the generation, so that no process which has it open can write. The last step marks its
+ * schemas as dropped. Their numbers stay taken, because running processes and change streams still know them.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -12,6 +12,7 @@ import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
+import { noteOwnDrop, raiseGeneration } from "../../schema/generation.ts"
 import { noHistory, readStored, writeHistory } from "../../schema/SchemaRecords.ts"
 import { thenPause } from "./rewrite.ts"
 import { keysOf } from "../../schema/valueCells.ts"
@@ -26,15 +27,17 @@ export interface DropProgress {
 /** Most cells that one transaction removes. */
 const cellsPerStep = 512
 
-/** Marks the collection. Returns `false` if there is nothing to drop. */
-const begin = (tx: TxView, name: string): boolean => {
+/** Marks the collection. Returns the generation of the drop, or `undefined` if there is nothing to drop. */
+const begin = (tx: TxView, name: string): number | undefined => {
   const { history, records } = readStored(tx, name)
-  if (history.isDropping) return true
-  if (records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0) return false
-  writeHistory(tx, name, { ...history, isDropping: true })
+  if (history.isDropping) return history.droppedIn
+  const isEmpty = records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0
+  if (isEmpty) return undefined
+  const droppedIn = raiseGeneration(tx, name)
+  writeHistory(tx, name, { ...history, isDropping: true, droppedIn })
   // Index cells go before their entries. A process that has the map open must not trust what is left of them.
   tx.delete(generationsKey(encode([name, null])))
-  return true
+  return droppedIn
 }
 
 /** Removes cells from `start` on. `next`: where to go on, or `undefined` if the drop has ended. */
@@ -46,9 +49,9 @@ const step = (tx: TxView, name: string, start: Key, limit: number) => {
   const items = tx.range({ start, end: all.end, limit })
   for (const { key } of items) tx.delete(key)
   if (items.length === limit) return { count: limit, next: successor(items.at(-1)!.key) }
-  // A process that has the collection open may have written behind the position.
+  // The cleanup of a session may have moved an item behind the position.
   if (start !== all.start) return { count: items.length, next: all.start }
-  writeHistory(tx, name, { ...noHistory, dropped: records.map(({ number }) => number) })
+  writeHistory(tx, name, { ...noHistory, droppedIn: history.droppedIn, dropped: records.map(({ number }) => number) })
   return { count: items.length, next: undefined }
 }
 
@@ -60,9 +63,13 @@ export const dropInSteps = <E, R>(
   Effect.gen(function* () {
     const { engine }: StoreShape = yield* store
     const operation = <A>(run: (tx: TxView) => A) => Operation.make(store, `${name}.drop`, run)
-    const existed = yield* operation((tx) => begin(tx, name))
-    // The handles of this process open the collection again, which fails until the drop has ended.
-    if (existed) engine.forgetOpened()
+    const generation = yield* operation((tx) => begin(tx, name))
+    const existed = generation !== undefined
+    if (existed) {
+      // The handles of this process open the collection again, which fails until the drop has ended.
+      noteOwnDrop(engine, name, generation)
+      engine.forgetOpened()
+    }
     let removed = 0
     let start: Key | undefined = existed ? keysOf(name).start : undefined
     const nextStep = inSmallSteps(cellsPerStep, (limit) => operation((tx) => step(tx, name, start!, limit())))

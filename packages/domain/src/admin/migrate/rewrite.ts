@@ -2,8 +2,9 @@
  * Rewrites the old values of a collection while other processes use it.
  *
  * It keeps no state in the store: a value's schema number says whether it is done. It looks for the first old value,
- * and rewrites all from there to the end. Values can move behind that position, as an item does that returns to its
- * queue. So it looks again, until the whole collection has no old value at one version. Then it retires the old schemas.
+ * and rewrites all from there to the end. Then it fences off the processes that would write old values. These may have
+ * written behind its position, and an item moves there if it returns to its queue. So it looks again, until the whole
+ * collection has no old value at one version. Then it retires the old schemas.
  */
 import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
@@ -23,6 +24,7 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { transactWith } from "../../transaction/Tx.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import { scan } from "../../transaction/scan.ts"
+import { isFenced, raiseGeneration } from "../../schema/generation.ts"
 import { readStored, writeHistory } from "../../schema/SchemaRecords.ts"
 import { keysOf, numberOf, readPage } from "../../schema/valueCells.ts"
 
@@ -35,7 +37,7 @@ export interface MigrateProgress {
   readonly scanned: number
 }
 
-/** Passes over the collection before `migrate` concludes that an old process still writes. */
+/** Passes over the collection before `migrate` concludes that a process with a compatible, older Schema still writes. */
 const maxPasses = 8
 
 /** Values that may fail before `migrate` stops. */
@@ -99,19 +101,27 @@ export class Rewriter<E, R> {
   get run(): Effect.Effect<MigrateProgress, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
       yield* this.#opening.open
-      const retiring = yield* this.#operation((tx) => this.#begin(tx))
+      const begun = yield* this.#operation((tx) => ({ retiring: this.#begin(tx), toFence: this.#toFence(tx) }))
+      const { retiring } = begun
       if (retiring === undefined) return this.#progress
       for (let pass = 1; ; pass++) {
         const first = yield* this.#findFirstOld
-        if (Option.isNone(first)) break
-        if (pass > maxPasses) return yield* stillWritten(this.#base.name, first.value)
-        yield* this.#rewriteFrom(first.value)
-        if (this.#failures.size > 0) return yield* this.#failed()
+        if (Option.isSome(first)) {
+          if (pass > maxPasses) return yield* stillWritten(this.#base.name, first.value)
+          yield* this.#rewriteFrom(first.value)
+          if (this.#failures.size > 0) return yield* this.#failed()
+        }
+        // The fence comes after the first pass, so that a migration which fails for some values stops no process. Only
+        // a pass that began behind the fence proves that no old value is left.
+        const wasOpen = (yield* this.#operation((tx) => this.#fenceOff(tx))) || (pass === 1 && begun.toFence.length > 0)
+        if (Option.isNone(first) && !wasOpen) break
       }
       yield* this.#operation((tx) => {
-        const { history } = readStored(tx, this.#base.name)
+        const { migratedKey, name } = this.#base
+        const { history } = readStored(tx, name)
         const retired = [...new Set([...history.retired, ...retiring])]
-        if (retired.length > history.retired.length) writeHistory(tx, this.#base.name, { ...history, retired })
+        if (retired.length > history.retired.length) writeHistory(tx, name, { ...history, retired })
+        if (this.#rewritten > 0) tx.delete(migratedKey)
       })
       return this.#progress
     })
@@ -139,6 +149,37 @@ export class Rewriter<E, R> {
   #isOldSchema(tx: TxView, number: number): boolean {
     const reading = this.#base.values.readingOf(tx, number)
     return reading?.how !== "newer" && !(reading?.how === "refuse" && reading.isNewer)
+  }
+
+  /**
+   * Returns the old schemas that are not fenced off yet. Those whose values this process reads as they are don't count, so
+   * a release that only lacks an optional field goes on.
+   */
+  #toFence(tx: TxView): ReadonlyArray<number> {
+    const { history, records } = readStored(tx, this.#base.name)
+    return records
+      .map(({ number }) => number)
+      .filter((number) => !history.dropped.includes(number) && !isFenced(history, number))
+      .filter((number) => {
+        const reading = this.#base.values.readingOf(tx, number)
+        return reading?.how === "migrate" || (reading?.how === "refuse" && !reading.isNewer)
+      })
+  }
+
+  /** Forbids writes under the old schemas. Returns whether any were still allowed. */
+  #fenceOff(tx: TxView): boolean {
+    const numbers = this.#toFence(tx)
+    if (numbers.length === 0) return false
+    const { name, values } = this.#base
+    const to = values.registerSchema(tx)
+    const generation = raiseGeneration(tx, name)
+    const { history } = readStored(tx, name)
+    const others = history.fenced.filter(({ number }) => !numbers.includes(number))
+    writeHistory(tx, name, {
+      ...history,
+      fenced: [...others, ...numbers.map((number) => ({ number, to, generation }))]
+    })
+    return true
   }
 
   /** Returns the keys of the old values among some cells. */
@@ -210,7 +251,9 @@ export class Rewriter<E, R> {
       const value = tx.get(key)
       return value !== undefined && this.#isOld.get(schemaNumberOf(value.bytes)) === true ? [{ key, value }] : []
     })
-    if (old.length > 0) this.#base.prepareRewrite(tx, old)()
+    if (old.length === 0) return 0
+    this.#base.prepareRewrite(tx, old)()
+    tx.add(this.#base.migratedKey, 1)
     return old.length
   }
 

@@ -51,6 +51,8 @@ interface Base<out K> {
   readonly origin: CommitId
   /** Whether this process's store made the commit. */
   readonly isLocal: boolean
+  /** Present if `Migrations.migrate` made the commit. It has only rewritten what was there, so no user has changed it. */
+  readonly isMigration?: true
   /** Wall clock of the writer, in milliseconds since 1970. For information only. */
   readonly atMillis: number
 }
@@ -119,7 +121,7 @@ export interface Snapshot<out K, out V> {
 /** What `follow` emits. */
 export type Followed<K, V> = Snapshot<K, V> | Exclude<Change<K, V>, Gap>
 
-type Net<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "atMillis"> : never
+type Net<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "isMigration" | "atMillis"> : never
 
 /** How an entry at `version` differs from what the stream has told before. It may sum up several commits. */
 export type Difference<K, V> = Net<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>
@@ -149,7 +151,7 @@ const changeOf = <K, V>(
   source: Source<K, V>,
   tx: TxView,
   record: CommitRecord,
-  isLocal: boolean,
+  writer: Pick<Base<K>, "isLocal" | "isMigration">,
   { after, before, key }: KeyChange,
   index: number
 ): ReadonlyArray<Change<K, V>> => {
@@ -157,7 +159,7 @@ const changeOf = <K, V>(
     version: record.version,
     index,
     origin: record.id,
-    isLocal,
+    ...writer,
     atMillis: record.atMillis
   }
   const readKey = tryRead(() => source.keyOf(key))
@@ -249,7 +251,8 @@ const stream = <K, V>(
   options: Options | undefined
 ): Stream.Stream<Change<K, V>, StoreError, any> => {
   const { end, start } = source
-  return commits(base, [{ start, end }], options, (record, handledIndex, isLocal) => {
+  return commits(base, [base.migratedRange, { start, end }], options, (record, handledIndex, isLocal) => {
+    const writer = { isLocal, ...base.markOf(record) }
     const { expiring } = base
     const committed = sourceAt(base, source, record.version)
     return base.operation("changes", (tx) =>
@@ -258,7 +261,7 @@ const stream = <K, V>(
         .flatMap((change, index) => {
           const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
           if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
-          return index <= handledIndex ? [] : changeOf(committed, tx, record, isLocal, change, index)
+          return index <= handledIndex ? [] : changeOf(committed, tx, record, writer, change, index)
         })
     )
   })

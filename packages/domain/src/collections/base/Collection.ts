@@ -9,7 +9,8 @@ import type * as Schema from "effect/Schema"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import type { CommitRecord } from "../../core/commits/Commit.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { typeId } from "../../core/typeId.ts"
 import { Value } from "../../core/values/Value.ts"
@@ -27,6 +28,7 @@ import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { Opening } from "../../transaction/run/OperationSpec.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { KeySpan } from "../../transaction/scan.ts"
 import { Store } from "../../transaction/Store.ts"
 
 /** Options of all collections. */
@@ -119,6 +121,8 @@ export class Collection<A> {
   readonly meta: Key
   /** The counter of the items of a map or set, or of the bytes of a `DBytes`. */
   readonly sizeKey: Key
+  /** Each step of `migrate` adds to this counter, so that change streams can tell its commits from those of users. */
+  readonly migratedKey: Key
   /** `undefined` for collections without values. */
   readonly codec: Codec<A> | undefined
   /** `Infinity` if values live forever. */
@@ -142,6 +146,7 @@ export class Collection<A> {
     this.index = encode([name, false])
     this.meta = encode([name, null])
     this.sizeKey = this.meta + encodePart("size")
+    this.migratedKey = this.meta + encodePart("migrated")
     this.codec = options.value
     this.timeToLiveMillis = millisOption(`timeToLive of ${JSON.stringify(name)}`, options.timeToLive ?? Infinity)
     this.registration = new Registration({
@@ -163,7 +168,12 @@ export class Collection<A> {
     this.opening =
       indexes === undefined
         ? this.registration
-        : { name, open: Effect.flatMap(this.registration.open, indexes.open), openedIn: undefined }
+        : {
+            name,
+            open: Effect.flatMap(this.registration.open, indexes.open),
+            fenceIn: this.registration.fenceIn,
+            openedIn: undefined
+          }
     this.beforeChange = hooks.beforeChange
     this.removal = hooks.removal
     this.#hooks = hooks
@@ -193,6 +203,16 @@ export class Collection<A> {
     if (this.#hooks.prepareRewrite !== undefined) return this.#hooks.prepareRewrite(tx, items)
     const next = this.values.convertAll(items, ({ key, value }) => this.values.reencode(tx, value, key))
     return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
+  }
+
+  /** The range that a change stream must follow besides its own, for `markOf`. */
+  get migratedRange(): KeySpan {
+    return { start: this.migratedKey, end: successor(this.migratedKey) }
+  }
+
+  /** Returns the field that marks the changes of a commit, if `migrate` has made it. */
+  markOf({ changes }: CommitRecord): { readonly isMigration?: true } {
+    return changes.some(({ key }) => key === this.migratedKey) ? { isMigration: true } : {}
   }
 
   /** Decodes the value of a key, if there is one that has not expired. */

@@ -87,20 +87,23 @@ class Follower<K, V> {
       if (change._tag !== "Commit") return []
       const { atMillis, changes, id: origin, version } = change
       const isLocal = origin.client === clientId
+      const mark = this.#base.markOf(change)
       return changes
         .filter(({ key }) => key >= start && key < end)
         .map(({ after, before, key }, index) => ({
           at: key,
           before: before?.value,
           after: after?.value,
-          commit: { version, index, origin, isLocal, atMillis }
+          commit: { version, index, origin, isLocal, ...mark, atMillis }
         }))
     }
-    return backend.changes({ from, ranges: [this.#span], values: true, progress: false }).pipe(
-      Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
-      Stream.map(changesOf),
-      Stream.flattenIterable
-    )
+    return backend
+      .changes({ from, ranges: [this.#base.migratedRange, this.#span], values: true, progress: false })
+      .pipe(
+        Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
+        Stream.map(changesOf),
+        Stream.flattenIterable
+      )
   }
 
   /** Returns the next elements: changes from the queue, and entries that have expired. Ends when the queue has ended. */

@@ -15,6 +15,7 @@ import { dependencyOf, type Stale } from "./PendingCommit.ts"
 import type { Fetch } from "./reads/Fetch.ts"
 import { Snapshot } from "./reads/Snapshot.ts"
 import { restart, suspend } from "./signals.ts"
+import type { WriteFence } from "./writeFences.ts"
 
 /** An effect that runs once, after the commit. */
 export interface CommitHook {
@@ -68,6 +69,8 @@ export abstract class AttemptState {
   stale: Stale | undefined = undefined
   /** Effects to run after the commit. */
   hooks: Array<CommitHook> | undefined = undefined
+  /** The fences of the collections that the attempt or one of its branches has written to. */
+  writeFences: Array<WriteFence> | undefined = undefined
   /** What to wait for before an operation that threw `suspend` runs again. */
   suspension: Effect.Effect<void, StoreError> | undefined = undefined
 

@@ -7,6 +7,7 @@ import { denied, invalidInput, limitExceeded } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AttemptState } from "./AttemptState.ts"
 import type { StoreClient } from "./StoreClient.ts"
+import { checkWriteFences } from "./writeFences.ts"
 
 const none: ReadonlyArray<never> = []
 
@@ -47,6 +48,8 @@ export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreErr
     attempt.stale = { keys: [], ranges: [], local: false }
     return undefined
   }
+  checkWriteFences(attempt, engine.sync)
+  if (attempt.stale !== undefined) return undefined
   const reply = sendCommit(engine, journal, attempt.version)
   if (reply._tag === "Committed") {
     engine.stats.commits++

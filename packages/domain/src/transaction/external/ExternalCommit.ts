@@ -19,6 +19,7 @@ import { refusedError } from "../engine/commitSync.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { checksOf, PendingCommit, type Stale, unknownCommit } from "../engine/PendingCommit.ts"
 import { restartExit, retryExit } from "../engine/signals.ts"
+import { checkWriteFences } from "../engine/writeFences.ts"
 import type { Attempt } from "../run/Attempt.ts"
 import { awaitDependencies } from "../run/commitAsync.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
@@ -105,6 +106,7 @@ export class ExternalCommit {
     // The request is in no batch, so it can't name a pending commit that it has read from. These commits must have
     // their outcomes first.
     return Effect.flatMap(awaitDependencies(engine, attempt), () => {
+      if (attempt.journal.hasWrites) checkWriteFences(attempt)
       if (attempt.stale !== undefined || attempt.opened !== engine.opened) return this.conflict()
       const pending = new PendingCommit(0, attempt.version, attempt.journal)
       const checks = checksOf(pending, 0)

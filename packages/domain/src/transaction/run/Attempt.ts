@@ -15,6 +15,7 @@
  * The fiber of the body and fibers forked inside it can use an attempt. Any use after its end is the defect
  * `TransactionEnded`.
  */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -36,6 +37,8 @@ import type { Reader } from "../engine/SyncReader.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
 import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, valueTooLarge } from "./refusals.ts"
 import { hasEndedBySignal, isRetry, restart, restartExit, retryExit, suspend } from "../engine/signals.ts"
+import { IsReleasing, type WriteFence } from "../engine/writeFences.ts"
+import type { Opening } from "./OperationSpec.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { type Item, retry, type TxView } from "./TxView.ts"
 
@@ -160,17 +163,25 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   // Operations and branches ------------------------------------------------------------------------------------------
 
   /** Runs an operation. If it needs data that is not in memory, runs it again when the data has arrived. */
-  perform<A>(operation: (tx: Attempt) => A, fiber: Fiber.Fiber<any, any>): Effect.Effect<A, StoreError> {
+  perform<A>(
+    operation: (tx: Attempt) => A,
+    fiber: Fiber.Fiber<any, any>,
+    opening?: Opening<unknown>
+  ): Effect.Effect<A, StoreError> {
     try {
       this.begin()
       const { changeCount } = this.journal
       const value = operation(this)
-      if (this.engine.backend.external !== undefined && this.journal.changeCount !== changeCount) this.checkWrite(fiber)
+      if (this.journal.changeCount !== changeCount) {
+        if (opening !== undefined) this.noteWriteTo(opening)
+        if (this.engine.backend.external !== undefined) this.checkWrite(fiber)
+      }
       return Exit.succeed(value)
     } catch (thrown) {
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
-      if (thrown === suspend) return Effect.flatMap(this.root.suspension!, () => this.perform(operation, fiber))
+      if (thrown === suspend)
+        return Effect.flatMap(this.root.suspension!, () => this.perform(operation, fiber, opening))
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
         return retryExit
@@ -417,6 +428,24 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------
+
+  /** Called after an operation of a collection has written. Throws like `addWriteFence`. */
+  noteWriteTo({ fenceIn }: Opening<unknown>): void {
+    const fence = fenceIn(this.engine)
+    if (fence.refusal !== undefined && Context.get(this.transaction.context, IsReleasing)) this.addCheck(fence)
+    else this.addWriteFence(fence)
+  }
+
+  addWriteFence(fence: WriteFence): void {
+    if (fence.refusal !== undefined) throw fence.refusal
+    this.addCheck(fence)
+  }
+
+  private addCheck(fence: WriteFence): void {
+    const { root } = this
+    if (root.writeFences === undefined) root.writeFences = [fence]
+    else if (!root.writeFences.includes(fence)) root.writeFences.push(fence)
+  }
 
   private checkKey(key: Key, length: number = key.length): void {
     this.check()

@@ -31,7 +31,7 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
     if (attempt === undefined) return runAlone(this, engine, fiber)
     if (attempt.engine !== engine)
       return Exit.die(new NamespaceMismatch(labelOf(this), this.store.key, engine, attempt.engine))
-    return attempt.perform(this.run, fiber)
+    return attempt.perform(this.run, fiber, opening)
   }
 })
 

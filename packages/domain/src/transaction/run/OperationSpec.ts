@@ -3,6 +3,7 @@ import type * as Effect from "effect/Effect"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
+import type { WriteFence } from "../engine/writeFences.ts"
 import type { TxView } from "./TxView.ts"
 
 /**
@@ -13,6 +14,8 @@ export interface Opening<Id> {
   /** Name of the collection, for messages and spans. */
   readonly name: string
   readonly open: Effect.Effect<void, StoreError, Id>
+  /** Returns what the commit of a write must check, in a store in which the collection is open. */
+  readonly fenceIn: (store: object) => WriteFence
   /**
    * `StoreClient.opened` of the engine in which the collection was opened last. Most programs have one store, and
    * comparing this is faster than a lookup in that set.

@@ -15,6 +15,7 @@ import type { Cell, Range } from "../../core/commits/Commit.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { ExpiringCollection, EvictionCause } from "../engine/Evictor.ts"
+import type { WriteFence } from "../engine/writeFences.ts"
 
 export interface Item {
   readonly key: Key
@@ -62,6 +63,11 @@ export interface TxView {
   readonly assumeEmpty: (ranges: ReadonlyArray<Range>) => boolean
   /** Fetches keys and ranges in one round trip, if the store is on a network. Adds nothing to the read set. */
   readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
+  /**
+   * Makes the commit check that this process may still write to a collection. Throws `StoreError` (`SchemaMismatch`) if
+   * it is known that it may not. The engine calls this for the collection of each operation that writes.
+   */
+  readonly addWriteFence: (fence: WriteFence) => void
   readonly set: (key: Key, value: Value) => void
   /**
    * Sets a key, and adds 1 to `counter` if the key was absent. On a store in memory it reads the key. On other stores

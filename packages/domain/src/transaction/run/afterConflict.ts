@@ -71,11 +71,14 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
   Effect.suspend(() => {
     const stale: Stale = attempt.stale ?? { keys: [], ranges: [], local: true }
     const { engine } = transaction
-    if (stale.keys.some(({ key }) => engine.absentKeys?.delete(key))) {
-      // `TxView.getUsuallyAbsent` assumed that a key is absent, and the key exists now. That is the engine's wrong
-      // guess, not contention. So the transaction runs again at once, and the caller's policy does not count it.
+    const outdated = attempt.writeFences?.filter((fence) => stale.keys.some(({ key }) => key === fence.key)) ?? []
+    if (stale.keys.some(({ key }) => engine.absentKeys?.delete(key)) || outdated.length > 0) {
+      // `TxView.getUsuallyAbsent` assumed that a key is absent, or a collection is in a new generation. That is the
+      // engine's wrong guess, not contention. So the transaction runs again at once, and the caller's policy does not
+      // count it.
       transaction.number++
-      return Effect.void
+      // The cast is right: the transaction's context has the store, which is all that an opening needs.
+      return Effect.forEach(outdated, ({ renew }) => renew as Effect.Effect<void, StoreError>, { discard: true })
     }
     const conflicts = (transaction.conflicts ??= makeConflicts(transaction))
     if (stale.local) {

@@ -14,22 +14,24 @@ import { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { PendingCommit } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
+import { IsReleasing } from "../engine/writeFences.ts"
 import { Fences } from "./LockFences.ts"
 
 const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
 /**
- * Runs the transaction `self`, and retries it until it has taken effect exactly once.
+ * Runs a transaction, and retries it until it has taken effect exactly once.
  *
  * The caller waits for the first try, but at most for `commitGraceMillis`, so that a process can end while its store
  * does not answer. Further tries run in the background, with `context`. Whoever completes `ended` ends the wait sooner.
  */
 export const eventually = <R>(
   engine: Engine,
-  self: Effect.Effect<unknown, StoreError, R>,
+  transaction: Effect.Effect<unknown, StoreError, R>,
   context: Context.Context<R>,
   ended?: Deferred.Deferred<void>
 ): Effect.Effect<void, never, R> => {
+  const self = Effect.provideService(transaction, IsReleasing, true)
   const run = Effect.matchEffect(self, {
     onSuccess: () => Effect.void,
     onFailure: (error) =>

@@ -28,6 +28,7 @@ import { checkReads, canCheckByRead, awaitDependencies, submit } from "./commitA
 import { commitSync } from "../engine/commitSync.ts"
 import { isSignal } from "../engine/signals.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
+import { checkWriteFences } from "../engine/writeFences.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
 import { type Conflicts, RunningTransaction, type TransactOptions } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
@@ -114,6 +115,7 @@ const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: Any
   try {
     const value = spec.run(attempt)
     if (attempt.hooks !== undefined) return undefined
+    if (spec.opening !== undefined && attempt.journal.hasWrites) attempt.noteWriteTo(spec.opening)
     // The operation takes items, and the scheduler is about to pause this fiber. An interruption during that pause
     // would lose the committed items. The general path yields before the commit instead.
     if (isPauseNear(fiber) && itemsTakenBy(attempt) !== undefined) return undefined
@@ -266,7 +268,7 @@ const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffe
   // The first attempt of a single operation calls it directly, which saves building a context. A retry runs the
   // operation as an effect, because a new epoch may require its collection to be opened again.
   if (typeof operationOrLabel === "object" && operationOrLabel === self && transaction.number === 1)
-    body = attempt.perform(operationOrLabel.run, fiber)
+    body = attempt.perform(operationOrLabel.run, fiber, operationOrLabel.opening)
   else fiber.setContext(Context.add(transaction.context, Transaction, attempt))
   return Effect.matchCauseEffect(body, {
     onSuccess: (value) => handleBodyEnd(transaction, attempt, self, Exit.succeed(value)),
@@ -387,6 +389,8 @@ const commitToAsyncStore = (
         : startAgain(transaction, attempt, self)
     )
   }
+  if (writes.length > 0) checkWriteFences(attempt)
+  if (attempt.stale !== undefined) return startAgain(transaction, attempt, self)
   return Effect.flatMap(submit(transaction, attempt, writes, exit), (resolution): AnyEffect => {
     switch (resolution._tag) {
       case "Committed":

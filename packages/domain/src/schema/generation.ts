@@ -1,0 +1,77 @@
+/**
+ * Decides which processes may still write to a collection after `migrate` and `drop`.
+ *
+ * The *generation* of a collection is a counter in the cell `(name)`, which only these two raise. Every commit checks
+ * that cell (`writeFences.ts`). If it has changed, the process opens the collection again, and learns from the `History`
+ * what has happened since the generation in which it first opened it.
+ */
+import { sharedByCopies } from "../backend/copies.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import * as Version from "../core/commits/Version.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import { fromCounter } from "../core/values/Value.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { type Comparison, mismatchOf, type Verdict } from "./Comparison.ts"
+import type { FencedSchema, History } from "./SchemaRecords.ts"
+
+/** The first key of a collection. Each commit contains it, so it is as short as possible. */
+export const generationKey = (name: string): Key => encodePart(name)
+
+/**
+ * Begins the next generation of a collection, and returns it. A restore may lower the counter, and a process that knows
+ * a number from before would then overlook a later fence with that number. So each epoch of the store has higher numbers.
+ */
+export const raiseGeneration = (tx: TxView, name: string): number => {
+  const next = Math.max(tx.counter(generationKey(name)), Version.make(tx.epoch, 0)) + 1
+  tx.set(generationKey(name), fromCounter(next))
+  return next
+}
+
+/** For each open store, the generations in which this process has dropped collections. */
+const ownDrops = sharedByCopies("ownDrops", () => new WeakMap<object, Map<string, number>>())
+
+/** A process that drops a collection knows that it is gone. So its handles may use the next collection of that name. */
+export const noteOwnDrop = (store: object, name: string, generation: number): void =>
+  void ownDrops.set(store, (ownDrops.get(store) ?? new Map<string, number>()).set(name, generation))
+
+/**
+ * Returns the generation since which a handle uses a collection. `before` is the result of its last opening, if there was
+ * one. A restore may have lowered the generation since.
+ */
+export const usedSince = (store: object, name: string, before: number | undefined, generation: number): number =>
+  Math.min(generation, Math.max(before ?? generation, ownDrops.get(store)?.get(name) ?? 0))
+
+/** Whether a schema is fenced off for processes that start now. */
+export const isFenced = ({ fenced }: History, number: number): boolean =>
+  fenced.some((each) => each.number === number && each.isLifted !== true)
+
+/** Returns the fences without those of some schemas. Processes that were running at the time stay fenced off. */
+export const lifted = ({ fenced }: History, numbers: ReadonlyArray<number>): ReadonlyArray<FencedSchema> =>
+  fenced.map((each) => (numbers.includes(each.number) ? { ...each, isLifted: true } : each))
+
+/**
+ * Whether a process converts values that are in use. Its Schema is then that of a later release, although it equals one
+ * that was fenced off. With `countsBack`, a migration back counts, too: `migrate` then undoes the earlier migration.
+ */
+export const isSuccessor = ({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>, countsBack: boolean): boolean => {
+  const { history } = stored
+  return verdicts.some(({ number, reading }) => {
+    if (history.dropped.includes(number) || history.retired.includes(number) || isFenced(history, number)) return false
+    return reading?.how === "migrate" && (countsBack || reading.migrations[0]!.isBack !== true)
+  })
+}
+
+export const wasDropped = (name: string): StoreError =>
+  mismatchOf(
+    name,
+    `Collection ${JSON.stringify(name)} was dropped after this process opened it, and its name may belong to another one now. ` +
+      "Nothing was written. Stop this process, or start it again if it should use the new collection"
+  )
+
+export const wasMigrated = (name: string): StoreError =>
+  mismatchOf(
+    name,
+    `Migrations.migrate has converted ${JSON.stringify(name)} from this process's Schema to another one, so this process must not write to it. ` +
+      "Nothing was written. Deploy the release with the new Schema. To go back, run migrate with a migrationBack, and then start this process again"
+  )

@@ -1,0 +1,214 @@
+/** `migrate` and `drop` fence off other processes, for every kind of collection. In simulated time. */
+import { Deferred, Effect, Fiber, Option, Schedule, Schema, type Scope, Stream } from "effect"
+import { describe, expect, it } from "vitest"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
+import type { CommitRequest } from "../../src/core/commits/Commit.ts"
+import * as Weft from "../../src/index.ts"
+import { fails, gives } from "../../testing/collections/migrationLaws.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
+
+const { DBytes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DStruct, DTopic } = Weft
+const { Archive, Migrations, Tx } = Weft
+
+const key = Schema.String
+const Old = Schema.Struct({ n: Schema.Int })
+const New = Schema.Struct({ text: Schema.String })
+const up = ({ n }: typeof Old.Type) => ({ text: `${n}` })
+const [one, initial] = [{ n: 1 }, { text: "" }]
+const older = { key, value: Old }
+const newer = { key, value: New, migrations: [Migrations.migration(Old, up)] }
+
+type Write = Effect.Effect<unknown, StoreError, Weft.Store>
+
+/** A handle of an old process, its writes, and the handle that migrates it. The first write stores something. */
+const kindOf = <C extends { readonly name: string }>(
+  old: C,
+  writes: (old: C) => Array<Write>,
+  next?: { name: string }
+) => ({
+  // The cast is right: `Migrations` and `Archive` take a collection of any kind.
+  old: old as unknown as Weft.DMap.DMap<string, unknown>,
+  writes: writes(old),
+  next: next as Weft.DMap.DMap<string, unknown> | undefined
+})
+
+const kinds = () => [
+  kindOf(DMap.make("map", older), (c) => [c.set("a", one), c.removeMany(["a"]), c.clear], DMap.make("map", newer)),
+  kindOf(DList.make("list", older), (c) => [c.append(one), c.clear], DList.make("list", newer)),
+  kindOf(DQueue.make("queue", older), (c) => [c.offer(one), c.clear], DQueue.make("queue", newer)),
+  kindOf(
+    DPriorityQueue.make("urgent", older),
+    (c) => [c.offer(one, { priority: 1 }), c.clear],
+    DPriorityQueue.make("urgent", newer)
+  ),
+  kindOf(DTopic.make("topic", older), (c) => [c.publish(one), c.subscribe("mail")], DTopic.make("topic", newer)),
+  kindOf(
+    DJobs.make("jobs", { value: Old }),
+    (c) => [c.add(one), c.pause],
+    DJobs.make("jobs", { value: New, migrations: newer.migrations })
+  ),
+  kindOf(
+    DRef.make("ref", { ...older, initial: one }),
+    (c) => [c.set(one), c.reset],
+    DRef.make("ref", { ...newer, initial })
+  ),
+  kindOf(
+    DDoc.make("doc", { ...older, initial: one }),
+    (c) => [c.set({ n: 2 }), c.at("n").set(3)],
+    DDoc.make("doc", { ...newer, initial })
+  ),
+  kindOf(
+    DStruct.make("struct", { fields: Old.fields, initial: one }),
+    (c) => [c.setField("n", 2), c.reset],
+    DStruct.make("struct", {
+      fields: New.fields,
+      initial,
+      migrations: [DStruct.migration({ fields: Old.fields, initial: one }, up)]
+    })
+  ),
+  kindOf(DSet.make("set", { value: key }), (c) => [c.add("a"), c.add("b"), c.clear]),
+  kindOf(DCounter.make("counter"), (c) => [c.add(1), c.reset]),
+  kindOf(DBytes.make("bytes"), (c) => [c.append(Uint8Array.of(1)), c.resize(0)])
+]
+
+describe.each(["in memory", "far away"])("%s", (where) => {
+  const setUp = Effect.suspend(() => {
+    const memory = MemoryBackend.make()
+    const start = Effect.map(
+      FarStore.openProcess(where === "in memory" ? memory : FarStore.remote(memory)),
+      ({ run }) => run
+    )
+    return Effect.map(Effect.all([start, start]), ([inOld, inNew]) => ({ inOld, inNew, start }))
+  })
+  const simulate = (
+    name: string,
+    test: (given: Effect.Success<typeof setUp>) => Effect.Effect<void, unknown, Scope.Scope>
+  ) => it(name, () => new Sim({ seed: 1 }).run(Effect.orDie(Effect.scoped(Effect.flatMap(setUp, test)))))
+
+  simulate(
+    "after migrate, no write of an old process takes effect",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      // Each write is the first after a migration once, so none relies on another to notice the fence.
+      for (const first of [0, 1]) {
+        for (const { next, old, writes } of kinds()) {
+          if (next === undefined) continue
+          yield* inOld(writes[0]!)
+          yield* inNew(Migrations.migrate(next))
+          // A write of a part reads the document first.
+          if (old.name === "doc" && first === 1) yield* inOld(fails(writes[1]!, "Undecodable", /newer/))
+          else for (const write of writes.slice(first)) yield* inOld(fails(write, "SchemaMismatch", /has converted/))
+          yield* inNew(Migrations.drop(old.name))
+        }
+      }
+    })
+  )
+
+  simulate(
+    "after drop, an old process can't change the successor, even one with its own Schema",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const successors = kinds()
+      for (const [i, { old, writes }] of kinds().entries()) {
+        const {
+          old: successor,
+          writes: [store]
+        } = successors[i]!
+        const content = inNew(Stream.runCollect(Archive.export([successor])))
+        yield* inOld(writes[0]!)
+        yield* inNew(Effect.andThen(Migrations.drop(old.name), store!))
+        const before = yield* content
+        // Adding an element that is there writes nothing.
+        for (const write of writes.slice(old.name === "set" ? 1 : 0).toReversed())
+          yield* inOld(fails(write, "SchemaMismatch"))
+        yield* gives(content, before)
+      }
+    })
+  )
+
+  simulate(
+    "a transaction that began before the fence commits nothing, also in other collections",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const [map, count] = [DMap.make("map", older), DCounter.make("count")]
+      yield* inOld(Effect.repeat(map.set("a", one), { times: 1 }))
+      const [hasWritten, isMigrated] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+      const body = Effect.all([
+        count.increment,
+        Tx.transact(map.set("b", one)),
+        Deferred.succeed(hasWritten, undefined),
+        Deferred.await(isMigrated)
+      ])
+      const running = yield* Effect.forkChild(inOld(fails(Tx.transact(body), "SchemaMismatch")))
+      yield* Deferred.await(hasWritten)
+      yield* inNew(Migrations.migrate(DMap.make("map", newer)))
+      yield* Effect.andThen(Deferred.succeed(isMigrated, undefined), Fiber.join(running))
+      yield* inNew(gives(Effect.all([count.get, DMap.make("map", newer).keys()]), [0, ["a"]]))
+    })
+  )
+
+  simulate(
+    "a Schema that has never written is fenced off, too, and one that needs no migration is not",
+    Effect.fnUntraced(function* ({ inNew, inOld, start }) {
+      const Wider = Schema.Struct({ ...Old.fields, note: Schema.optionalKey(Schema.String) })
+      const Widest = Schema.Struct({ ...New.fields, note: Schema.optionalKey(Schema.String) })
+      const migrations = [Migrations.migration(Wider, up)]
+      const [reader, current] = [
+        DMap.make("map", { key, value: Wider }),
+        DMap.make("map", { key, value: New, migrations })
+      ]
+      const inCurrent = yield* start
+      yield* inOld(Effect.andThen(DMap.make("map", older).set("a", one), reader.size))
+      yield* inCurrent(Effect.repeat(current.set("b", initial), { times: 1 }))
+      yield* inNew(Migrations.migrate(DMap.make("map", { key, value: Widest, migrations })))
+      yield* inOld(fails(reader.set("c", one), "SchemaMismatch"))
+      // The new generation costs it no retry of its own policy.
+      yield* inCurrent(Tx.transactWith({ retry: Schedule.recurs(0) })(current.set("c", initial)))
+    })
+  )
+
+  simulate(
+    "a handler that is running may finish, and the workers of an old process end",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const [queue, jobs] = [DQueue.make("queue", older), DJobs.make("jobs", { value: Old })]
+      const [nextQueue, nextJobs] = [
+        DQueue.make("queue", newer),
+        DJobs.make("jobs", { value: New, migrations: newer.migrations })
+      ]
+      yield* inOld(Effect.all([queue.offer(one), jobs.add(one)]))
+      const isMigrated = yield* Deferred.make<void>()
+      const handler = () => Deferred.await(isMigrated)
+      const handling = yield* Effect.forkChild(inOld(queue.process(handler)))
+      const working = yield* Effect.forkChild(inOld(fails(jobs.worker(handler), "SchemaMismatch")))
+      yield* Effect.sleep("1 second")
+      yield* inNew(Effect.all([Migrations.migrate(nextQueue), Migrations.migrate(nextJobs)]))
+      yield* Deferred.succeed(isMigrated, undefined)
+      yield* Fiber.joinAll([handling, working])
+      yield* inNew(gives(nextQueue.poll, Option.none()))
+      // No job stays leased to a process that can't end it.
+      yield* inNew(
+        gives(
+          Effect.map(nextJobs.counts, ({ active }) => active),
+          0
+        )
+      )
+    })
+  )
+})
+
+it("the fence costs a blind write no read, and one short key in its commit", () =>
+  new Sim({ seed: 1 }).run(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      const calls: Array<CommitRequest["reads"] | "read"> = []
+      const { run } = yield* FarStore.openProcess({
+        ...far,
+        read: (request) => (calls.push("read"), far.read(request)),
+        commit: (requests) => (calls.push(requests[0]!.reads), far.commit(requests))
+      })
+      const hits = DCounter.make("hits")
+      yield* run(Effect.repeat(hits.increment, { times: 1 }))
+      calls.length = 0
+      yield* run(Tx.transact(Effect.repeat(hits.increment, { times: 2 })))
+      expect(calls).toEqual([[{ key: " hits\0", version: 0 }]])
+    }).pipe(Effect.scoped, Effect.orDie)
+  ))
