@@ -60,6 +60,7 @@ const outcomes: ReadonlyArray<string> = Object.entries({
   index: ["get", "entries", "pages"],
   map: ["pages"],
   migrate: ["complete", "interrupted"],
+  fenced: ["by migrate", "by drop"],
   "migrations deleted": ["in time", "too early"],
   restart: ["rollback"],
   check: ["fits", "error"],

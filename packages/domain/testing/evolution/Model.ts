@@ -146,6 +146,8 @@ export class Model {
 
   /** Whether the release must be able to use the collection. Otherwise any operation may fail with `SchemaMismatch`. */
   admits(release: Release, isToMigrate = false): boolean {
+    // Opening a map may have to register its index, which is a write.
+    if (release.index !== undefined && this.#mayBeFenced(release)) return false
     const own = release.version
     const written = [...this.#written]
     return written.every((version, position) => {
@@ -160,17 +162,28 @@ export class Model {
     })
   }
 
-  /** Whether the release must be able to write. `migrate` fences off the versions whose values it converts. */
+  /** Whether the release must be able to write. */
   admitsWrites(release: Release, isToMigrate = false): boolean {
-    const { version } = release
-    const mayHaveFenced = ({ back, version: own }: Release) =>
-      (version.number < own.number || back !== undefined) && !between(version, own).every(isAllowed)
-    return this.admits(release, isToMigrate) && ![...this.#migrators].some(mayHaveFenced)
+    return this.admits(release, isToMigrate) && !this.#mayBeFenced(release)
+  }
+
+  /** `migrate` fences off the versions whose values it converts. */
+  #mayBeFenced({ version }: Release): boolean {
+    return [...this.#migrators].some(
+      ({ back, version: own }) =>
+        (version.number < own.number || back !== undefined) && !between(version, own).every(isAllowed)
+    )
   }
 
   /** Whether every read of these entries must succeed. Default: all entries. */
   promises(release: Release, entries: Iterable<Entry> = this.entries.values()): boolean {
     return this.admits(release) && [...entries].every((entry) => isReadable(release, entry))
+  }
+
+  /** Whether `migrate` of a release must fence off another one: that has written, and has no migration that leads back. */
+  isConvertedBy(migrator: Release, old: Release): boolean {
+    const isOlder = old.version.era < migrator.version.era && old.back === undefined && old.migrations.length === 0
+    return isOlder && this.hasWritten(old) && migrationFor(migrator, old.version) !== undefined
   }
 
   /** Whether `migrate` must succeed. It refuses a value of which a migration back would lose a part. */

@@ -81,10 +81,8 @@ const indexRead = Effect.fnUntraced(function* (world: World, process: Process) {
       : how === "get"
         ? handle.index.get(range.from)
         : handle.index.entries(range)
-  // The read may have to build the index.
-  const isPromised = model.promises(release) && model.admitsWrites(release)
   const text = `index ${how}, ranks ${low} to ${high}${reverse ? " in reverse" : ""}`
-  const result = yield* world.attempt(process, text, read, isPromised)
+  const result = yield* world.attempt(process, text, read, model.promises(release))
   if (Result.isFailure(result)) return
   const expected = entries
     .flatMap((entry) => indexFields[field](entry.ranks).map((rank) => ({ ...entry, rank })))

@@ -18,7 +18,7 @@ import {
   type Version,
   versionsAfter
 } from "./releases.ts"
-import { valueSteps } from "./valueSteps.ts"
+import { drawEntry, valueSteps } from "./valueSteps.ts"
 import type { Process, World } from "./World.ts"
 
 /** Most Schemas of one collection. With more, hardly two processes could read each other's values. */
@@ -89,6 +89,22 @@ const restart = Effect.fnUntraced(function* (world: World) {
   yield* valueSteps.readAll(world, yield* world.start(releases[position]!))
 })
 
+/** Lets an old process try to write and to clear. Both must fail, and leave the collection as it is. */
+const expectFenced = Effect.fnUntraced(function* (world: World, old: Process, by: "migrate" | "drop") {
+  const { handle } = old
+  const { value } = drawEntry(world, old)
+  const writes = { write: handle.write(`${world.serial()}`, value), clear: handle.clear }
+  for (const [what, write] of world.random.shuffle(Object.entries(writes))) {
+    if (write === undefined) continue
+    const result = yield* world.attempt(old, `after ${by}, ${what}`, write, false, ["NotUnique"])
+    // A call that finds nothing to change has no commit that could be refused.
+    const mayDoNothing = what === "clear" || (by === "drop" && world.kind.layout === "set")
+    if (Result.isSuccess(result) && !mayDoNothing) throw new Error(`An old process has written after ${by}`)
+  }
+  world.count(`fenced: by ${by}`)
+  yield* valueSteps.readAll(world, world.processes.at(-1)!)
+})
+
 const migrate = Effect.fnUntraced(function* (world: World) {
   const { model, random } = world
   const process = random.chance(0.8) ? world.processes.at(-1)! : random.pick(world.processes)
@@ -106,7 +122,9 @@ const migrate = Effect.fnUntraced(function* (world: World) {
     candidates.every((stored) => stored.version.era < release.version.era && readingOf(release, stored) === undefined)
   )
   if (isComplete && left !== undefined) throw new Error(`migrate has succeeded, but can't have converted ${left.key}`)
+  const converted = world.processes.find((each) => model.isConvertedBy(release, each.release))
   model.migrate(release, isComplete)
+  if (isComplete && converted !== undefined) yield* expectFenced(world, converted, "migrate")
   if (isComplete && random.chance(0.6)) yield* deleteMigrations(world)
 })
 
@@ -115,7 +133,8 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
   const found = Result.getOrThrow(yield* world.attempt(process, "check", call, true))
   const error = found.find(({ severity }) => severity === "error")
   world.count(`check: ${error === undefined ? "fits" : "error"}`)
-  if (error !== undefined && world.model.admits(process.release)) throw new Error(`A false alarm: ${error.message}`)
+  if (error !== undefined && world.model.admitsWrites(process.release))
+    throw new Error(`A false alarm: ${error.message}`)
 })
 
 const dropIndexes = Effect.fnUntraced(function* (world: World, process: Process) {
@@ -168,6 +187,10 @@ const move = Effect.fnUntraced(function* (world: World, process: Process) {
 /** Drops the collection, and reuses its name: for one of its Schemas, or for anything else. */
 const drop = Effect.fnUntraced(function* (world: World, process: Process) {
   const { name, random } = world
+  // Another process goes on running. It has opened the collection if it can read it.
+  const other = random.pick(world.processes)
+  const hasOpened =
+    other !== process && Result.isSuccess(yield* world.attempt(other, "values", other.handle.values, false))
   const { existed } = Result.getOrThrow(yield* world.attempt(process, "drop", Migrations.drop(name), true))
   if (!existed) throw new Error("drop has not found the collection")
   const isSame = random.chance(0.5)
@@ -178,6 +201,7 @@ const drop = Effect.fnUntraced(function* (world: World, process: Process) {
   world.releases = []
   world.processes = []
   yield* begin(world, version)
+  if (hasOpened) yield* expectFenced(world, other, "drop")
 })
 
 export const operatorSteps = {
