@@ -31,10 +31,11 @@ import { metricsWithoutKeys } from "./monitoring/withoutKeys.ts"
 import type { ConnectionLimits } from "./serve/connectionLimits.ts"
 import { limitedHttpServer } from "./serve/httpLimits.ts"
 import { checkPort, portProblem } from "./serve/listen.ts"
+import { defaultHttpPort } from "./protocol/address.ts"
 import { RecentSpans } from "./monitoring/recentSpans.ts"
 
 /** The port that the guide uses for `weft serve --http-port`. */
-export const defaultPort = 7412
+export const defaultPort = defaultHttpPort
 
 /** A connection serves one request, and is closed after `handshakeMillis`. Only WebSockets of the page stay open. */
 export interface Options extends ConnectionLimits {

@@ -9,9 +9,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import * as RaftChaos from "@weft/backends/testing/RaftChaos"
-import { faults } from "../chaos/faults.ts"
-import { stackChaos, type Stalls } from "../chaos/stackChaos.ts"
+import type { Stalls } from "../chaos/stackChaos.ts"
 import { type Findings, reportPage } from "./chaosReport.ts"
 import { refuse } from "./common.ts"
 import { duration, json, optional, toggle, whole } from "./flags.ts"
@@ -41,6 +39,8 @@ const withBars = (stalls: ReadonlyArray<Stalls>) => {
 }
 
 const runStack = Effect.fnUntraced(function* (run: Run, maxStallMillis: number) {
+  const { faults } = yield* Effect.promise(() => import("../chaos/faults.ts"))
+  const { stackChaos } = yield* Effect.promise(() => import("../chaos/stackChaos.ts"))
   const total = run.faultsPerKind * Object.keys(faults).length
   const count = yield* progress("faults", Number.isFinite(total) ? total : undefined)
   const runFork = Effect.runForkWith(yield* Effect.context<never>())
@@ -57,6 +57,7 @@ const runStack = Effect.fnUntraced(function* (run: Run, maxStallMillis: number) 
 })
 
 const runDisks = Effect.fnUntraced(function* ({ faultsPerKind, ...run }: Run) {
+  const RaftChaos = yield* Effect.promise(() => import("@weft/backends/testing/RaftChaos"))
   const count = yield* progress("seconds", Number.isFinite(run.millis) ? Math.round(run.millis / 1000) : undefined)
   yield* Effect.forkScoped(Effect.repeat(count(1), Schedule.spaced("1 second")))
   const rounds = faultsPerKind * Object.keys(RaftChaos.nodeFaults).length
