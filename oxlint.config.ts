@@ -38,7 +38,7 @@ const node = ["node:", "@effect/platform-node"]
 const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
   "packages/domain": [],
   "packages/raft": node,
-  "packages/backends": [...node, "@weft/domain", "@weft/raft", "@effect/sql-pg", "redis", "koffi"],
+  "packages/backends": [...node, "@weft/domain", "@weft/raft", "@effect/sql-pg", "@redis/client", "koffi"],
   "packages/tuplespace": ["node:", "@weft/domain"],
   "packages/server": [...node, "@weft/domain", "@weft/raft", "@weft/backends", "@weft/tuplespace"],
   "apps/demo": [...node, "@weft/"],

@@ -4,17 +4,17 @@
  * In the repository, packages export their TypeScript sources, which Node and tsc read directly. A published package
  * cannot do that: Node does not strip types inside node_modules, and npm does not rewrite `exports`. So
  * `dist/packages/*` gets a copy of each package with sources, compiled files, the guide, and adapted `exports`.
- * Prints the folders. Cost: one `tsc -b`, about 2 s.
+ * Node loads the compiled files in a joined form (`release/joined.ts`). Prints the folders.
  *
  * `npm run pack` also packs each package into `dist/weft-NAME-VERSION.tgz`. Publish these.
  */
 import { execFileSync, spawnSync } from "node:child_process"
 import { cpSync, existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { dirname, join, relative } from "node:path"
-import { parseSync } from "oxc-parser"
 import { root } from "./files.ts"
 import { stageDocs } from "./release/docs.ts"
 import { embed } from "./release/embedded.ts"
+import { joinedPath, joinModules, withImports } from "./release/joined.ts"
 
 type Json = Readonly<Record<string, unknown>>
 
@@ -36,20 +36,9 @@ const publishedExports = (name: string): Json => {
 /** The files to publish, as paths in the package: `src`, and the published test modules with what they import. */
 const sources = (name: string): ReadonlyArray<string> => {
   const home = join(root, "packages", name)
-  const found = new Set<string>()
-  const add = (path: string): void => {
-    if (found.has(path)) return
-    found.add(path)
-    const { staticExports, staticImports } = parseSync(path, readFileSync(join(home, path), "utf8")).module
-    for (const { moduleRequest } of [...staticImports, ...staticExports.flatMap(({ entries }) => entries)]) {
-      if (moduleRequest?.value.startsWith(".") === true) add(join(dirname(path), moduleRequest.value))
-    }
-  }
-  for (const path of globSync("src/**/*.ts", { cwd: home })) add(path)
-  for (const target of Object.values(publishedExports(name))) {
-    if (typeof target === "string" && target.startsWith("./testing/")) add(join(target))
-  }
-  return [...found].sort()
+  const testing = Object.values(publishedExports(name)).filter((target) => String(target).startsWith("./testing/"))
+  const entries = [...globSync("src/**/*.ts", { cwd: home }), ...testing.map(String)]
+  return [...withImports(entries.map((path) => join(home, path)))].map((file) => relative(home, file)).sort()
 }
 
 const readJson = (path: string): Json => JSON.parse(readFileSync(path, "utf8")) as Json
@@ -87,17 +76,13 @@ const project = (name: string, names: ReadonlyArray<string>): void => {
   })
 }
 
-/** Replaces `"./src/A.ts"` by the compiled module and its declarations. Other exports stay the same. */
-const shippedExport = (target: unknown): unknown =>
-  typeof target === "string" && target.endsWith(".ts")
-    ? {
-        types: target.replace(/^\.\/(.*)\.ts$/, "./dist/$1.d.ts"),
-        default: target.replace(/^\.\/(.*)\.ts$/, "./dist/$1.js")
-      }
-    : target
+const compiled = (source: unknown): string => String(source).replace(/^\.\/(.*)\.ts$/, "./dist/$1.js")
 
-const shippedFile = (target: unknown): unknown =>
-  typeof target === "string" ? target.replace(/^\.\/(.*)\.ts$/, "./dist/$1.js") : target
+/** Replaces `"./src/A.ts"` by its declarations and its compiled forms. Only bundlers know the condition `module`. */
+const shippedExport = (source: unknown): unknown => {
+  const file = compiled(source)
+  return { types: file.replace(/\.js$/, ".d.ts"), module: file, node: joinedPath(file), default: file }
+}
 
 const mapValues = (record: unknown, f: (value: unknown) => unknown): unknown =>
   typeof record === "object" && record !== null
@@ -107,7 +92,7 @@ const mapValues = (record: unknown, f: (value: unknown) => unknown): unknown =>
 const mapKeys = (record: Json, f: (key: string) => unknown): Json =>
   Object.fromEntries(Object.entries(record).map(([key, value]) => [f(key), value]))
 
-const stage = (name: string): void => {
+export const stage = (name: string): void => {
   const from = join(root, "packages", name)
   const to = join(staged, name)
   for (const path of sources(name)) cpSync(join(from, path), join(to, path))
@@ -118,8 +103,8 @@ const stage = (name: string): void => {
     engines: { node: "^22.19 || >=24" },
     files: ["src", "testing", "dist", "docs", "deploy", "CHANGELOG.md", "README.md", "LICENSE"],
     exports: mapValues(publishedExports(name), shippedExport),
-    ...(bin === undefined ? {} : { bin: mapValues(bin, shippedFile) }),
-    ...(browser === undefined ? {} : { browser: mapKeys(browser as Json, shippedFile) })
+    ...(bin === undefined ? {} : { bin: mapValues(bin, (source) => joinedPath(compiled(source))) }),
+    ...(browser === undefined ? {} : { browser: mapKeys(browser as Json, compiled) })
   })
 }
 
@@ -149,6 +134,15 @@ const unwrapImports = (name: string): void => {
   }
 }
 
+/** Almost every program imports the main entry of `domain`, and every store needs most of its other two. */
+const loadedTogether: Readonly<Record<string, ReadonlyArray<string>>> = { domain: [".", "./BackendKit", "./internal"] }
+
+export const joinForNode = (name: string): Promise<void> => {
+  const exports = publishedExports(name)
+  const together = (loadedTogether[name] ?? []).map((entry) => compiled(exports[entry]))
+  return joinModules(join(staged, name), Object.values(exports).map(compiled), together)
+}
+
 /** Builds every package. Returns false if tsc reported errors, which have been printed. */
 export const build = async (): Promise<boolean> => {
   rmSync(join(root, "dist"), { recursive: true, force: true })
@@ -166,6 +160,7 @@ export const build = async (): Promise<boolean> => {
     stageDocs(name, join(staged, name))
   }
   await embed(staged)
+  for (const name of names) await joinForNode(name)
   return status === 0
 }
 

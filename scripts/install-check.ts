@@ -94,7 +94,7 @@ try {
     writeFileSync(join(folder, "page.mjs"), readPage)
     const page = run(folder, nodes[0]![1], ["page.mjs"])
     report(page.ok, `effect ${installed}: the server finds its web page`, page.text)
-    const weft = join("node_modules", "@weft", "server", "dist", "src", "weft.js")
+    const weft = join("node_modules", "@weft", "server", "dist", "node", "src", "weft.js")
     const chaos = run(folder, nodes[0]![1], [weft, "chaos", "--time", "1 millis"])
     report(chaos.ok, `effect ${installed}: weft chaos starts a cluster`, chaos.text)
     writeFileSync(join(folder, "file.mjs"), openFile)

@@ -1,8 +1,10 @@
 /** Bundles programs with the built packages, and runs them where no package is installed. `check:publish` calls this. */
+import { join } from "node:path"
 import type { BuildOptions } from "esbuild"
 import { startCeph, withoutCeph } from "../../packages/backends/test/services/ceph.ts"
 import { startPostgres, withoutPostgres } from "../../packages/backends/test/services/postgres.ts"
 import { startRedis, withoutRedis } from "../../packages/backends/test/services/redis.ts"
+import { checkColdStart } from "./coldStart.ts"
 import { banner, type Expected, Project } from "./Project.ts"
 
 const ok = /^ok$/
@@ -16,6 +18,8 @@ const formats: Readonly<Record<string, BuildOptions>> = {
   "minified ESM": { format: "esm", banner, minify: true },
   CommonJS: { format: "cjs" }
 }
+
+const unbundled = (project: Project) => [process.execPath, "--no-warnings", join(project.folder, "program.ts")]
 
 /** Whether a server can start. If not, this says so, or throws in CI. */
 const has = (lacking: string | undefined): boolean => {
@@ -54,7 +58,7 @@ const checkWithoutPeers = async (project: Project): Promise<boolean> =>
     [
       ["file:a.weft", ok],
       ["raft://a=127.0.0.1:0?id=a&path=a.raft", ok],
-      ["redis://127.0.0.1:1", /npm install redis/],
+      ["redis://127.0.0.1:1", /npm install @redis\/client/],
       ["postgres://127.0.0.1:1/weft", /npm install @effect\/sql-pg/],
       ["weft://127.0.0.1:1", /npm install @weft\/server/],
       ["ceph://127.0.0.1:1/pool", /npm install koffi/]
@@ -73,8 +77,16 @@ export const checkBundles = async (
   try {
     project.install(["effect", "@weft/domain", "@weft/raft", "@weft/backends"])
     const results = [await checkWithoutPeers(project)]
-    project.install(["@weft/tuplespace", "@weft/server", "@effect/platform-node", "@effect/sql-pg", "redis", "koffi"])
+    project.install([
+      "@weft/tuplespace",
+      "@weft/server",
+      "@effect/platform-node",
+      "@effect/sql-pg",
+      "@redis/client",
+      "koffi"
+    ])
     const expected = await startServers(more !== undefined, stops)
+    results.push(await checkColdStart(project), await project.check("without a bundle", unbundled(project), expected))
     for (const [name, options] of Object.entries(formats).slice(0, more === undefined ? 2 : undefined)) {
       const bundle = await project.bundle("program.ts", options, more === undefined ? [] : ["koffi"])
       results.push(await project.check(`bundle as ${name}`, [process.execPath, bundle], expected))

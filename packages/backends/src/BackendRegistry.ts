@@ -39,7 +39,7 @@ export interface Plugin<in out S> {
   readonly fromText?: ((text: string) => unknown) | undefined
   /** Imports the packages that the store needs, and opens it. If an import fails, the error contains `install`. */
   readonly open: (settings: S) => Promise<Layer.Layer<Backend, StoreError>>
-  /** The command that installs these packages: `npm install redis`. */
+  /** The command that installs these packages: `npm install @redis/client`. */
   readonly install?: string | undefined
 }
 
@@ -157,7 +157,7 @@ const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSe
     await loadRedis()
     return (await import("./RedisBackend.ts")).layer(settings)
   },
-  install: "npm install redis"
+  install: "npm install @redis/client"
 })
 
 const ceph: Plugin<typeof CephSettings.Type> = {

@@ -7,7 +7,7 @@
  *
  * All stores of a process that have the same address, user and `replyMillis` share their connections.
  *
- * Needs the package `redis` (`npm install redis`) and Redis 7.0 or later. docs/internals/REDIS.md has the settings.
+ * Needs the package `@redis/client` and Redis 7.0 or later. docs/internals/REDIS.md has the settings.
  */
 import { setTimeout as sleep } from "node:timers/promises"
 import type * as Cause from "effect/Cause"

@@ -5,7 +5,7 @@
  * paused server for as long as the connection stands.
  */
 import { isIP } from "node:net"
-import type * as Redis from "redis"
+import type * as Redis from "@redis/client"
 import { type Args, ignore, type NodeClient } from "./Link.ts"
 import type { Certificates, OwnClient } from "./settings.ts"
 
@@ -47,11 +47,9 @@ const nodeSettings = (url: string, options: Options) => ({
   url
 })
 
-/**
- * Clients that are never connected, one for each version of the protocol. All others are their copies, because
- * `createClient` builds a class of 400 commands whenever the address differs from the last one.
- */
-const templates: { 2?: OwnClient; 3?: OwnClient } = {}
+/** `createClient` would first build a class of 400 commands, which takes tens of milliseconds. A store calls none. */
+const bareClient = (redis: typeof Redis, settings: object): NodeClient =>
+  new redis.RedisClient(settings).on("error", ignore)
 
 const copyOf = (template: OwnClient, settings: object): NodeClient => {
   // `OwnClient` leaves the type of a copy open.
@@ -62,7 +60,7 @@ const copyOf = (template: OwnClient, settings: object): NodeClient => {
 
 /** A client of one server. It is not connected yet. */
 export const nodeClient = (redis: typeof Redis, url: string, options: Options): NodeClient =>
-  copyOf((templates[2] ??= redis.createClient({ RESP: 2 })), nodeSettings(url, options))
+  bareClient(redis, nodeSettings(url, options))
 
 /** A client of one Sentinel. Once connected, it calls `onEvent` for each message on `channels`, if its user may hear them. */
 export const sentinelClient = (
@@ -73,7 +71,7 @@ export const sentinelClient = (
   onEvent: () => void
 ): NodeClient => {
   // Only with version 3 of the protocol can a subscriber send commands.
-  const client = copyOf((templates[3] ??= redis.createClient({ RESP: 3 })), { ...nodeSettings(url, options), RESP: 3 })
+  const client = bareClient(redis, { ...nodeSettings(url, options), RESP: 3 })
   client.on("ready", () => void client.subscribe([...channels], onEvent, true).catch(ignore))
   return client
 }

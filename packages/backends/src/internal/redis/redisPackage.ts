@@ -1,5 +1,8 @@
-/** Loads the optional package `redis`, and recognizes its errors. Both must work in a bundle, too. */
-import type * as Redis from "redis"
+/**
+ * Loads the optional package `@redis/client`, and recognizes its errors. Both must work in a bundle, too. The package
+ * `redis` is the same client with 170 more modules, for commands that a store never sends.
+ */
+import type * as Redis from "@redis/client"
 
 /** The names of the package's classes. A minifier renames the classes, but not the exports. */
 const classNames = new Map<unknown, string>()
@@ -7,19 +10,19 @@ const classNames = new Map<unknown, string>()
 /** Rejects if the package is not installed. */
 export const loadRedis = async (): Promise<typeof Redis> => {
   // Without `catch` right here, esbuild refuses to bundle an application that lacks the package.
-  const redis = await import("redis").catch((error: unknown) => Promise.reject(explained(error)))
+  const redis = await import("@redis/client").catch((error: unknown) => Promise.reject(explained(error)))
   for (const [name, value] of Object.entries(redis))
     if (name.endsWith("Error") || name === "ErrorReply") classNames.set(value, name)
   return redis
 }
 
-/** The name of an error's class, as the package `redis` exports it. */
+/** The name of an error's class, as the package exports it. */
 export const classNameOf = (error: Error): string => classNames.get(error.constructor) ?? error.constructor.name
 
 const explained = (error: unknown): unknown =>
   error instanceof Error && error.message.startsWith("Dynamic require")
     ? new Error(
-        "The package redis needs `require`, which this bundle lacks. See Bundling in @weft/backends/docs/guide/deployment.md",
+        "The package @redis/client needs `require`, which this bundle lacks. See Bundling in @weft/backends/docs/guide/deployment.md",
         { cause: error }
       )
     : error

@@ -2,7 +2,7 @@
  * Finds out what an address leads to (one server, a cluster, Sentinels), and connects to it. All stores of this process
  * with the same `Options` share the result.
  */
-import type * as Redis from "redis"
+import type * as Redis from "@redis/client"
 import * as Clients from "./clients.ts"
 import { ofCluster } from "./cluster.ts"
 import { checkCommands } from "./commands.ts"
