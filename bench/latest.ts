@@ -1,8 +1,9 @@
-/** Keeps the newest results of each benchmark in `results/latest.jsonl`, and shows them in `results/README.md`. */
+/** Keeps the newest results of each benchmark in `results/latest.jsonl`, and shows them in two READMEs. */
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { benchmarks } from "./benchmarks.ts"
-import { type Figure, number, type Result, units } from "./report.ts"
+import { type Figure, goalText, number, type Result, units } from "./report.ts"
+import { rows } from "./summary.ts"
 
 /** `measured` is the day, as in 2026-12-24. */
 type Line = Omit<Result, "verdicts" | "peerDetails"> &
@@ -27,19 +28,39 @@ const countsBeside = ({ attempts, details, peerDetails }: Line): string =>
 const tableRow = (line: Line): string => {
   const { benchmark, details, measured, ours, ratioLimit, ratioPeer, unit, workload } = line
   const ratios = [ratioPeer ?? details["ofPeer"], ratioLimit ?? details["ofCommit"]].map(ratio)
-  return `| ${[benchmark, workload, number(ours.median) + units[unit], ...ratios, countsBeside(line), measured].join(" | ")} |`
+  return `| ${[benchmark, workload, number(ours.median) + units[unit], ...ratios, goalText(line), countsBeside(line), measured].join(" | ")} |`
 }
 
-/** Replaces the results of one benchmark. */
-export const keep = (name: string, results: ReadonlyArray<Result>): void => {
+const find = (lines: ReadonlyArray<Line>, benchmark: string, workload: string): Line | undefined =>
+  lines.find((line) => line.benchmark === benchmark && line.workload === workload)
+
+/** Replaces the table between the two comments `speed` of the repository's README. A row without results is left out. */
+export const withSummary = (readme: string, lines: ReadonlyArray<Line>): string => {
+  const filled = rows.flatMap(({ benchmark, text, workloads }) => {
+    const found = workloads.flatMap((workload) => find(lines, benchmark, workload) ?? [])
+    return found.length === workloads.length ? [{ text, found }] : []
+  })
+  const speeds = (found: ReadonlyArray<Line>) => found.map(({ ratioPeer }) => `${ratioPeer!.median.toPrecision(2)}x`)
+  const days = filled.flatMap(({ found }) => found.map(({ measured }) => measured)).sort()
+  const table = `| work | Weft on | beside | Weft's speed |
+| --- | --- | --- | --- |
+${filled.map(({ found, text }) => `| ${[...text, speeds(found).join("; ")].join(" | ")} |`).join("\n")}
+
+Measured ${days[0] === days.at(-1) ? `on ${days[0]}` : `between ${days[0]} and ${days.at(-1)}`}.`
+  return readme.replace(/(?<=<!-- speed -->\n\n).*(?=\n\n<!-- speed -->)/s, () => table)
+}
+
+/** Replaces the results of these workloads of a benchmark, and drops those that are not among all its `workloads`. */
+export const keep = (name: string, workloads: ReadonlyArray<string>, results: ReadonlyArray<Result>): void => {
   const measured = new Date().toISOString().slice(0, 10)
   const old = readFileSync(data, "utf8")
     .trim()
     .split("\n")
     .map((line) => JSON.parse(line) as Line)
+  const fresh = results.map(({ verdicts: _, ...result }) => ({ ...result, measured }))
   const lines = Object.keys(benchmarks).flatMap((each) =>
     each === name
-      ? results.map(({ verdicts: _, ...result }) => ({ ...result, measured }))
+      ? workloads.flatMap((workload) => find([...fresh, ...old], name, workload) ?? [])
       : old.filter(({ benchmark }) => benchmark === each)
   )
   writeFileSync(data, lines.map((line) => `${JSON.stringify(line)}\n`).join(""))
@@ -47,9 +68,11 @@ export const keep = (name: string, results: ReadonlyArray<Result>): void => {
 
 \`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. \`latest.jsonl\` has ranges, the names of peers, and versions.
 
-| benchmark | workload | Weft | speed over the peer | speed over the limit | counts (the peer's) | measured |
-| --- | --- | --- | --- | --- | --- | --- |
+| benchmark | workload | Weft | speed over the peer | speed over the limit | goal | counts (the peer's) | measured |
+| --- | --- | --- | --- | --- | --- | --- | --- |
 ${lines.map(tableRow).join("\n")}
 `
   writeFileSync(join(import.meta.dirname, "results", "README.md"), text)
+  const readme = join(import.meta.dirname, "..", "README.md")
+  writeFileSync(readme, withSummary(readFileSync(readme, "utf8"), lines))
 }

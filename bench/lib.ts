@@ -26,6 +26,16 @@ export interface Subject {
   readonly run: (seconds: number, scale: number) => Promise<Measure>
 }
 
+/** The figures of one run that measures several things, by name. */
+export type Parts = Readonly<Record<string, Measure>>
+
+/** A subject that is one figure of such a run. */
+export interface Part {
+  readonly name: string
+  readonly run: (seconds: number, scale: number) => Promise<Parts>
+  readonly part: string
+}
+
 /** A bound on a count that the speed of the machine does not decide: `attempts`, `ratioLimit`, or a name from `details`. */
 export interface Bound {
   readonly of: string
@@ -36,9 +46,12 @@ export interface Bound {
 export interface Workload {
   readonly name: string
   readonly unit: Unit
-  readonly ours: Subject
-  readonly peer?: Subject
-  readonly limit?: Subject
+  /** Subjects of a benchmark that have the same function `run` share one run in each repetition. */
+  readonly ours: Subject | Part
+  readonly peer?: Subject | Part
+  readonly limit?: Subject | Part
+  /** The speed that Weft should reach, as a multiple of the peer's. Noise may decide, so a miss is only reported. */
+  readonly goal?: number | undefined
   /** Lowest speed that passes, as a multiple of the peer's. Set it only far below the result, where noise can't decide. */
   readonly floor?: number | undefined
   readonly bounds?: ReadonlyArray<Bound>

@@ -1,6 +1,6 @@
 /**
- * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]`: runs benchmarks (`all` runs
- * every one) and prints a table, or one JSON object per line.
+ * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT] [--goals]`: runs
+ * benchmarks (`all` runs every one) and prints a table, or one JSON object per line.
  * The exit code is 1 if a result misses its floor or bound. `--list` lists them.
  *
  * Each figure is the median of the repetitions, with its range. Each subject of a repetition runs in its own process.
@@ -12,15 +12,20 @@ import { parseArgs } from "node:util"
 import { missing } from "../packages/backends/test/services/kit.ts"
 import { type Benchmark, benchmarks } from "./benchmarks.ts"
 import { keep } from "./latest.ts"
-import type { Measure, Subject, Workload } from "./lib.ts"
-import { collect, passes, table, type Repetition, type Result } from "./report.ts"
+import type { Measure, Part, Parts, Subject, Workload } from "./lib.ts"
+import { collect, passes, table, type Repetition } from "./report.ts"
+import { withCompileCache } from "./support/children.ts"
 
 /** Time limit for one subject in seconds, including warm-up and preparation. Adding a million jobs takes minutes. */
 const MAX_SUBJECT_SECONDS = 600
 
+/** Results of fewer repetitions are not kept. */
+const MIN_KEPT_REPS = 3
+
 const { positionals, values: options } = parseArgs({
   options: {
     workload: { type: "string" },
+    goals: { type: "boolean", default: false },
     json: { type: "boolean", default: false },
     list: { type: "boolean", default: false },
     reps: { type: "string", default: "3" },
@@ -61,8 +66,10 @@ const stayOnOneProcessor = (): void => {
 const measureHere = async (address: string): Promise<void> => {
   const [id, workload, role] = JSON.parse(address) as readonly [string, number, Role]
   const { load, onOneProcessor } = benchmarkOf(id)
-  const subject: Subject | undefined = (await load())[workload]?.[role]
+  const subject = (await load())[workload]?.[role]
   if (subject === undefined) return fail(`no subject ${address}`)
+  // At the time limit of a subject, exit normally. Only then are the servers ended.
+  process.once("SIGTERM", () => process.exit(1))
   if (onOneProcessor === true) stayOnOneProcessor()
   process.stdout.write(`${JSON.stringify(await subject.run(Number(options.seconds), Number(options.scale)))}\n`)
   // Exit explicitly, because a layer may keep the process alive.
@@ -70,58 +77,89 @@ const measureHere = async (address: string): Promise<void> => {
 }
 
 /** In the parent: starts a process for one subject. If it fails, the benchmark fails. */
-const measureApart = (id: string, workload: number, role: Role): Measure => {
+const measureApart = (id: string, workload: number, role: Role): unknown => {
   const address = JSON.stringify([id, workload, role])
   const { signal, status, stderr, stdout } = spawnSync(
     process.execPath,
     ["--expose-gc", import.meta.filename, "--subject", address, "--seconds", options.seconds, "--scale", options.scale],
-    { encoding: "utf8", timeout: MAX_SUBJECT_SECONDS * 1000, maxBuffer: 1 << 26 }
+    { env: withCompileCache, encoding: "utf8", timeout: MAX_SUBJECT_SECONDS * 1000, maxBuffer: 1 << 26 }
   )
   if (status !== 0)
     throw new Error(`subject ${address} ended with ${signal ?? `exit code ${status}`}:\n${stderr.slice(-4000)}`)
-  return JSON.parse(stdout.trim().split("\n").at(-1)!) as Measure
+  return JSON.parse(stdout.trim().split("\n").at(-1)!)
 }
 
-const repeat = (id: string, workload: Workload, index: number): Result => {
-  const rival = (role: "peer" | "limit") =>
-    workload[role] === undefined ? {} : { [role]: measureApart(id, index, role) }
-  const repetitions = Array.from({ length: Number(options.reps) }, (): Repetition => ({
-    ours: measureApart(id, index, "ours"),
-    ...rival("peer"),
-    ...rival("limit")
-  }))
-  const run = { seconds: Number(options.seconds), load: loadavg()[0]!, cores: cpus().length }
-  return collect(id, workload, repetitions, run)
-}
-
-const runBenchmark = async (name: string): Promise<boolean> => {
-  const { load, title } = benchmarkOf(name)
-  if (!options.json) console.log(`\n${name}: ${title}`)
-  const results: Array<Result> = []
-  for (const [index, workload] of (await load()).entries()) {
-    if (options.workload !== undefined && !workload.name.includes(options.workload)) continue
-    const result = repeat(name, workload, index)
-    results.push(result)
-    console.log(options.json ? JSON.stringify(result) : table(result))
+/** Returns a function that measures a workload once. Workloads that have the same subject share its figure. */
+const newRepetition = (id: string): ((workload: Workload, index: number) => Repetition) => {
+  const printed = new Map<unknown, unknown>()
+  const measure = (subject: Subject | Part, index: number, role: Role): Measure => {
+    if (!printed.has(subject.run)) printed.set(subject.run, measureApart(id, index, role))
+    // The child has printed what `run` returns.
+    return "part" in subject
+      ? (printed.get(subject.run) as Parts)[subject.part]!
+      : (printed.get(subject.run) as Measure)
   }
-  if (results.length === 0) fail(`No workload of ${name} has "${options.workload}" in its name.`)
-  if (options.workload === undefined && Number(options.scale) === 1) keep(name, results)
+  return ({ limit, ours, peer }, index) => ({
+    ours: measure(ours, index, "ours"),
+    ...(peer && { peer: measure(peer, index, "peer") }),
+    ...(limit && { limit: measure(limit, index, "limit") })
+  })
+}
+
+const isChosen = ({ goal, name }: Workload): boolean =>
+  name.includes(options.workload ?? "") && (!options.goals || goal !== undefined)
+
+/** Repetitions are the outer loop, so that a shared subject takes turns with all the others. */
+const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): Promise<boolean> => {
+  const { prepare, title } = benchmarkOf(name)
+  const [start, reps] = [performance.now(), Number(options.reps)]
+  if (!options.json) console.log(`\n${name}: ${title}`)
+  await prepare?.()
+  const chosen = [...workloads.entries()].filter(([, workload]) => isChosen(workload))
+  const repetitions = Array.from({ length: reps }, () => {
+    const measure = newRepetition(name)
+    return chosen.map(([index, workload]) => measure(workload, index))
+  })
+  const run = { seconds: Number(options.seconds), load: loadavg()[0]!, cores: cpus().length }
+  const results = chosen.map(([, workload], i) =>
+    collect(
+      name,
+      workload,
+      repetitions.map((each) => each[i]!),
+      run
+    )
+  )
+  for (const result of results) console.log(options.json ? JSON.stringify(result) : table(result))
+  if (!options.json) console.log(`  took ${Math.round((performance.now() - start) / 1000)} s`)
+  if (Number(options.scale) === 1 && reps >= MIN_KEPT_REPS)
+    keep(
+      name,
+      workloads.map((each) => each.name),
+      results
+    )
   return results.every(passes)
 }
 
 if (options.subject !== undefined) await measureHere(options.subject)
 if (options.list || positionals.length === 0) {
-  console.log(`npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]\n${list}`)
+  console.log(
+    `npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT] [--goals]\n${list}`
+  )
   process.exit(0)
 }
 for (const name of ["reps", "seconds", "scale"] as const) {
   if (!(Number(options[name]) > 0)) fail(`--${name} must be a number above 0, but is "${options[name]}".`)
 }
-const names = positionals.includes("all") ? Object.keys(benchmarks) : positionals
-const lacking = names.flatMap((name) =>
+const loaded = new Map<string, ReadonlyArray<Workload>>()
+for (const name of positionals.includes("all") ? Object.keys(benchmarks) : positionals) {
+  const workloads = await benchmarkOf(name).load()
+  if (workloads.some(isChosen)) loaded.set(name, workloads)
+}
+if (loaded.size === 0) fail("No workload of these benchmarks fits --workload and --goals.")
+const lacking = [...loaded.keys()].flatMap((name) =>
   (benchmarkOf(name).needs ?? []).flatMap((needed) => missing(needed) ?? []).map((reason) => `${name}: ${reason}`)
 )
 if (lacking.length > 0) fail(`${lacking.join("\n")}\nInstall these packages, or name other benchmarks.`)
 let allOk = true
-for (const name of names) allOk = (await runBenchmark(name)) && allOk
+for (const [name, workloads] of loaded) allOk = (await runBenchmark(name, workloads)) && allOk
 process.exitCode = allOk ? 0 : 1

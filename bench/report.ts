@@ -34,6 +34,7 @@ export interface Result {
   /** Speed of our code divided by the peer's. Above 1, ours is faster, in either unit. */
   readonly ratioPeer: Figure | null
   readonly ratioLimit: Figure | null
+  readonly goal?: number | undefined
   readonly attempts: Figure | null
   readonly details: Readonly<Record<string, Figure>>
   /** The attempts and details of the peer. */
@@ -113,6 +114,7 @@ export const collect = (
     limit: figureOf(workload.limit?.name, repetitions, "limit"),
     ratioPeer: ratioOf(workload, repetitions, "peer"),
     ratioLimit: ratioOf(workload, repetitions, "limit"),
+    goal: workload.goal,
     attempts: attempts.length === 0 ? null : figure(attempts),
     details: figuresOf(repetitions.map(({ ours }) => ours.details)),
     peerDetails: figuresOf(repetitions.map(({ peer }) => withAttempts(peer))),
@@ -136,6 +138,12 @@ const range = (one: Figure): string => `${number(one.median)} (${number(one.min)
 
 export const units = { perSecond: "/s", micros: " µs", cpuSeconds: " s of CPU", bytes: " bytes" }
 
+/** Says whether a result that has a goal reaches it. */
+export const goalText = ({ goal, ratioPeer }: Pick<Result, "goal" | "ratioPeer">): string =>
+  goal === undefined
+    ? ""
+    : `${number(goal)}x, ${ratioPeer !== null && ratioPeer.median >= goal ? "reached" : "not reached"}`
+
 /** Formats a result as a few lines of text. */
 export const table = (result: Result): string => {
   const unit = units[result.unit]
@@ -151,6 +159,7 @@ export const table = (result: Result): string => {
     line("ours", `${range(result.ours)}${unit}`),
     ...rival("peer", result.peer, result.ratioPeer),
     ...rival("limit", result.limit, result.ratioLimit),
+    ...(result.goal === undefined ? [] : [line("goal", goalText(result))]),
     ...(result.attempts === null ? [] : [count("attempts", result.attempts)]),
     ...Object.entries(result.details).map(([name, one]) => count(name, one)),
     ...result.verdicts.map(({ figure: value, floor, ok, what }) =>

@@ -1,9 +1,12 @@
 /** The calculations of the benchmarks: medians, ratios and floors. Every benchmark must load. */
+import { readFileSync } from "node:fs"
 import { assert, describe, it } from "@effect/vitest"
 import { latencies, median, percentile, type Subject, type Workload } from "../bench/lib.ts"
 import { collect, passes, table, type Repetition } from "../bench/report.ts"
 import { checkConsistency } from "../bench/applications/ordersModel.ts"
 import { benchmarks } from "../bench/benchmarks.ts"
+import { withSummary } from "../bench/latest.ts"
+import { rows } from "../bench/summary.ts"
 
 const subject: Subject = { name: "s", run: () => Promise.resolve({ value: 0 }) }
 const run = { seconds: 1, load: 0, cores: 2 }
@@ -45,6 +48,30 @@ describe("bench", () => {
   it("the table names what was missed", () => {
     const missed = workload({ peer: subject, floor: 2 })
     assert.match(table(collect("r", missed, [rep(1, 1)], run)), /MISSED +speed over the peer: 1\.00, floor 2/)
+  })
+
+  it("a goal that is not reached is reported, and fails nothing", () => {
+    const result = (goal: number) => collect("r", workload({ peer: subject, goal }), [rep(1, 1)], run)
+    assert.match(table(result(1)), /goal +1\.00x, reached/)
+    assert.match(table(result(2)), /goal +2\.00x, not reached/)
+    assert.isTrue(passes(result(2)))
+  })
+
+  it("the README shows the latest results, and each of its rows names workloads that have a peer", async () => {
+    const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8")
+    const lines = read("../bench/results/latest.jsonl")
+      .trim()
+      .split("\n")
+      .map((line) => JSON.parse(line))
+    const readme = read("../README.md")
+    assert.strictEqual(withSummary(readme.replace("| Weft's speed |", "| changed |"), lines), readme)
+    for (const { benchmark, workloads } of rows) {
+      const compared = (await benchmarks[benchmark]!.load()).filter(({ peer }) => peer !== undefined)
+      assert.includeMembers(
+        compared.map(({ name }) => name),
+        [...workloads]
+      )
+    }
   })
 
   it("the table shows the peer's counts beside ours", () => {

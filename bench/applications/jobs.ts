@@ -13,7 +13,8 @@ import { type Counts, growth, now, sum } from "../support/counts.ts"
 import { onSystem, type Options, postgresQueues, type System } from "../support/systems.ts"
 import type { Api, Backlog } from "./jobsChild.ts"
 
-const BACKLOG = 30_000
+/** A worker has reached its speed after so many jobs, because V8 has then optimized its code. */
+const WARM_UP_JOBS = 15_000
 const LARGE_GROUP = 1_000_000
 const LIGHT_JOBS_PER_SECOND = 10
 const IDLE_SECONDS = 2
@@ -52,21 +53,35 @@ const finish = async ({ producer, workers }: Processes) => {
   return started.toSorted((a, b) => a.id - b.id)
 }
 
-/** Jobs per second. The first third of the backlog is the warm-up. */
+/** Jobs per second. The first two thirds of the backlog are the warm-up. */
 const backlogOf =
-  (kind: Backlog, size = BACKLOG): Scenario =>
+  (kind: Backlog, size?: number): Scenario =>
   async (processes, _seconds, scale) => {
-    const count = Math.ceil(size * scale)
+    const count = Math.ceil((size ?? 1.5 * WARM_UP_JOBS * processes.workers.length) * scale)
     await processes.producer.call("fill", count, kind)
     await startWork(processes)
-    const first = await untilStarted(processes, count / 3)
+    const first = await untilStarted(processes, (count * 2) / 3)
     const before = await countsOf(processes)
-    const last = await untilStarted(processes, count * 0.9)
+    const last = await untilStarted(processes, count * 0.98)
     const jobs = last.jobs - first.jobs
     assert.ok(jobs > 0, "The backlog was gone before the measurement began. Raise --scale.")
     const perJob = growth(before, await countsOf(processes), jobs)
     await finish(processes)
     return withCounts((jobs / (last.at - first.at)) * 1000, perJob)
+  }
+
+/** One of the counts for each job, from the first `add` or the first start until all jobs have run. */
+const bytesOf =
+  (count: "walBytes" | "receivedBytes", jobBytes: number): Scenario =>
+  async (processes, _seconds, scale) => {
+    const jobs = Math.ceil(8000 * scale)
+    const empty = await processes.serverCounts()
+    await processes.producer.call("fill", jobs, "plain", jobBytes)
+    const before = count === "walBytes" ? empty : await processes.serverCounts()
+    await startWork(processes)
+    await untilStarted(processes, jobs)
+    await finish(processes)
+    return { value: growth(before, await processes.serverCounts(), jobs)[count]! }
   }
 
 /** The median time from `add` to the start of the handler, while most workers are idle. */
@@ -144,16 +159,16 @@ const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" 
 
 export const workloads: ReadonlyArray<Workload> = [
   { name: "Redis, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1) },
-  { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4) },
+  { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4), goal: 1.3 },
   { name: "Redis, 10 jobs a second, 8 workers: from add to start", unit: "micros", ...subjects(lightLoad, 8) },
-  { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(addingBy(CALLERS), 0) },
+  { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(addingBy(CALLERS), 0), goal: 0.8 },
   { name: "file, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1, "file") }
 ]
 
 export const groupWorkloads: ReadonlyArray<Workload> = [
-  { name: "Redis, 1,000 groups, 1 worker", unit: "perSecond", ...subjects(backlogOf("1,000 groups"), 1) },
+  { name: "Redis, 1,000 groups, 1 worker", unit: "perSecond", ...subjects(backlogOf("1,000 groups"), 1), goal: 0.5 },
   { name: "Redis, 1,000 groups, 4 workers", unit: "perSecond", ...subjects(backlogOf("1,000 groups"), 4) },
-  { name: "Redis, flows of 100 children, 1 worker", unit: "perSecond", ...subjects(backlogOf("flows"), 1) },
+  { name: "Redis, flows of 100 children, 1 worker", unit: "perSecond", ...subjects(backlogOf("flows"), 1), goal: 0.9 },
   { name: "Redis, flows of 100 children, 4 workers", unit: "perSecond", ...subjects(backlogOf("flows"), 4) },
   {
     name: "Redis, from add to start behind 1,000,000 jobs of another group",
@@ -162,16 +177,38 @@ export const groupWorkloads: ReadonlyArray<Workload> = [
   }
 ]
 
-const onPostgres = (name: string, scenario: Scenario, workers: number, peer: System): Workload => ({
-  name: `${name}, beside ${peer}`,
-  unit: "perSecond",
-  ours: { name: "DJobs", run: measuring(scenario, workers, { system: "Weft on PostgreSQL" }) },
-  peer: { name: peer, run: measuring(scenario, workers, { system: peer }) }
-})
+const onPostgres = (name: string, scenario: Scenario, workers: number, peers: ReadonlyArray<System>) => {
+  const ours = { name: "DJobs", run: measuring(scenario, workers, { system: "Weft on PostgreSQL" }) }
+  return peers.map((peer): Workload => ({
+    name: `${name}, beside ${peer}`,
+    unit: "perSecond",
+    ours,
+    peer: { name: peer, run: measuring(scenario, workers, { system: peer }) }
+  }))
+}
 
-/** A part of the benchmark `postgres`. The backlog is smaller, because the peers take longer than BullMQ. */
+/** A part of the benchmark `postgres`. */
 export const postgresWorkloads: ReadonlyArray<Workload> = [
-  onPostgres("64 callers add jobs", addingBy(64), 0, "graphile-worker"),
-  onPostgres("64 callers add jobs", addingBy(64), 0, "pg-boss"),
-  ...postgresQueues.map((peer) => onPostgres("a backlog, 4 workers", backlogOf("plain", BACKLOG / 2), 4, peer))
+  ...onPostgres("64 callers add jobs", addingBy(64), 0, ["graphile-worker", "pg-boss"]),
+  ...onPostgres("a backlog of 90,000, 4 workers", backlog, 4, postgresQueues).map((workload) =>
+    workload.peer?.name === "pg-boss" ? { ...workload, goal: 1.3 } : workload
+  )
+]
+
+const received = (workers: number) => subjects(bytesOf("receivedBytes", 100), workers).ours
+
+/** The goals are 1.5 and 1.3 times the bytes of the peer. */
+export const byteWorkloads: ReadonlyArray<Workload> = [
+  {
+    name: "Redis, bytes that 16 workers receive, against 1 worker",
+    unit: "bytes",
+    ours: received(16),
+    peer: { ...received(1), name: "1 worker" },
+    goal: 1 / 1.5
+  },
+  ...[100, 1500]
+    .flatMap((bytes) =>
+      onPostgres(`WAL to add and run a job of ${bytes} bytes`, bytesOf("walBytes", bytes), 1, ["pg-boss"])
+    )
+    .map((workload): Workload => ({ ...workload, unit: "bytes", goal: 1 / 1.3 }))
 ]

@@ -1,6 +1,6 @@
 /** A producer or a worker of `jobs.ts`. The handlers only note that their job has started. */
 import { setTimeout as sleep } from "node:timers/promises"
-import { type Plan, runCallers } from "../support/callers.ts"
+import { below, type Plan, range, runCallers } from "../support/callers.ts"
 import { answer, childSettings } from "../support/children.ts"
 import { type Counts, now, ownCpuMicros } from "../support/counts.ts"
 import type { Address, System } from "../support/systems.ts"
@@ -22,7 +22,12 @@ const weft = async (address: Address): Promise<Jobs> => {
   const { Effect, Schema } = await import("effect")
   const { DJobs, Tx } = await import("@weft/domain")
   const { counts, run } = await (await import("../support/store.ts")).openStoreAt(address)
-  const value = Schema.Struct({ to: Schema.String, id: Schema.Int, addedAt: Schema.Finite })
+  const value = Schema.Struct({
+    to: Schema.String,
+    id: Schema.Int,
+    addedAt: Schema.Finite,
+    text: Schema.optionalKey(Schema.String)
+  })
   const jobs = DJobs.make("mails", { value })
   const addMany = (mails: ReadonlyArray<Mail>, groupOf?: (mail: Mail) => string | undefined) =>
     jobs.addMany(mails.map((value) => ({ value, group: groupOf?.(value) })))
@@ -73,14 +78,26 @@ const jobs = await (queues[address.system] ?? weft)(address, HANDLERS)
 
 let added = 0
 const newMail = (): Mail => ({ to: "someone@example.org", id: added++, addedAt: now() })
+
+/** Fills a mail up to about this size with the lines of an order, which can be compressed as real ones can. */
+const padded = (mail: Mail, bytes: number): Mail => {
+  const length = bytes - JSON.stringify(mail).length
+  const lines = range(length / 50 + 1).map(
+    (n) => `{'sku':'SKU-${below(1e6)}','name':'an item of the order','qty':${n}}`
+  )
+  return { ...mail, text: lines.join().slice(0, length) }
+}
+
 const started: Array<{ readonly id: number; readonly waitedMillis: number }> = []
 
 const api = {
-  fill: async (count: number, backlog: Backlog) => {
+  fill: async (count: number, backlog: Backlog, bytes: number | null = null) => {
     const groupOf = ({ id }: Mail) => ({ "1,000 groups": `g${id % 1000}`, "one group": "large" })[backlog as string]
     const batch = backlog === "flows" ? CHILDREN + 1 : BATCH
     for (let left = count; left > 0; left -= batch) {
-      const mails = Array.from({ length: Math.min(batch, left) }, newMail)
+      const mails = Array.from({ length: Math.min(batch, left) }, () =>
+        bytes === null ? newMail() : padded(newMail(), bytes)
+      )
       await (backlog === "flows" ? jobs.addFlow(mails.pop()!, mails) : jobs.addMany(mails, groupOf))
     }
   },

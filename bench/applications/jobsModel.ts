@@ -5,6 +5,7 @@ export interface Mail {
   readonly to: string
   readonly id: number
   readonly addedAt: number
+  readonly text?: string
 }
 
 export interface Jobs {

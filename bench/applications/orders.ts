@@ -1,51 +1,59 @@
 /** TPC-C's new-order and payment by 16 terminals without think time. Every commit is synced. */
 import { join } from "node:path"
 import type { Subject, Workload } from "../lib.ts"
-import { type Plan, rateOfCallers } from "../support/callers.ts"
-import { type Child, withChildren } from "../support/children.ts"
-import { onSystem, type Options, type WeftSystem } from "../support/systems.ts"
-import type { Api, Settings } from "./ordersChild.ts"
+import { rateOfApplication } from "../support/application.ts"
+import type { Isolation } from "../support/pg.ts"
+import type { Options, WeftSystem } from "../support/systems.ts"
+import type { Choices } from "./ordersChild.ts"
 import { checkConsistency } from "./ordersModel.ts"
-import type { Style } from "./ordersWeft.ts"
 
 const program = join(import.meta.dirname, "ordersChild.ts")
+const module = join(import.meta.dirname, "ordersServed.ts")
 
-const subject = (name: string, options: Options, count: number, style: Style = "plain"): Subject => ({
+const subject = (name: string, options: Options, processes: number, settings: Choices, warmUps = 1): Subject => ({
   name,
-  run: (seconds, scale) =>
-    onSystem(options, ({ address, counts }) => {
-      const settings: Settings = { ...address, style }
-      return withChildren({ program, settings, count }, async (children: ReadonlyArray<Child<Api>>) => {
-        const first = children[0]!
-        await first.call("load")
-        const processes = children.map((child) => (plan: Plan) => child.call("run", plan))
-        const measure = await rateOfCallers(processes, counts, { seconds, scale })
-        const acknowledged = await Promise.all(children.map((child) => child.call("acknowledged")))
-        checkConsistency(await first.call("totals"), acknowledged)
-        return measure
-      })
-    })
+  run: rateOfApplication(options, { program, processes, settings, warmUps, check: checkConsistency })
 })
 
-const onFile = (style: Style): Workload => ({
-  name: `file, ${style}`,
-  unit: "perSecond",
-  ours: subject("Weft", { system: "file" }, 1, style),
-  peer: subject("SQLite by hand", { system: "SQLite" }, 1)
-})
+const sqlite = subject("SQLite by hand", { system: "SQLite" }, 1, {})
 
-const overNetwork = (system: WeftSystem, processes: number, style: Style): Workload => ({
-  name: `${system}, 1 ms each way, ${processes === 1 ? "1 process" : `${processes} processes`}, ${style}`,
-  unit: "perSecond",
-  ours: subject("Weft", { system, delayMillis: 1 }, processes, style),
-  peer: subject("PostgreSQL, serializable", { system: "PostgreSQL", delayMillis: 1 }, processes)
-})
+const byHand = (isolation: Isolation) => {
+  const by = (processes: number) =>
+    subject(`${isolation} by hand`, { system: "PostgreSQL", delayMillis: 1 }, processes, { isolation })
+  return { 1: by(1), 4: by(4) }
+}
+
+/** With `READ COMMITTED`, a transaction locks each row that it changes, and others wait instead of running again. */
+const peers = { "READ COMMITTED": byHand("READ COMMITTED"), SERIALIZABLE: byHand("SERIALIZABLE") }
+
+type Style = NonNullable<Choices["style"]>
+
+/** Multiples of `READ COMMITTED`, with 4 processes. */
+const goals: Readonly<Record<string, number>> = { "Redis plain": 0.55, "Redis tuned": 1.2, "served functions": 1.5 }
+
+const overNetwork = (system: WeftSystem, processes: 1 | 4, style: Style): ReadonlyArray<Workload> => {
+  const options = { system, delayMillis: 1, module: style === "functions" ? module : undefined }
+  const ours = subject("Weft", options, processes, { style }, processes === 1 ? 1 : 2)
+  const goal = processes === 4 ? goals[`${system} ${style}`] : undefined
+  return Object.entries(peers).map(([isolation, peer]) => ({
+    name: `${system}, 1 ms each way, ${processes === 1 ? "1 process" : "4 processes"}, ${style}, beside ${isolation}`,
+    unit: "perSecond",
+    ours,
+    peer: peer[processes],
+    goal
+  }))
+}
 
 const styles = ["plain", "tuned"] as const
 
 export const workloads: ReadonlyArray<Workload> = [
-  ...styles.map(onFile),
+  ...styles.map((style): Workload => {
+    const ours = subject("Weft", { system: "file" }, 1, { style })
+    return { name: `file, ${style}`, unit: "perSecond", ours, peer: sqlite }
+  }),
   ...(["Redis", "served", "Weft on PostgreSQL"] as const).flatMap((system) =>
-    [1, 4].flatMap((processes) => styles.map((style) => overNetwork(system, processes, style)))
-  )
+    ([1, 4] as const).flatMap((processes) => styles.flatMap((style) => overNetwork(system, processes, style)))
+  ),
+  ...overNetwork("served", 4, "functions"),
+  ...overNetwork("served from PostgreSQL", 4, "functions")
 ]

@@ -1,29 +1,32 @@
 /** A process with terminals, for `orders.ts`. */
-import { type Plan, runCallers } from "../support/callers.ts"
-import { answer, childSettings } from "../support/children.ts"
+import { answerAs } from "../support/callers.ts"
+import { childSettings } from "../support/children.ts"
+import type { Isolation } from "../support/pg.ts"
 import type { Address } from "../support/systems.ts"
 import { makeTerminals, type Shop } from "./ordersModel.ts"
 import type { Style } from "./ordersWeft.ts"
 
-export interface Settings extends Address {
-  readonly style: Style
+/** Weft has a style, and PostgreSQL an isolation. */
+export interface Choices {
+  readonly style?: Style | "functions"
+  readonly isolation?: Isolation
 }
 
-const open = async (settings: Settings): Promise<Shop> => {
-  if (settings.system === "SQLite") return (await import("./ordersSql.ts")).sqliteShop(settings.path)
-  if (settings.system === "PostgreSQL") return (await import("./ordersSql.ts")).postgresShop(settings.port)
-  const store = await (await import("../support/store.ts")).openStoreAt(settings)
-  return (await import("./ordersWeft.ts")).weftShop(store, settings.style)
+const open = async ({ isolation, style, ...address }: Address & Choices): Promise<Shop> => {
+  if (isolation !== undefined) return (await import("./ordersSql.ts")).postgresShop(address.port, isolation)
+  if (style === undefined) return (await import("./ordersSql.ts")).sqliteShop(address.path)
+  if (style === "functions") return (await import("./ordersServed.ts")).servedShop(address)
+  const store = await (await import("../support/store.ts")).openStoreAt(address)
+  return (await import("./ordersWeft.ts")).weftShop(store, style)
 }
 
-const shop = await open(childSettings() as Settings)
+const shop = await open(childSettings() as Address & Choices)
 const { acknowledged, transact } = makeTerminals(Math.random)
 
-const api = {
+answerAs({
   load: shop.load,
-  run: (plan: Plan) => runCallers(plan, (terminal) => transact(shop, terminal), shop.counts),
+  once: (terminal) => transact(shop, terminal),
   acknowledged: () => acknowledged,
-  totals: shop.totals
-}
-export type Api = typeof api
-answer(api)
+  stored: shop.totals,
+  counts: shop.counts
+})

@@ -1,7 +1,7 @@
 /** Orders and payments in SQL, written by hand for each database. In columns, w, d, c, o and i are the ids. */
 import { DatabaseSync, type SQLInputValue, type StatementSync } from "node:sqlite"
 import { CALLERS } from "../support/callers.ts"
-import { serializablePool } from "../support/pg.ts"
+import { type Isolation, sqlPool } from "../support/pg.ts"
 import { CUSTOMERS, DISTRICTS, filler, ITEMS, restock, type Shop, type Totals, WAREHOUSES } from "./ordersModel.ts"
 
 type Row = Readonly<Record<string, unknown>>
@@ -106,9 +106,12 @@ const takeAllLines = `
   select $1, $2, $3, n, i, w, q, q * (select price from item where i = taken.i), left(data, 24) from taken
   returning amount`
 
-/** Serializable transactions, prepared statements, a connection for each terminal, one statement for all lines. */
-export const postgresShop = (port: number): Shop => {
-  const { counts, pool, transact } = serializablePool(port, CALLERS)
+/**
+ * Prepared statements, a connection for each terminal, one statement for all lines. A row that changes is read by its
+ * `update`, which locks it as `for update` would. So both levels of isolation give the right results.
+ */
+export const postgresShop = (port: number, isolation: Isolation): Shop => {
+  const { counts, pool, transact } = sqlPool(port, CALLERS, isolation)
   return {
     counts,
     load: async () => void (await pool.query(`${tables("")} analyze item, stock, customer`)),

@@ -78,7 +78,7 @@ const charged = (old: typeof Customer.Type, amount: number) => ({
   payments: old.payments + 1
 })
 
-const plain = {
+export const plain = {
   order: Tx.fn("newOrder")(function* ({ customer, district, lines, warehouse }: Order) {
     yield* found(warehouses.get(warehouse))
     const { next: id } = yield* found(
@@ -148,7 +148,7 @@ const tuned = {
   })
 }
 
-const load = Effect.gen(function* () {
+export const load = Effect.gen(function* () {
   const allDistricts = pairs(WAREHOUSES, DISTRICTS)
   yield* warehouses.setMany(ids(WAREHOUSES).map((id) => [id, { tax: 7, ytd: 0, address: filler(70) }]))
   yield* districts.setMany(allDistricts.map((id) => [id, { tax: 5, ytd: 0, next: 1, address: filler(70) }]))
@@ -167,7 +167,7 @@ const sumOf = <Field extends string>(rows: ReadonlyArray<Readonly<Record<Field, 
   add(rows.map((row) => row[field]))
 
 /** Adds what both styles have written. The other style's part is 0. */
-const totals = Effect.gen(function* () {
+export const totals = Effect.gen(function* () {
   const counted = (counters: typeof paidToWarehouse) =>
     Effect.map(
       Effect.forEach(counters, (counter) => counter.get),

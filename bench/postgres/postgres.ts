@@ -3,15 +3,10 @@ import { strict as assert } from "node:assert"
 import { join } from "node:path"
 import { postgresWorkloads as jobWorkloads } from "../applications/jobs.ts"
 import type { Subject, Workload } from "../lib.ts"
-import { type Plan, rateOfCallers } from "../support/callers.ts"
-import { type Child, withChildren } from "../support/children.ts"
-import { onSystem } from "../support/systems.ts"
-import type { Api, Settings } from "./postgresChild.ts"
+import { rateOfApplication } from "../support/application.ts"
+import type { Settings } from "./postgresChild.ts"
 
 const program = join(import.meta.dirname, "postgresChild.ts")
-
-/** V8 optimizes after a number of calls, and processes that take turns to sync make few. */
-const LONGER_WARM_UP = 2
 
 interface Load {
   readonly processes: number
@@ -19,23 +14,14 @@ interface Load {
   readonly callers: number
 }
 
-const subject = (name: string, work: Settings["work"], { callers, processes }: Load): Subject => ({
+const check = (stored: ReadonlyArray<number>, acknowledged: ReadonlyArray<number>): void => {
+  const expected = acknowledged.reduce((a, b) => a + b)
+  for (const each of stored) assert.equal(each, expected, "Stored and acknowledged differ")
+}
+
+const subject = (name: string, work: Settings["work"], load: Load): Subject => ({
   name,
-  run: (seconds, scale) =>
-    onSystem({ system: "Weft on PostgreSQL" }, ({ address, counts }) => {
-      const settings: Settings = { ...address, work }
-      return withChildren({ program, settings, count: processes }, async (children: ReadonlyArray<Child<Api>>) => {
-        const first = children[0]!
-        await first.call("prepare")
-        const each = children.map((child) => (plan: Plan) => child.call("run", plan))
-        const measure = await rateOfCallers(each, counts, { seconds, scale: scale * LONGER_WARM_UP, callers })
-        const acknowledged = await Promise.all(children.map((child) => child.call("acknowledged")))
-        const expected = acknowledged.reduce((a, b) => a + b)
-        for (const stored of await first.call("stored"))
-          assert.equal(stored, expected, "Stored and acknowledged differ")
-        return measure
-      })
-    })
+  run: rateOfApplication({ system: "Weft on PostgreSQL" }, { ...load, program, settings: { work }, warmUps: 2, check })
 })
 
 const getAndSet = (name: string, load: Load): Workload => ({

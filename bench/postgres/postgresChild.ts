@@ -1,18 +1,11 @@
 /** A process with callers, for `postgres.ts`. Each kind of work loads only the libraries that it uses. */
-import { CALLERS, type Plan, runCallers } from "../support/callers.ts"
-import { answer, childSettings } from "../support/children.ts"
-import type { Counts } from "../support/counts.ts"
+import { answerAs, type Application, CALLERS } from "../support/callers.ts"
+import { childSettings } from "../support/children.ts"
 import { postgresUrl } from "../support/postgresUrl.ts"
 import type { Address } from "../support/systems.ts"
 
-interface Work {
-  /** One process calls it, before any caller starts. */
-  readonly prepare: () => Promise<unknown>
-  readonly once: (caller: number) => Promise<unknown>
-  /** Numbers that must each equal the number of acknowledged operations. */
-  readonly stored: () => Promise<ReadonlyArray<number>>
-  readonly counts: () => Counts
-}
+/** `stored` returns numbers that must each equal the number of acknowledged operations. */
+type Work = Omit<Application<ReadonlyArray<number>, never>, "acknowledged">
 
 /** Each caller increments a counter of its own. */
 const COUNTERS = 64
@@ -24,7 +17,7 @@ const incrementInWeft = async (address: Address): Promise<Work> => {
   const counters = DMap.make("counters", { key: Schema.Int, value: Schema.Int })
   const increment = (id: number) => Effect.flatMap(counters.get(id), (n) => counters.set(id, Option.getOrThrow(n) + 1))
   return {
-    prepare: () => run(Effect.forEach(Array.from({ length: COUNTERS }), (_, id) => counters.set(id, 0))),
+    load: () => run(Effect.forEach(Array.from({ length: COUNTERS }), (_, id) => counters.set(id, 0))),
     once: (caller) => run(Tx.transact(increment(caller))),
     stored: async () => [(await run(counters.values())).reduce((a, b) => a + b)],
     counts
@@ -32,10 +25,10 @@ const incrementInWeft = async (address: Address): Promise<Work> => {
 }
 
 const incrementByHand = async ({ port }: Address): Promise<Work> => {
-  const { counts, pool, transact } = (await import("../support/pg.ts")).serializablePool(port, 10)
+  const { counts, pool, transact } = (await import("../support/pg.ts")).sqlPool(port, 10, "SERIALIZABLE")
   return {
     // Without statistics, the planner uses the index. A scan of the table would make all transactions conflict.
-    prepare: () =>
+    load: () =>
       pool.query(`create table counters (id int primary key, n int) with (autovacuum_enabled = off);
         insert into counters select generate_series(0, ${COUNTERS - 1}), 0`),
     once: (caller) =>
@@ -67,7 +60,7 @@ const rowAndJobInWeft = async (address: Address): Promise<Work> => {
   const body = Effect.flatMap(sql.unsafe<{ id: number }>(insertUser, [email]), ([row]) => mails.add({ user: row!.id }))
   const signUp = Effect.provide(PostgresTx.transact(body), services)
   return {
-    prepare: () => run(sql.unsafe(createUsers)),
+    load: () => run(sql.unsafe(createUsers)),
     once: () => run(signUp),
     stored: async () => [
       (await run(sql.unsafe<{ count: number }>(countUsers)))[0]!.count,
@@ -83,7 +76,7 @@ const rowAndJobInGraphile = async ({ port }: Address): Promise<Work> => {
   const pool = new Pool({ connectionString: postgresUrl(port), max: CALLERS })
   const count = async (text: string): Promise<number> => (await pool.query(text)).rows[0].count
   return {
-    prepare: async () => {
+    load: async () => {
       await runMigrations({ connectionString: postgresUrl(port), logger: new Logger(() => () => {}) })
       await pool.query(createUsers)
     },
@@ -112,11 +105,4 @@ const settings = childSettings() as Settings
 const work = await works[settings.work](settings)
 let acknowledged = 0
 
-const api = {
-  prepare: async () => void (await work.prepare()),
-  run: (plan: Plan) => runCallers(plan, (caller) => work.once(caller).then(() => acknowledged++), work.counts),
-  acknowledged: () => acknowledged,
-  stored: work.stored
-}
-export type Api = typeof api
-answer(api)
+answerAs({ ...work, once: (caller) => work.once(caller).then(() => acknowledged++), acknowledged: () => acknowledged })

@@ -4,6 +4,7 @@
  */
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises"
 import { type Measure, percentile, warmUp } from "../lib.ts"
+import { answer } from "./children.ts"
 import { type Counts, growth, now, ownCpuMicros, sum } from "./counts.ts"
 
 /** Callers of all processes together, unless a workload says otherwise. */
@@ -17,6 +18,8 @@ export interface Plan {
   readonly callers: ReadonlyArray<number>
   readonly from: number
   readonly until: number
+  /** After the warm-up, a caller pauses for about this long before each operation. */
+  readonly pauseMillis?: number
 }
 
 /** What one process did between `from` and `until`. */
@@ -26,13 +29,19 @@ export interface Done {
   readonly counts: Counts
 }
 
+/** The numbers from 0 to below `count`. */
+export const range = (count: number): ReadonlyArray<number> => Array.from({ length: count }, (_, i) => i)
+
+/** One of these numbers, at random. */
+export const below = (count: number): number => Math.floor(Math.random() * count)
+
 /** The callers of one of several processes. */
 export const callersOf = (index: number, processes: number, callers = CALLERS): ReadonlyArray<number> =>
   Array.from({ length: callers / processes }, (_, i) => (index * callers) / processes + i)
 
 /** In a child: repeats `operation` in each caller until time is up. */
 export const runCallers = async (
-  { callers, from, until }: Plan,
+  { callers, from, pauseMillis, until }: Plan,
   operation: (caller: number) => unknown,
   counts: () => Counts
 ): Promise<Done> => {
@@ -41,6 +50,10 @@ export const runCallers = async (
   const loop = async (caller: number): Promise<void> => {
     let start = now()
     while (start < until) {
+      if (pauseMillis !== undefined && start >= from) {
+        await sleep(pauseMillis * (0.5 + Math.random()))
+        start = now()
+      }
       // Each operation begins in a turn of its own, as if a request had arrived.
       await nextTurn()
       await operation(caller)
@@ -52,6 +65,36 @@ export const runCallers = async (
   const [before, after] = await Promise.all([countsAt(from), countsAt(until), ...callers.map(loop)])
   return { millis, counts: growth(before, after) }
 }
+
+/** What a process of `application.ts` does. */
+export interface Application<Stored, Acknowledged> {
+  /** One process calls it, before any caller starts. */
+  readonly load: () => Promise<unknown>
+  readonly once: (caller: number) => Promise<unknown>
+  /** What the system has acknowledged to this process. */
+  readonly acknowledged: () => Acknowledged
+  readonly stored: () => Promise<Stored>
+  readonly counts: () => Counts
+}
+
+const apiOf = <Stored, Acknowledged>({
+  acknowledged,
+  counts,
+  load,
+  once,
+  stored
+}: Application<Stored, Acknowledged>) => ({
+  load: async () => void (await load()),
+  run: (plan: Plan) => runCallers(plan, once, counts),
+  acknowledged,
+  stored
+})
+
+export type ApplicationApi<Stored, Acknowledged> = ReturnType<typeof apiOf<Stored, Acknowledged>>
+
+/** In a child: serves the calls of `rateOfApplication`. */
+export const answerAs = <Stored, Acknowledged>(application: Application<Stored, Acknowledged>): void =>
+  answer(apiOf(application))
 
 /** A figure with its counts for each operation. */
 export const withCounts = (value: number, { attempts, ...details }: Counts): Measure =>
@@ -67,7 +110,11 @@ export const latencyCounts = (millis: ReadonlyArray<number>): Counts => ({
 export const rateOfCallers = async (
   processes: ReadonlyArray<(plan: Plan) => Promise<Done>>,
   serverCounts: () => Promise<Counts>,
-  { callers, scale, seconds }: { readonly callers?: number; readonly seconds: number; readonly scale: number }
+  {
+    callers,
+    scale,
+    seconds
+  }: { readonly callers?: number | undefined; readonly seconds: number; readonly scale: number }
 ): Promise<Measure> => {
   const from = now() + warmUp(seconds) * scale * 1000
   const until = from + seconds * LONGER * 1000

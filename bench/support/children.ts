@@ -29,10 +29,13 @@ export interface Child<Api extends Functions> {
 }
 
 /** With the cache, a child starts sooner, and needs no memory to strip types. */
-const env = { ...process.env, NODE_COMPILE_CACHE: join(import.meta.dirname, "../../node_modules/.cache/bench") }
+export const withCompileCache = {
+  ...process.env,
+  NODE_COMPILE_CACHE: join(import.meta.dirname, "../../node_modules/.cache/bench")
+}
 
 const start = <Api extends Functions>(program: string, settings: unknown) => {
-  const child = fork(program, [JSON.stringify(settings)], { env, execArgv: ["--no-warnings"] })
+  const child = fork(program, [JSON.stringify(settings)], { env: withCompileCache, execArgv: ["--no-warnings"] })
   const ended = once(child, "exit")
   const waiting = new Map<
     number,

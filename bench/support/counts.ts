@@ -24,6 +24,9 @@ export const ownCpuMicros = (): number => {
   return system + user
 }
 
+/** Bytes that this process has read, from sockets and files. Linux only. */
+export const ownReceivedBytes = (): number => Number(/^rchar: (\d+)/m.exec(readFileSync("/proc/self/io", "utf8"))![1])
+
 /** The fields of `/proc/PID/stat` after the program's name. A process that has ended has none. */
 const statOf = (pid: number | string): ReadonlyArray<number> => {
   try {

@@ -1,8 +1,10 @@
-/** Serializable transactions by hand, with the package `pg`. */
+/** Transactions by hand, with the package `pg`. */
 import { DatabaseError, Pool } from "pg"
 import { postgresUrl } from "./postgresUrl.ts"
 
 type Row = Readonly<Record<string, unknown>>
+
+export type Isolation = "SERIALIZABLE" | "READ COMMITTED"
 
 type Sql = (text: string, ...values: ReadonlyArray<unknown>) => Promise<ReadonlyArray<Row>>
 
@@ -10,7 +12,7 @@ type Sql = (text: string, ...values: ReadonlyArray<unknown>) => Promise<Readonly
 const retried = new Set(["40001", "40P01", "23505"])
 
 /** `transact` prepares its statements, and retries until it commits. It rolls back if its body returns false. */
-export const serializablePool = (port: number, connections: number) => {
+export const sqlPool = (port: number, connections: number, isolation: Isolation) => {
   const pool = new Pool({ connectionString: postgresUrl(port), max: connections })
   const names = new Map<string, string>()
   let attempts = 0
@@ -23,7 +25,7 @@ export const serializablePool = (port: number, connections: number) => {
     while (true) {
       try {
         attempts++
-        await sql("begin isolation level serializable")
+        await sql(`begin isolation level ${isolation}`)
         const isDone = await body(sql)
         await sql(isDone ? "commit" : "rollback")
         client.release()

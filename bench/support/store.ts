@@ -18,6 +18,8 @@ export interface OpenStore {
   readonly close: () => Promise<void>
 }
 
+export const serverUrl = (port: number): string => `weft://127.0.0.1:${port}`
+
 /** Loads only the backend that is used, as an application would. */
 export const backendAt = async ({ path, port, system }: Address): Promise<Layer.Layer<Backend, StoreError>> => {
   switch (system) {
@@ -28,7 +30,8 @@ export const backendAt = async ({ path, port, system }: Address): Promise<Layer.
     case "Weft on PostgreSQL":
       return (await import("@weft/backends/PostgresBackend")).layer({ url: postgresUrl(port) })
     case "served":
-      return (await import("@weft/server/RemoteStore")).layer({ url: `weft://127.0.0.1:${port}` })
+    case "served from PostgreSQL":
+      return (await import("@weft/server/RemoteStore")).layer({ url: serverUrl(port) })
     default:
       throw new Error(`${system} is not a store of Weft`)
   }
@@ -68,3 +71,9 @@ export const openStore = async (
 }
 
 export const openStoreAt = async (address: Address): Promise<OpenStore> => openStore(await backendAt(address))
+
+/** Opens the store only for this program, so that it costs nothing while the functions of its server are measured. */
+export const onWholeStore = async <A, E>(address: Address, program: Effect.Effect<A, E, Store>): Promise<A> => {
+  const { close, run } = await openStoreAt(address)
+  return run(program).finally(close)
+}

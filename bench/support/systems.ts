@@ -5,12 +5,13 @@ import { join } from "node:path"
 import { freePort, Running, until } from "../../packages/backends/test/services/kit.ts"
 import { createData, handOver, PostgresServer } from "../../packages/backends/test/services/postgres.ts"
 import { onServer as onRedis } from "../servers/redis.ts"
-import { type Counts, cpuMicrosOf } from "./counts.ts"
+import { type Counts, cpuMicrosOf, sum } from "./counts.ts"
 import { inDirectory } from "./disk.ts"
+import { postgresUrl } from "./postgresUrl.ts"
 import { withProxy } from "./proxy.ts"
 
-/** Weft's stores. `served` is a file behind `weft serve`. */
-export type WeftSystem = "file" | "Redis" | "served" | "Weft on PostgreSQL"
+/** Weft's stores. `served` is a file behind `weft serve`, which is on the machine of its store. */
+export type WeftSystem = "file" | "Redis" | "served" | "served from PostgreSQL" | "Weft on PostgreSQL"
 /** Job queues on PostgreSQL. */
 export const postgresQueues = ["graphile-worker", "graphile-worker with batches", "pg-boss"] as const
 export type System = WeftSystem | "SQLite" | "PostgreSQL" | "ioredis" | "BullMQ" | (typeof postgresQueues)[number]
@@ -36,6 +37,8 @@ export interface Options {
   readonly delayMillis?: number | undefined
   /** When Redis syncs its file. The default is before each response, as the other systems do. */
   readonly appendfsync?: "always" | "everysec" | undefined
+  /** `weft serve` offers what this module exports, beside the whole store. */
+  readonly module?: string | undefined
   /** Fills the file before `weft serve` opens it. */
   readonly prepare?: ((path: string) => Promise<unknown>) | undefined
 }
@@ -52,6 +55,7 @@ const redis = <A>(appendfsync: string, use: Use<A>): Promise<A> =>
         cpuMicros: cpuMicrosOf(field("process_id")),
         // A message is one read of the server from a socket, whatever the number of commands in it.
         messages: field("total_reads_processed") - own.messages,
+        receivedBytes: field("total_net_output_bytes") - own.wireBytes,
         wireBytes: field("total_net_input_bytes") + field("total_net_output_bytes") - own.wireBytes
       }
       // Redis also counts this request, and the end of its connection.
@@ -76,7 +80,11 @@ const postgres = async <A>(directory: string, use: Use<A>): Promise<A> => {
   await createData(server.data)
   try {
     await server.start()
-    return await use(server.port, async () => ({ cpuMicros: cpuMicrosOf(server.pid) }))
+    return await use(server.port, async () => {
+      const cpuMicros = cpuMicrosOf(server.pid)
+      const [wal] = await server.ask<{ bytes: number }>("select (pg_current_wal_insert_lsn() - '0/0')::float8 as bytes")
+      return { cpuMicros, walBytes: wal!.bytes }
+    })
   } finally {
     await server.remove()
   }
@@ -84,14 +92,10 @@ const postgres = async <A>(directory: string, use: Use<A>): Promise<A> => {
 
 const weftCommand = join(import.meta.dirname, "../../packages/server/src/weft.ts")
 
-const withServer = async <A>(options: Options, directory: string, path: string, use: Use<A>): Promise<A> => {
-  const { appendfsync = "always", system } = options
-  if (system === "file" || system === "SQLite") return use(0, async () => ({}))
-  if (onPostgres.has(system)) return postgres(directory, use)
-  if (system !== "served") return redis(appendfsync, use)
-  await options.prepare?.(path)
+const served = async <A>(store: string, { module }: Options, directory: string, use: Use<A>): Promise<A> => {
   const port = await freePort()
-  const server = new Running(process.execPath, [weftCommand, "serve", `file:${path}`, "--port", `${port}`], directory)
+  const offers = module === undefined ? [] : ["--module", module, "--raw-store"]
+  const server = new Running(process.execPath, [weftCommand, "serve", store, "--port", `${port}`, ...offers], directory)
   try {
     await until("weft serve", () => accepts(port), 60, server.log)
     return await use(port, async () => ({ cpuMicros: cpuMicrosOf(server.pid) }))
@@ -100,13 +104,26 @@ const withServer = async <A>(options: Options, directory: string, path: string, 
   }
 }
 
+const withServer = async <A>(options: Options, directory: string, path: string, use: Use<A>): Promise<A> => {
+  const { appendfsync = "always", system } = options
+  if (system === "file" || system === "SQLite") return use(0, async () => ({}))
+  if (onPostgres.has(system)) return postgres(directory, use)
+  if (system === "served from PostgreSQL")
+    return postgres(directory, (storePort, storeCounts) =>
+      served(postgresUrl(storePort), options, directory, (port, counts) =>
+        use(port, async () => sum([await counts(), await storeCounts()]))
+      )
+    )
+  if (system !== "served") return redis(appendfsync, use)
+  await options.prepare?.(path)
+  return served(`file:${path}`, options, directory, use)
+}
+
 /** Runs `use` beside a new, empty system. */
 export const onSystem = <A>(options: Options, use: (started: Started) => Promise<A>): Promise<A> =>
   inDirectory((directory) => {
     const { delayMillis, system } = options
     const path = join(directory, "data")
-    // At the time limit of a subject, exit normally. Only then are the servers ended.
-    process.once("SIGTERM", () => process.exit(1))
     return withServer(options, directory, path, (port, counts) =>
       delayMillis === undefined
         ? use({ address: { system, path, port }, counts })
