@@ -92,7 +92,7 @@ const mapValues = (record: unknown, f: (value: unknown) => unknown): unknown =>
 const mapKeys = (record: Json, f: (key: string) => unknown): Json =>
   Object.fromEntries(Object.entries(record).map(([key, value]) => [f(key), value]))
 
-export const stage = (name: string): void => {
+const stage = (name: string): void => {
   const from = join(root, "packages", name)
   const to = join(staged, name)
   for (const path of sources(name)) cpSync(join(from, path), join(to, path))
@@ -137,7 +137,7 @@ const unwrapImports = (name: string): void => {
 /** Almost every program imports the main entry of `domain`, and every store needs most of its other two. */
 const loadedTogether: Readonly<Record<string, ReadonlyArray<string>>> = { domain: [".", "./BackendKit", "./internal"] }
 
-export const joinForNode = (name: string): Promise<void> => {
+const joinForNode = (name: string): Promise<void> => {
   const exports = publishedExports(name)
   const together = (loadedTogether[name] ?? []).map((entry) => compiled(exports[entry]))
   return joinModules(join(staged, name), Object.values(exports).map(compiled), together)

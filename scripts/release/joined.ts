@@ -6,7 +6,7 @@
 import { existsSync, globSync, readFileSync } from "node:fs"
 import { basename, dirname, join, relative } from "node:path"
 import { parseSync } from "oxc-parser"
-import { build } from "rolldown"
+import { build, type OutputChunk } from "rolldown"
 
 /** Where Node finds a compiled module such as `./dist/src/Tx.js`. */
 export const joinedPath = (compiled: string): string => compiled.replace(/^\.\/dist\//, "./dist/node/")
@@ -31,6 +31,22 @@ const withMap = (file: string) =>
 const workers = "./dist/src/chaos/*Worker.js"
 
 /**
+ * A module in two files would have its state and its classes twice. Files that import each other would run their
+ * modules in an order that depends on the entry, so a module could use a constant before it is set.
+ */
+const checkChunks = (chunks: ReadonlyArray<OutputChunk>): void => {
+  const modules = chunks.flatMap(({ moduleIds }) => moduleIds)
+  const twice = modules.find((id, i) => modules.indexOf(id) !== i)
+  if (twice !== undefined) throw new Error(`${twice} is in two joined files.`)
+  const importsOf = new Map(chunks.map(({ fileName, imports }) => [fileName, imports]))
+  for (const { fileName, imports } of chunks) {
+    const reached = new Set(imports)
+    for (const file of reached) for (const next of importsOf.get(file) ?? []) reached.add(next)
+    if (reached.has(fileName)) throw new Error(`The joined file ${fileName} imports itself through other files.`)
+  }
+}
+
+/**
  * Writes a file for each of the `entries` of the package in `folder`. Modules that the same entries need share a file.
  * That would give a package with many entries as many files, so all that the entries in `together` need is one file.
  */
@@ -43,7 +59,7 @@ export const joinModules = async (
   const filesOf = (patterns: ReadonlyArray<string>) =>
     globSync(patterns.map((pattern) => join(folder, pattern.replace("*", "**/*"))))
   const main = withImports(filesOf(together))
-  await build({
+  const { output } = await build({
     input: Object.fromEntries([
       ...filesOf(entries).map((file) => [relative(dist, file).replace(/\.js$/, ""), file]),
       ...globSync(join(folder, workers)).map((file) => [basename(file, ".js"), file])
@@ -62,4 +78,5 @@ export const joinModules = async (
       sourcemapExcludeSources: true
     }
   })
+  checkChunks(output.filter((file) => file.type === "chunk"))
 }

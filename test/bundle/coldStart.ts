@@ -25,6 +25,10 @@ subscribe("net.client.socket", () => process.exit(0))
 const store = Store.layer(Backends.layer("redis://127.0.0.1:1"))
 await DJobs.make("mails", { value: Schema.String }).add("a").pipe(Effect.provide(store), Effect.runPromise)`
 
+/** Prints the frame of Weft in which a wrong call fails. */
+const throws = `import { DMap } from "@weft/domain"
+try { DMap.make("users") } catch ({ stack }) { console.log(stack.split("\\n")[1]) }`
+
 const weft = /\/@weft\//
 const effect = /\/effect\/dist\//
 
@@ -49,12 +53,13 @@ export const checkColdStart = async (project: Project): Promise<boolean> => {
       modules: [
         [weft, 125],
         [effect, 260],
-        [/StoreServer|[cC]haos|observability|node:http$/, 0]
+        [/^file:.*(StoreServer|[cC]haos|observability|HttpServer)/, 0]
       ]
     }
   ]
   const traced = [process.execPath, "--import", file("tracer.js", tracer)]
-  let isOk = true
+  const mapped = [process.execPath, "--enable-source-maps", file("throws.js", throws)]
+  let isOk = await project.check("a stack trace of joined files names the source", mapped, [["", /src.*DMap\.ts:/]])
   for (const { modules, run, title } of limits) {
     const lines = await project.run([...traced, ...run])
     const counts = modules.map(([pattern, max]) => ({ pattern, max, n: lines.filter((l) => pattern.test(l)).length }))
