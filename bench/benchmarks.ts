@@ -9,6 +9,8 @@ export interface Benchmark {
   readonly needs?: ReadonlyArray<Needed>
   /** Measures all processes on one processor. A message to another one costs up to half as much again. */
   readonly onOneProcessor?: true
+  /** Its subjects start processes for all their work, so the runner starts none for them. */
+  readonly isApplication?: true
   /** Runs once, before all repetitions. */
   readonly prepare?: () => Promise<void>
   readonly load: () => Promise<ReadonlyArray<Workload>>
@@ -30,31 +32,37 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
   orders: {
     title: "TPC-C's orders and payments, beside PostgreSQL and SQLite",
     needs: [postgres, redis],
+    isApplication: true,
     load: () => workloadsOf(import("./applications/orders.ts"))
   },
   transfers: {
     title: "hot data: transfers in four processes and as functions of a server, beside SQL by hand",
     needs: [postgres],
+    isApplication: true,
     load: () => workloadsOf(import("./applications/transfers.ts"))
   },
   requests: {
     title: "the latency of single requests of a web service, beside ioredis and BullMQ",
     needs: [redis],
+    isApplication: true,
     load: () => workloadsOf(import("./applications/requests.ts"))
   },
   retwis: {
     title: "timelines of a clone of Twitter, beside ioredis and SQLite",
     needs: [redis],
+    isApplication: true,
     load: () => workloadsOf(import("./applications/retwis.ts"))
   },
   bystanders: {
     title: "a live query and an idle worker beside a busy writer, against a quiet store",
     needs: [postgres, redis],
+    isApplication: true,
     load: () => workloadsOf(import("./applications/bystanders.ts"))
   },
   "cold-start": {
     title: "a new process adds one job, beside BullMQ",
     needs: [redis],
+    isApplication: true,
     prepare: async () => {
       if (!(await (await import("../scripts/build.ts")).build())) throw new Error("The packages could not be built.")
     },
@@ -63,21 +71,25 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
   jobs: {
     title: "a backlog and a light load of jobs, beside BullMQ",
     needs: [redis],
+    isApplication: true,
     load: () => workloadsOf(import("./applications/jobs.ts"))
   },
   "job-groups": {
     title: "groups of jobs beside BullMQ's plain jobs, and flows beside its flows",
     needs: [redis],
+    isApplication: true,
     load: async () => (await import("./applications/jobs.ts")).groupWorkloads
   },
   "job-bytes": {
     title: "bytes for a job: what 16 workers receive against one, and PostgreSQL's WAL beside pg-boss",
     needs: [postgres, redis],
+    isApplication: true,
     load: async () => (await import("./applications/jobs.ts")).byteWorkloads
   },
   ycsb: {
     title: "YCSB's reads, updates and scans, beside SQLite and ioredis",
     needs: [redis],
+    isApplication: true,
     load: () => workloadsOf(import("./applications/ycsb.ts"))
   },
   "bulk-load": {
@@ -138,6 +150,7 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
   postgres: {
     title: "transactions and jobs on PostgreSQL, beside SQL by hand, graphile-worker and pg-boss",
     needs: [postgres],
+    isApplication: true,
     load: () => workloadsOf(import("./postgres/postgres.ts"))
   },
   ceph: {

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { benchmarks } from "./benchmarks.ts"
-import { type Figure, goalText, number, type Result, units } from "./report.ts"
+import { type Figure, goalText, number, ratiosOf, type Result, units } from "./report.ts"
 import { rows } from "./summary.ts"
 
 /** `measured` is the day, as in 2026-12-24. */
@@ -10,6 +10,12 @@ type Line = Omit<Result, "verdicts" | "peerDetails"> &
   Partial<Pick<Result, "peerDetails">> & { readonly measured: string }
 
 const data = join(import.meta.dirname, "results", "latest.jsonl")
+
+export const readLines = (): ReadonlyArray<Line> =>
+  readFileSync(data, "utf8")
+    .trim()
+    .split("\n")
+    .map((line) => JSON.parse(line) as Line)
 
 const ratio = (figure: Figure | null | undefined): string => (figure ? `${number(figure.median)}x` : "")
 
@@ -26,13 +32,16 @@ const countsBeside = ({ attempts, details, peerDetails }: Line): string =>
     .join(", ")
 
 const tableRow = (line: Line): string => {
-  const { benchmark, details, measured, ours, ratioLimit, ratioPeer, unit, workload } = line
-  const ratios = [ratioPeer ?? details["ofPeer"], ratioLimit ?? details["ofCommit"]].map(ratio)
+  const { benchmark, measured, ours, unit, workload } = line
+  const ratios = ratiosOf(line).map(ratio)
   return `| ${[benchmark, workload, number(ours.median) + units[unit], ...ratios, goalText(line), countsBeside(line), measured].join(" | ")} |`
 }
 
 const find = (lines: ReadonlyArray<Line>, benchmark: string, workload: string): Line | undefined =>
   lines.find((line) => line.benchmark === benchmark && line.workload === workload)
+
+/** The kept result of the same workload. */
+export const lastOf = ({ benchmark, workload }: Result): Line | undefined => find(readLines(), benchmark, workload)
 
 /** Replaces the table between the two comments `speed` of the repository's README. A row without results is left out. */
 export const withSummary = (readme: string, lines: ReadonlyArray<Line>): string => {
@@ -53,10 +62,7 @@ Measured ${days[0] === days.at(-1) ? `on ${days[0]}` : `between ${days[0]} and $
 /** Replaces the results of these workloads of a benchmark, and drops those that are not among all its `workloads`. */
 export const keep = (name: string, workloads: ReadonlyArray<string>, results: ReadonlyArray<Result>): void => {
   const measured = new Date().toISOString().slice(0, 10)
-  const old = readFileSync(data, "utf8")
-    .trim()
-    .split("\n")
-    .map((line) => JSON.parse(line) as Line)
+  const old = readLines()
   const fresh = results.map(({ verdicts: _, ...result }) => ({ ...result, measured }))
   const lines = Object.keys(benchmarks).flatMap((each) =>
     each === name

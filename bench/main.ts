@@ -1,9 +1,9 @@
 /**
- * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT] [--goals]`: runs
+ * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals]`: runs
  * benchmarks (`all` runs every one) and prints a table, or one JSON object per line.
  * The exit code is 1 if a result misses its floor or bound. `--list` lists them.
  *
- * Each figure is the median of the repetitions, with its range. Each subject of a repetition runs in its own process.
+ * Each figure is the median of the repetitions, with its range. Each subject of a repetition runs in processes of its own.
  */
 import { spawnSync } from "node:child_process"
 import { readFileSync } from "node:fs"
@@ -11,9 +11,10 @@ import { cpus, loadavg } from "node:os"
 import { parseArgs } from "node:util"
 import { missing } from "../packages/backends/test/services/kit.ts"
 import { type Benchmark, benchmarks } from "./benchmarks.ts"
-import { keep } from "./latest.ts"
+import { keep, lastOf } from "./latest.ts"
 import type { Measure, Part, Parts, Subject, Workload } from "./lib.ts"
-import { collect, passes, table, type Repetition } from "./report.ts"
+import { changeLine, collect, passes, table, type Repetition } from "./report.ts"
+import { rows } from "./summary.ts"
 import { withCompileCache } from "./support/children.ts"
 
 /** Time limit for one subject in seconds, including warm-up and preparation. Adding a million jobs takes minutes. */
@@ -24,7 +25,7 @@ const MIN_KEPT_REPS = 3
 
 const { positionals, values: options } = parseArgs({
   options: {
-    workload: { type: "string" },
+    workload: { type: "string", multiple: true, default: [""] },
     goals: { type: "boolean", default: false },
     json: { type: "boolean", default: false },
     list: { type: "boolean", default: false },
@@ -62,16 +63,16 @@ const stayOnOneProcessor = (): void => {
   if (status !== 0) fail(`taskset could not choose a processor: ${stderr}`)
 }
 
+const run = (subject: Subject | Part) => subject.run(Number(options.seconds), Number(options.scale))
+
 /** In the child process: measures one subject and prints the result. */
 const measureHere = async (address: string): Promise<void> => {
   const [id, workload, role] = JSON.parse(address) as readonly [string, number, Role]
   const { load, onOneProcessor } = benchmarkOf(id)
   const subject = (await load())[workload]?.[role]
   if (subject === undefined) return fail(`no subject ${address}`)
-  // At the time limit of a subject, exit normally. Only then are the servers ended.
-  process.once("SIGTERM", () => process.exit(1))
   if (onOneProcessor === true) stayOnOneProcessor()
-  process.stdout.write(`${JSON.stringify(await subject.run(Number(options.seconds), Number(options.scale)))}\n`)
+  process.stdout.write(`${JSON.stringify(await run(subject))}\n`)
   // Exit explicitly, because a layer may keep the process alive.
   process.exit(0)
 }
@@ -89,25 +90,35 @@ const measureApart = (id: string, workload: number, role: Role): unknown => {
   return JSON.parse(stdout.trim().split("\n").at(-1)!)
 }
 
-/** Returns a function that measures a workload once. Workloads that have the same subject share its figure. */
-const newRepetition = (id: string): ((workload: Workload, index: number) => Repetition) => {
-  const printed = new Map<unknown, unknown>()
-  const measure = (subject: Subject | Part, index: number, role: Role): Measure => {
-    if (!printed.has(subject.run)) printed.set(subject.run, measureApart(id, index, role))
-    // The child has printed what `run` returns.
+type Chosen = ReadonlyArray<readonly [index: number, Workload]>
+
+/** Measures each workload once. Workloads that have the same subject share its figure. */
+const repeat = async (id: string, chosen: Chosen): Promise<ReadonlyArray<Repetition>> => {
+  const { isApplication = false } = benchmarkOf(id)
+  const returned = new Map<unknown, unknown>()
+  const measure = async (subject: Subject | Part, index: number, role: Role): Promise<Measure> => {
+    if (!returned.has(subject.run))
+      returned.set(subject.run, isApplication ? await run(subject) : measureApart(id, index, role))
+    // A child prints what `run` returns.
     return "part" in subject
-      ? (printed.get(subject.run) as Parts)[subject.part]!
-      : (printed.get(subject.run) as Measure)
+      ? (returned.get(subject.run) as Parts)[subject.part]!
+      : (returned.get(subject.run) as Measure)
   }
-  return ({ limit, ours, peer }, index) => ({
-    ours: measure(ours, index, "ours"),
-    ...(peer && { peer: measure(peer, index, "peer") }),
-    ...(limit && { limit: measure(limit, index, "limit") })
-  })
+  const repetitions: Array<Repetition> = []
+  for (const [index, { limit, ours, peer }] of chosen) {
+    repetitions.push({
+      ours: await measure(ours, index, "ours"),
+      ...(peer && { peer: await measure(peer, index, "peer") }),
+      ...(limit && { limit: await measure(limit, index, "limit") })
+    })
+  }
+  return repetitions
 }
 
-const isChosen = ({ goal, name }: Workload): boolean =>
-  name.includes(options.workload ?? "") && (!options.goals || goal !== undefined)
+/** `--goals` also chooses the workloads of the README's table. */
+const isChosen = (id: string, { goal, name }: Workload): boolean =>
+  options.workload.some((text) => name.includes(text)) &&
+  (!options.goals || goal !== undefined || rows.some((row) => row.benchmark === id && row.workloads.includes(name)))
 
 /** Repetitions are the outer loop, so that a shared subject takes turns with all the others. */
 const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): Promise<boolean> => {
@@ -115,21 +126,20 @@ const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): P
   const [start, reps] = [performance.now(), Number(options.reps)]
   if (!options.json) console.log(`\n${name}: ${title}`)
   await prepare?.()
-  const chosen = [...workloads.entries()].filter(([, workload]) => isChosen(workload))
-  const repetitions = Array.from({ length: reps }, () => {
-    const measure = newRepetition(name)
-    return chosen.map(([index, workload]) => measure(workload, index))
-  })
-  const run = { seconds: Number(options.seconds), load: loadavg()[0]!, cores: cpus().length }
+  const chosen = [...workloads.entries()].filter(([, workload]) => isChosen(name, workload))
+  const repetitions: Array<ReadonlyArray<Repetition>> = []
+  while (repetitions.length < reps) repetitions.push(await repeat(name, chosen))
+  const machine = { seconds: Number(options.seconds), load: loadavg()[0]!, cores: cpus().length }
   const results = chosen.map(([, workload], i) =>
     collect(
       name,
       workload,
       repetitions.map((each) => each[i]!),
-      run
+      machine
     )
   )
-  for (const result of results) console.log(options.json ? JSON.stringify(result) : table(result))
+  for (const result of results)
+    console.log(options.json ? JSON.stringify(result) : table(result) + changeLine(result, lastOf(result)))
   if (!options.json) console.log(`  took ${Math.round((performance.now() - start) / 1000)} s`)
   if (Number(options.scale) === 1 && reps >= MIN_KEPT_REPS)
     keep(
@@ -140,10 +150,12 @@ const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): P
   return results.every(passes)
 }
 
+// At a time limit, exit normally. Only then are the servers ended.
+process.once("SIGTERM", () => process.exit(1))
 if (options.subject !== undefined) await measureHere(options.subject)
 if (options.list || positionals.length === 0) {
   console.log(
-    `npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT] [--goals]\n${list}`
+    `npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals]\n${list}`
   )
   process.exit(0)
 }
@@ -153,7 +165,7 @@ for (const name of ["reps", "seconds", "scale"] as const) {
 const loaded = new Map<string, ReadonlyArray<Workload>>()
 for (const name of positionals.includes("all") ? Object.keys(benchmarks) : positionals) {
   const workloads = await benchmarkOf(name).load()
-  if (workloads.some(isChosen)) loaded.set(name, workloads)
+  if (workloads.some((workload) => isChosen(name, workload))) loaded.set(name, workloads)
 }
 if (loaded.size === 0) fail("No workload of these benchmarks fits --workload and --goals.")
 const lacking = [...loaded.keys()].flatMap((name) =>
@@ -162,4 +174,5 @@ const lacking = [...loaded.keys()].flatMap((name) =>
 if (lacking.length > 0) fail(`${lacking.join("\n")}\nInstall these packages, or name other benchmarks.`)
 let allOk = true
 for (const [name, workloads] of loaded) allOk = (await runBenchmark(name, workloads)) && allOk
-process.exitCode = allOk ? 0 : 1
+// Exit explicitly, because a client of a subject may keep the process alive.
+process.stdout.write("", () => process.exit(allOk ? 0 : 1))

@@ -144,10 +144,31 @@ export const goalText = ({ goal, ratioPeer }: Pick<Result, "goal" | "ratioPeer">
     ? ""
     : `${number(goal)}x, ${ratioPeer !== null && ratioPeer.median >= goal ? "reached" : "not reached"}`
 
+const line = (name: string, text: string): string => `    ${name.padEnd(21)} ${text}`
+
+type Ratios = Pick<Result, "details" | "ratioLimit" | "ratioPeer">
+
+/** The speed over the peer, and over the limit. A subject that alternates with its rival has them among its details. */
+export const ratiosOf = ({ details, ratioLimit, ratioPeer }: Ratios): ReadonlyArray<Figure | undefined> => [
+  ratioPeer ?? details["ofPeer"],
+  ratioLimit ?? details["ofCommit"]
+]
+
+/** A ratio below this share of the kept one is marked. */
+const FALLEN = 0.8
+
+/** One more line for `table`, which compares the result's first ratio with that of the kept result. */
+export const changeLine = (result: Ratios, last: (Ratios & { readonly measured: string }) | undefined): string => {
+  const [now, before] = [result, last].map((each) => each && ratiosOf(each).find((ratio) => ratio !== undefined))
+  if (now === undefined || before === undefined) return ""
+  const share = now.median / before.median
+  const text = `${number(before.median)}x on ${last!.measured}, now ${Math.round(share * 100)} % of that`
+  return `\n${line(share < FALLEN ? "FALLEN" : "before", text)}`
+}
+
 /** Formats a result as a few lines of text. */
 export const table = (result: Result): string => {
   const unit = units[result.unit]
-  const line = (name: string, text: string): string => `    ${name.padEnd(21)} ${text}`
   const rival = (name: string, one: (Figure & { readonly name: string }) | null, ratio: Figure | null) =>
     one === null || ratio === null ? [] : [line(name, `${range(one)}${unit}  [${one.name}]  ratio ${range(ratio)}`)]
   const count = (name: string, ours: Figure) => {

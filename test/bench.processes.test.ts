@@ -2,22 +2,23 @@
  * Runs benchmarks for a moment, with their checks of the stored data. At full size, it runs both subjects of every
  * workload that has a goal. `cold-start` is not here, because it needs the built packages.
  */
+import { join } from "node:path"
 import { assert, it } from "@effect/vitest"
+import type { Api, Request } from "../bench/applications/requestsChild.ts"
 import { benchmarks } from "../bench/benchmarks.ts"
 import type { Part, Subject } from "../bench/lib.ts"
+import { withChildren } from "../bench/support/children.ts"
+import { onSystem } from "../bench/support/systems.ts"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { withoutPostgres } from "../packages/backends/test/services/postgres.ts"
 import { withoutRedis } from "../packages/backends/test/services/redis.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 
-/** One workload for each program, by the start of its name. */
+/** Workloads by the start of their name. All others need several processes, which take seconds to start. */
 const samples: ReadonlyArray<readonly [benchmark: string, workload: string]> = [
-  ["bystanders", "Redis"],
-  ["job-bytes", "WAL"],
-  ["requests", "Redis"],
   ["retwis", "file, by an index"],
-  ["transfers", "served, 1 ms each way, 4 processes, functions"]
+  ...(isFull ? [["transfers", "served, 1 ms each way, 4 processes, functions"] as const] : [])
 ]
 
 /** On a busy machine, no operation may end in so short a time. Then this measures for longer. */
@@ -31,6 +32,15 @@ const valuesOf = async (subject: Subject | Part, seconds = 0.05): Promise<Readon
   }
 }
 
+/** The most reads and batches of commits for a request. The read cache may answer a read. */
+const calls: Readonly<Record<Request, readonly [reads: number, batches: number]>> = {
+  session: [1, 0],
+  counter: [0, 1],
+  job: [0, 1],
+  "rate limit": [0, 1],
+  lock: [1, 3]
+}
+
 const goals = isFull ? Object.entries(benchmarks).filter(([name]) => name !== "cold-start") : []
 
 describeUnless(withoutRedis() ?? withoutPostgres(), "a benchmark runs and passes its checks", () => {
@@ -40,6 +50,19 @@ describeUnless(withoutRedis() ?? withoutPostgres(), "a benchmark runs and passes
       for (const value of await valuesOf(workload.ours)) assert.isAbove(value, 0)
     })
   }
+  it("requests: each makes few calls of the store", () =>
+    onSystem({ system: "Redis", appendfsync: "everysec" }, ({ address }) => {
+      const program = join(import.meta.dirname, "../bench/applications/requestsChild.ts")
+      return withChildren<Api, void>({ program, settings: address, count: 1 }, async ([child]) => {
+        await child!.call("load")
+        for (const [name, [maxReads, maxBatches]] of Object.entries(calls)) {
+          const { batches, reads } = await child!.call("count", name as Request, 200)
+          // Rounding leaves out the few calls that renew the process's lease.
+          assert.isAtMost(Math.round(reads!), maxReads, name)
+          assert.isAtMost(Math.round(batches!), maxBatches, name)
+        }
+      })
+    }))
   for (const [name, { load }] of goals) {
     it(`${name}, with its peers`, { timeout: 1_800_000 }, async () => {
       const subjects = (await load()).flatMap(({ goal, ours, peer }) => (goal === undefined ? [] : [ours, peer!]))

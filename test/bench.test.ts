@@ -2,10 +2,10 @@
 import { readFileSync } from "node:fs"
 import { assert, describe, it } from "@effect/vitest"
 import { latencies, median, percentile, type Subject, type Workload } from "../bench/lib.ts"
-import { collect, passes, table, type Repetition } from "../bench/report.ts"
+import { changeLine, collect, passes, table, type Repetition } from "../bench/report.ts"
 import { checkConsistency } from "../bench/applications/ordersModel.ts"
 import { benchmarks } from "../bench/benchmarks.ts"
-import { withSummary } from "../bench/latest.ts"
+import { readLines, withSummary } from "../bench/latest.ts"
 import { rows } from "../bench/summary.ts"
 
 const subject: Subject = { name: "s", run: () => Promise.resolve({ value: 0 }) }
@@ -57,14 +57,17 @@ describe("bench", () => {
     assert.isTrue(passes(result(2)))
   })
 
+  it("a ratio that has fallen by more than a fifth is marked", () => {
+    const result = (ours: number) => collect("r", workload({ peer: subject }), [rep(ours, 10)], run)
+    const last = { ...result(20), measured: "2026-12-24" }
+    assert.match(changeLine(result(17), last), /before +2\.00x on 2026-12-24, now 85 % of that/)
+    assert.match(changeLine(result(15), last), /FALLEN +2\.00x on 2026-12-24, now 75 % of that/)
+    assert.strictEqual(changeLine(result(15), undefined), "")
+  })
+
   it("the README shows the latest results, and each of its rows names workloads that have a peer", async () => {
-    const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8")
-    const lines = read("../bench/results/latest.jsonl")
-      .trim()
-      .split("\n")
-      .map((line) => JSON.parse(line))
-    const readme = read("../README.md")
-    assert.strictEqual(withSummary(readme.replace("| Weft's speed |", "| changed |"), lines), readme)
+    const readme = readFileSync(new URL("../README.md", import.meta.url), "utf8")
+    assert.strictEqual(withSummary(readme.replace("| Weft's speed |", "| changed |"), readLines()), readme)
     for (const { benchmark, workloads } of rows) {
       const compared = (await benchmarks[benchmark]!.load()).filter(({ peer }) => peer !== undefined)
       assert.includeMembers(

@@ -40,7 +40,7 @@ const overNetwork = (system: WeftSystem, processes: 1 | 4, style: Style): Readon
     unit: "perSecond",
     ours,
     peer: peer[processes],
-    goal
+    goal: isolation === "READ COMMITTED" ? goal : undefined
   }))
 }
 

@@ -3,7 +3,7 @@ import { strict as assert } from "node:assert"
 import { setTimeout as sleep } from "node:timers/promises"
 import { below, type Plan, range, runCallers } from "../support/callers.ts"
 import { answer, childSettings } from "../support/children.ts"
-import type { Counts } from "../support/counts.ts"
+import { type Counts, growth } from "../support/counts.ts"
 import type { Address } from "../support/systems.ts"
 
 const SESSIONS = 10_000
@@ -128,6 +128,13 @@ const api = {
       acknowledged[name] = (acknowledged[name] ?? 0) + 1
     }
     return runCallers(plan, once, service.counts)
+  },
+  /** The counts for each of so many requests, one after the other. The first request also opens its collections. */
+  count: async (name: Request, times: number): Promise<Counts> => {
+    await requests[name]()
+    const before = service.counts()
+    for (let i = 0; i < times; i++) await requests[name]()
+    return growth(before, service.counts(), times)
   },
   acknowledged: (): Counts => acknowledged,
   stored: async (): Promise<Counts> => ({
