@@ -1,11 +1,13 @@
 /** What a process receives of the work of others, on each store that is reached over a network. */
 import * as net from "node:net"
+import { Transform } from "node:stream"
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer, Option, Queue, Schema, type Scope, Stream } from "effect"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import * as RedisBackend from "@weft/backends/RedisBackend"
 import { type Backend, DJobs, DMap, Store, Tx } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
+import * as Prng from "@weft/domain/testing/Prng"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
@@ -17,8 +19,18 @@ interface Place {
   readonly layer: (url: string) => Layer.Layer<Backend, unknown>
 }
 
+/** Passes bytes on in their order, each chunk after some milliseconds. */
+const delayed = (millis: () => number) =>
+  new Transform({
+    transform: (chunk, _, done) => {
+      const delay = millis()
+      if (delay === 0) done(null, chunk)
+      else setTimeout(done, delay, null, chunk)
+    }
+  })
+
 /** Starts a process with connections of its own. `received` has all that the store has sent it, as latin1. */
-const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place) {
+const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place, delayMillis: () => number = () => 0) {
   const address = new URL(url)
   const port = Number(address.port)
   const sockets = new Set<net.Socket>()
@@ -29,7 +41,7 @@ const openProcess = Effect.fnUntraced(function* ({ layer, url }: Place) {
     for (const socket of [client, server])
       socket.on("error", () => {}).on("close", () => [client, server].forEach((each) => each.destroy()))
     server.on("data", (bytes) => (line.received += bytes.toString("latin1")))
-    client.pipe(server).pipe(client)
+    client.pipe(delayed(delayMillis)).pipe(server).pipe(delayed(delayMillis)).pipe(client)
   })
   yield* Effect.acquireRelease(
     Effect.callback<void>((resume) => void proxy.listen(0, "127.0.0.1", () => resume(Effect.void))),
@@ -52,6 +64,9 @@ const writeForeign = (commits: number) =>
     concurrency: 100,
     discard: true
   })
+
+const seed = Prng.chooseSeed()
+const rounds = process.env["WEFT_SCALE"] === "full" ? 400 : 8
 
 const toQueue = Stream.toQueue({ capacity: "unbounded" })
 
@@ -126,6 +141,39 @@ const register = (place: Effect.Effect<Place, unknown, Scope.Scope>, isPolled = 
         assert.deepStrictEqual(yield* Queue.take(results), Option.some(value))
       }
       assert.notInclude(reader.received, "unwanted")
+    })
+  )
+
+  it.live(`no change is missed while interests come and go on slow connections that break (WEFT_SEED=${seed})`, () =>
+    Effect.gen(function* () {
+      const shared = yield* place
+      const draw = new Prng.Prng(seed)
+      const writer = yield* openProcess(shared)
+      const reader = yield* openProcess(shared, () => (draw.chance(0.3) ? draw.below(10) : 0))
+      const values = Array.from({ length: 8 }, (_, n) => n)
+      const soon = <A, E, R>(effect: Effect.Effect<A, E, R>) => Effect.delay(effect, draw.below(40))
+      /** Follows a new collection in three ways. Each begins at any moment among its commits. */
+      const round = Effect.fnUntraced(function* (name: number) {
+        const map = DMap.make(`round ${name}`, { key: Schema.Int, value: Schema.Int })
+        const { version } = yield* writer.run(Tx.versioned(map.set(0, -1)))
+        const write = (n: number) => Tx.transact(Effect.andThen(map.set(0, n), foreign.set(name, `${n}`)))
+        const isLast = Option.contains(values.at(-1)!)
+        const [changes] = yield* Effect.all(
+          [
+            soon(reader.run(Stream.runCollect(Stream.take(map.changes({ from: version }), values.length)))),
+            soon(reader.run(Stream.runDrain(Stream.takeUntil(Tx.live(map.get(0)), isLast)))),
+            soon(reader.run(Tx.transact(Effect.flatMap(map.get(0), (value) => Tx.check(isLast(value)))))),
+            writer.run(Effect.forEach(values, (n) => Effect.delay(write(n), draw.below(8)))),
+            name % 4 === 1 ? soon(Effect.sync(reader.cut)) : Effect.void
+          ],
+          { concurrency: "unbounded" }
+        )
+        assert.deepStrictEqual<unknown>(
+          changes.map((change) => (change._tag === "Updated" ? change.value : change)),
+          values
+        )
+      })
+      yield* Effect.forEach(Array(rounds).keys(), round, { concurrency: 4, discard: true })
     })
   )
 }

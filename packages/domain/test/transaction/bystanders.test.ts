@@ -42,11 +42,10 @@ const beside = (others: number) =>
     })
   )
 
-it("a process makes as many calls and receives hardly more bytes beside 64 processes on other collections as beside 2", async () => {
+it("a process makes as many calls and receives as many bytes beside 64 processes on other collections as beside 2", async () => {
   const [few, many] = [await beside(2), await beside(64)]
   expect([few.calls, many.calls]).toEqual([20, 20])
-  // Each stream learns the store's version now and then, so that it can resume there.
-  expect(many.bytes).toBeLessThan(1.1 * few.bytes)
+  expect(many.bytes).toBe(few.bytes)
 })
 
 const bytesPerJob = (workers: number) =>

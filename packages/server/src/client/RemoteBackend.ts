@@ -213,8 +213,9 @@ const continuing = <E>(
     const rest = Stream.suspend(() => {
       const start = from
       const leave = leaveServer?.()
-      // This stream resumes from a `Progress`, even if its caller needs none.
-      return open({ ...request, from, progress: request.progress || undefined }).pipe(
+      // A stream of values resumes from a `Progress`, even if its caller needs none. A gap would cost it data.
+      const progress = request.values ? request.progress || undefined : request.progress
+      return open({ ...request, from, progress }).pipe(
         Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
         Stream.catchCause((cause): Stream.Stream<never, StoreError | string> => {
           const died = defectOf(cause)

@@ -8,7 +8,7 @@ import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend } from "@weft/domain/Backend"
 import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
-import type { CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
+import type { ChangesRequest, CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { cacheUpdateOf, contendedOn, type ContendedTransaction } from "@weft/domain/internal"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
@@ -23,6 +23,7 @@ import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
 import { share } from "./idempotency.ts"
+import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "./ServedStore.ts"
 
 /** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
@@ -96,17 +97,17 @@ export const layerHandlers: Layer.Layer<
           Effect.flatMap(storeFor(call, isVersion(above)), (own) => own.raiseEpoch?.(above) ?? Effect.fail(noNewEpoch))
         ),
       "Store.changes": ({ request }, call) =>
-        streamWithoutDefects(
-          "Store.changes",
-          inMessages(
-            partsWhenRead(Stream.unwrap(Effect.map(storeFor(call, isChanges(request)), (own) => own.changes(request))))
-          ).pipe(Stream.map((change) => changeCodec.encode(change)))
-        ),
+        streamWithoutDefects("Store.changes", encodedChanges(storeFor(call, isChanges(request)), request)),
       "Store.contended": ({ transactions }) =>
         Effect.map(ConnectionStore, (own) => transactions.forEach((each) => contended.add(signed(each, own))))
     })
   })
 )
+
+const encodedChanges = (store: Effect.Effect<Backend["Service"], StoreError>, request: ChangesRequest) => {
+  const changes = Stream.unwrap(Effect.map(store, (own) => changesWithRareProgress(own, request)))
+  return Stream.map(inMessages(partsWhenRead(changes)), (change) => changeCodec.encode(change))
+}
 
 /** Only administrators see these reports. They must not take that of a user for one of another. */
 const signed = (transaction: ContendedTransaction, store: Backend["Service"] | undefined): ContendedTransaction => {

@@ -208,7 +208,7 @@ class Follower implements Listener {
   private add(log: SparseLog, records: ReadonlyArray<CommitRecord>, upTo: Version): void {
     if (this.isLost || upTo <= log.version) return
     log.add(records, upTo)
-    this.waiting.notify(log)
+    this.waiting.notify(log, records.length === 0 ? upTo : records[0]!.version - 1)
     log.trim()
   }
 }

@@ -322,7 +322,7 @@ export interface ChangesRequest {
    * How the stream reports its `Progress`:
    * - `true`: each commit wakes the stream, so a `Progress` never comes late. For callers that wait for a version.
    * - `false`: the caller never resumes from a `Progress`, and needs none. Commits of other keys then need not wake the
-   *   stream.
+   *   stream. Without `values`, the stream may then have a gap after it has lost its connection to a server.
    */
   readonly progress?: boolean | undefined
 }

@@ -64,8 +64,8 @@ export class WaitingStreams {
     return this.all.delete(stream)
   }
 
-  /** Called after commits, with what the store remembers of them. */
-  notify(recent: Recent): void {
+  /** Called after commits, with what the store remembers of them. The caller may know that those up to `emptyTo` have no keys. */
+  notify(recent: Recent, emptyTo: Version = -1): void {
     if (this.all.size === 0) return
     const { version } = recent
     const since = this.version
@@ -75,7 +75,8 @@ export class WaitingStreams {
     if (!recent.remembers(since)) return this.wakeAll(since)
     this.skippedCommits += version - since
     const isProgressDue = this.skippedCommits >= maxSkippedCommits
-    if (!isProgressDue && this.unfiltered.size === 0 && !this.isAnyWanted(recent, since)) return
+    const after = Math.max(since, emptyTo)
+    if (!isProgressDue && this.unfiltered.size === 0 && !this.isAnyWanted(recent, after)) return
     // A stream that wakes may read the store at once, which changes `recent`. So all streams that are due are collected
     // first, and woken afterwards.
     const due = new Map<WaitingStream, Version>()
@@ -83,7 +84,7 @@ export class WaitingStreams {
       if (stream.from <= from && stream.from < version && !due.has(stream)) due.set(stream, from)
     }
     for (const stream of this.unfiltered) wakeAt(stream, stream.from)
-    for (let at = since + 1; at <= version && due.size < this.all.size; at++) {
+    for (let at = after + 1; at <= version && due.size < this.all.size; at++) {
       for (const key of recent.keysOf(at)) {
         for (const stream of this.byRange.at(key))
           if (stream.ranges.some((range) => isFollowed(range, key))) wakeAt(stream, at - 1)

@@ -204,6 +204,8 @@ export class ChangeFeed {
               from: this.position,
               ranges: this.ranges,
               values: false,
+              // Without a `Progress`, a feed that breaks may resume with a gap. That costs each waiter only one read.
+              progress: false,
               onlyReadable: true
             })
             return Stream.runForEachArray(changes, (all) => this.onChanges(all))
