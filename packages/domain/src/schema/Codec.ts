@@ -196,15 +196,19 @@ export class Codec<A> implements LateEncoder {
   /** Decodes a value, and caches it if it can be shared. Throws `StoreError` (`Undecodable`) or `NeedsEffect`. */
   decode(value: Value, key: Key): A {
     if (value.codec === this) return value.decoded as A
-    const plain = this.#isShareable ? this.#structEncoder?.decode(value.bytes) : undefined
+    const isCacheable = !hasMetadata(value.bytes)
+    const bytes = isCacheable ? value.bytes : withoutMetadata(value.bytes)
+    const plain = this.#isShareable ? this.#structEncoder?.decode(bytes) : undefined
     if (plain !== undefined) {
-      value.decoded = plain
-      value.codec = this
+      if (isCacheable) {
+        value.decoded = plain
+        value.codec = this
+      }
       return plain as A
     }
     let raw: unknown
     try {
-      raw = this.#format.fromBytes(hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes)
+      raw = this.#format.fromBytes(bytes)
     } catch (error) {
       throw undecodableValue(key, error instanceof Error ? error.message : String(error))
     }

@@ -384,6 +384,7 @@ describe("envelope", () => {
       expect([Envelope.expiryOf(bare), Envelope.deliveriesOf(bare)]).toEqual([undefined, 0])
       expect([Envelope.isExpired(both, 1234), Envelope.isExpired(both, 1234.5)]).toEqual([false, true])
       expect(exactText(codec.decode(both, key)), name).toBe(exactText(value))
+      expect([Envelope.expiryOf(both), Envelope.deliveriesOf(both)], "after it was decoded").toEqual([1234.5, 3])
       expect(Envelope.withoutMetadata(both.bytes)).toEqual(bare.bytes)
       expect(Envelope.withDeliveries(both, 0).bytes).toEqual(timed.bytes)
       expect(Envelope.expiryOf(Envelope.withExpiry(both, 9))).toBe(9)

@@ -238,6 +238,16 @@ it("the fast decoder reads a struct, and declines one that the Schema does not d
   expect(read(Schema.Struct({ ...fields, age: Schema.Int.check(Schema.isGreaterThan(0)) }))).toBeUndefined()
 })
 
+it("the fast decoder reads arrays, and checks their elements", () => {
+  const fields = { names: Schema.Array(Schema.String), ids: Schema.Array(Schema.Int), on: Schema.Array(Schema.Boolean) }
+  const value = { names: ["é", ""], ids: [300, -1], on: [true, false] }
+  const { bytes } = shortOf(Schema.Struct(fields))!(value, 1)!
+  const read = (schema: Schema.Constraint) => encoderOf(schema.ast)!.decode(bytes)
+  expect(read(Schema.Struct(fields))).toEqual(value)
+  const ids = Schema.Array(Schema.Int.check(Schema.isGreaterThan(0)))
+  expect(read(Schema.Struct({ ...fields, ids }))).toBeUndefined()
+})
+
 it("whatever changed bytes the fast decoder accepts, SchemaBinary reads as the same value", () => {
   const random = Prng.make(seed)
   let accepted = 0

@@ -103,6 +103,7 @@ const literalNode = (ast: SchemaAST.Literal): Node | undefined => {
 
 const arrayNode = (ast: SchemaAST.Arrays, depth: number): Node | undefined => {
   if (ast.isMutable || ast.checks !== undefined || ast.rest.length !== 1) return undefined
+  if ((ast as { encodingChecks?: unknown }).encodingChecks !== undefined) return undefined
   const element = nodeOf(ast.rest[0]!, depth + 1)
   // Arrays of other types have their own formats, where speed gains little.
   if (element?.kind !== Kind.string && element?.kind !== Kind.int && element?.kind !== Kind.boolean) return undefined

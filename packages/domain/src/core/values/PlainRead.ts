@@ -61,9 +61,29 @@ class Reader {
         return payload === PayloadKind.sized ? this.#string() : undefined
       case Kind.struct:
         return payload === PayloadKind.sized ? this.struct(node, this.endOfPart()) : undefined
+      case Kind.array:
+        return payload === PayloadKind.sized ? this.#array(node.element!, this.endOfPart()) : undefined
       default:
         return undefined
     }
+  }
+
+  #array({ kind }: Node, end: number): unknown {
+    const length = this.#uvarint()
+    // Each element has at least one byte.
+    if (!(end <= this.#bytes.length && length <= end - this.at)) return undefined
+    const items: Array<unknown> = []
+    while (items.length < length) {
+      const item = kind === Kind.string ? this.#string() : kind === Kind.int ? this.#integer() : this.#boolean()
+      if (item === undefined || Number.isNaN(item)) return undefined
+      items.push(item)
+    }
+    return this.at === end ? Object.freeze(items) : undefined
+  }
+
+  #boolean(): boolean | undefined {
+    const byte = this.#bytes[this.at++]
+    return byte === 1 ? true : byte === 0 ? false : undefined
   }
 
   #string(): string | undefined {
