@@ -17,6 +17,7 @@ import { isUpkeepRead } from "../core/sessions/upkeep.ts"
 import { BatchThrottle } from "./BatchThrottle.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
 import { deservesCall } from "./callsInFlight.ts"
+import { rangeName } from "./rangeName.ts"
 import type { ReadCache } from "./ReadCache.ts"
 import { closedError, invalidInput } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
@@ -174,14 +175,14 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
   Effect.suspend(() => {
     if (reads.length === 0) return Effect.succeed(false)
     const { cache } = options
-    const joined = join(reads)
+    const { indexes, joined } = join(reads)
     const asked = cache.ask(joined)
     return Effect.flatMap(Effect.exit(options.send(joined, asked)), (exit) => {
       if (Exit.isSuccess(exit)) {
         cache.addRead(joined, exit.value, asked)
         // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first
         // is delivered.
-        split(reads, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
+        split(reads, indexes, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
         return Effect.succeed(true)
       }
       const isUnavailable = exit.cause.reasons.some((reason) => reason._tag === "Fail" && reason.error.isOutage)
@@ -198,25 +199,53 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
     })
   })
 
-const join = (reads: ReadonlyArray<QueuedRead>): ReadRequest => {
-  const keys: Array<Key> = []
-  const ranges: Array<Range> = []
+/** For each key and each range of some reads, in their order, its index in the request of their call. */
+interface Indexes {
+  readonly keys: ReadonlyArray<number>
+  readonly ranges: ReadonlyArray<number>
+}
+
+/**
+ * Returns one request for all reads. They often want the same, such as a hot key or the list of a map's indexes. The
+ * request has that once, so the store looks it up and sends it once. A single read needs no `indexes`.
+ */
+const join = (reads: ReadonlyArray<QueuedRead>): { readonly joined: ReadRequest; readonly indexes?: Indexes } => {
+  if (reads.length === 1) return { joined: { keys: reads[0]!.request.keys, ranges: reads[0]!.request.ranges } }
+  const [keys, ranges] = [new Distinct<Key>(), new Distinct<Range>()]
   for (const { request } of reads) {
-    for (const key of request.keys) keys.push(key)
-    for (const range of request.ranges) ranges.push(range)
+    for (const key of request.keys) keys.add(key, key)
+    for (const range of request.ranges) ranges.add(rangeName(range), range)
   }
-  return { keys, ranges }
+  return { joined: { keys: keys.items, ranges: ranges.items }, indexes: { keys: keys.indexes, ranges: ranges.indexes } }
+}
+
+/** Collects the first item of each name, and the index of that item for each call of `add`. */
+class Distinct<A> {
+  readonly items: Array<A> = []
+  readonly indexes: Array<number> = []
+  private readonly byName = new Map<string, number>()
+
+  add(name: string, item: A): void {
+    let index = this.byName.get(name)
+    if (index === undefined) this.byName.set(name, (index = this.items.push(item) - 1))
+    this.indexes.push(index)
+  }
 }
 
 /** Returns the reply to each read, from the reply to all of them. */
-const split = (reads: ReadonlyArray<QueuedRead>, all: ReadReply, cache: ReadCache): ReadonlyArray<ReadReply> => {
+const split = (
+  reads: ReadonlyArray<QueuedRead>,
+  indexes: Indexes | undefined,
+  all: ReadReply,
+  cache: ReadCache
+): ReadonlyArray<ReadReply> => {
   const { version } = all
   const changedSince = new Map<Version, ReadReply["changed"]>()
   let cellCount = 0
   let rangeCount = 0
   return reads.map(({ request: { at, keys, ranges: asked } }) => {
-    const cells = all.cells.slice(cellCount, (cellCount += keys.length))
-    const ranges = all.ranges.slice(rangeCount, (rangeCount += asked.length))
+    const cells = indexes === undefined ? all.cells : keys.map(() => all.cells[indexes.keys[cellCount++]!])
+    const ranges = indexes === undefined ? all.ranges : asked.map(() => all.ranges[indexes.ranges[rangeCount++]!]!)
     if (at === undefined || at === version) return { version, cells, ranges }
     if (!changedSince.has(at)) {
       const changed = cache.changedKeys(at, version)

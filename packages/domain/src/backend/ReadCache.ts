@@ -29,6 +29,7 @@ import { fromCounter, toCounter, Value } from "../core/values/Value.ts"
 import type * as Backend from "./Backend.ts"
 import { CacheInterest } from "./CacheInterest.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
+import { rangeName } from "./rangeName.ts"
 
 /** Maximum number of cached ranges. Each changed key is compared with all of them. */
 const maxRanges = 32
@@ -50,9 +51,6 @@ interface CachedCell extends Cell {
 
 const noKeys: ReadonlyArray<Key> = []
 
-const rangeId = ({ end, limit, reverse, start }: Range): string =>
-  `${reverse === true ? "-" : "+"}${limit ?? ""}:${start.length}:${start}${end}`
-
 /** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
 interface CachedRange {
   readonly start: Key
@@ -60,6 +58,8 @@ interface CachedRange {
   readonly channel: Channel
   readonly version: Version
   readonly entries: ReadonlyArray<Entry>
+  /** Whether it was used again since it was added, or since it was last the oldest. */
+  isUsed: boolean
 }
 
 const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Version): CachedRange => {
@@ -67,7 +67,7 @@ const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Versi
   const last = entries.length === limit ? entries.at(-1)?.key : undefined
   const part =
     last === undefined ? { start, end } : reverse === true ? { start: last, end } : { start, end: successor(last) }
-  return { ...part, channel: channelOf(part), version, entries }
+  return { ...part, channel: channelOf(part), version, entries, isUsed: false }
 }
 
 const bytesOf = (entries: ReadonlyArray<Entry>): number =>
@@ -161,10 +161,22 @@ export class ReadCache implements Backend.ReadCache {
     if (changed.size > 0) return
     for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
       const entries = reply.ranges[i]!
-      if (bytesOf(entries) > this.maxRangeBytes) continue
-      if (this.ranges.size >= maxRanges) this.ranges.delete(this.ranges.keys().next().value!)
-      this.ranges.set(rangeId(ranges[i]!), cachedRange(ranges[i]!, entries, version))
+      if (bytesOf(entries) <= this.maxRangeBytes)
+        this.putRange(rangeName(ranges[i]!), cachedRange(ranges[i]!, entries, version))
     }
+  }
+
+  /** Ranges that are read only once would push out one that is read all the time. So a used range gets another round. */
+  private putRange(name: string, range: CachedRange): void {
+    const { ranges } = this
+    range.isUsed = ranges.has(name)
+    while (!range.isUsed && ranges.size >= maxRanges) {
+      const [oldestName, oldest] = ranges.entries().next().value!
+      ranges.delete(oldestName)
+      if (oldest.isUsed) ranges.set(oldestName, oldest)
+      oldest.isUsed = false
+    }
+    ranges.set(name, range)
   }
 
   /** Adds the response to a batch of commits. The cache keeps the cells that they have written. */
@@ -256,12 +268,13 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   private currentRange(range: Range): CachedRange | undefined {
-    const cached = this.ranges.get(rangeId(range))
+    const cached = this.ranges.get(rangeName(range))
     if (cached === undefined) return undefined
     const { channel, version } = cached
     // A search for the next key often leaves its collection. That is no reason to hear all others.
     const isKnown =
       channel === everything ? this.interest.hasAllSince(version) : this.interest.hasSince(channel, version)
+    cached.isUsed ||= isKnown
     return isKnown ? cached : undefined
   }
 

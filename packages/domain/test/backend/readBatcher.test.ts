@@ -3,6 +3,8 @@ import * as Effect from "effect/Effect"
 import { expect, it } from "vitest"
 import * as ReadBatcher from "../../src/backend/ReadBatcher.ts"
 import { ReadCache } from "../../src/backend/ReadCache.ts"
+import type { ReadRequest } from "../../src/core/commits/Commit.ts"
+import { fromCounter } from "../../src/core/values/Value.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 const atOnce = { concurrency: "unbounded" } as const
@@ -42,4 +44,32 @@ it("they are sent as soon as they are as many as those in flight", async () => {
 
 it("they pass a slow call after 50 ms", async () => {
   expect(await callsIfFirstTakes(10_000, "abc", "d", "e")).toEqual(["0 ms: abc", "52 ms: de"])
+})
+
+it("a call has equal keys and ranges once, and each read gets its own", async () => {
+  const cellOf = (key: string) => ({ version: 1, value: fromCounter(key.charCodeAt(0)) })
+  const replyTo = ({ keys, ranges }: ReadRequest) => ({
+    version: 1,
+    cells: keys.map(cellOf),
+    ranges: ranges.map((range) => [{ key: JSON.stringify(range), cell: cellOf(range.start) }])
+  })
+  const all = { start: "a", end: "z" }
+  const others = [
+    { ...all, limit: 1 },
+    { ...all, reverse: true },
+    { start: "", end: "az" }
+  ]
+  const requests = [
+    { keys: ["a", "b", "a"], ranges: [all] },
+    { keys: [], ranges: [...others, { ...all }] },
+    { keys: ["c", "b"], ranges: [others[0]!] }
+  ]
+  const calls: Array<ReadRequest> = []
+  const program = Effect.gen(function* () {
+    const send = (request: ReadRequest) => Effect.succeed(replyTo(calls[calls.push(request) - 1]!))
+    const read = yield* ReadBatcher.make({ cache: new ReadCache(), maxCalls: 1, send })
+    return yield* Effect.forEach(requests, read, atOnce)
+  })
+  expect(await Effect.runPromise(Effect.scoped(program))).toEqual(requests.map(replyTo))
+  expect(calls).toEqual([{ keys: ["a", "b", "c"], ranges: [all, ...others] }])
 })

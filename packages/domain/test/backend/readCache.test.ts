@@ -35,6 +35,20 @@ it.each([10, 1000, maxBytes / 32, maxBytes])("values of %i bytes never take more
   expect(logged.at(-1)).toBe(keys.at(-1))
 })
 
+it("a range that is used again and again outlasts many that are read once", () => {
+  const cache = new ReadCache()
+  const add = (key: string) => {
+    const reply = { version: 1, cells: [], ranges: [[]] }
+    cache.addRead({ keys: [], ranges: [rangeAt(key)] }, reply, cache.ask())
+  }
+  add("hot")
+  for (const key of keys.slice(0, 200)) {
+    expect(cache.range(rangeAt("hot"))).toEqual([])
+    add(key)
+  }
+  expect(keys.filter((key) => cache.range(rangeAt(key)) !== undefined)).toEqual(keys.slice(169, 200))
+})
+
 const prefixes = [
   ["users", true],
   ["mails", true],

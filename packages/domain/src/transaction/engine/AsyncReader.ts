@@ -8,6 +8,7 @@
  * sees the writes of all pending commits from then on. docs/internals/READS.md has the whole picture.
  */
 import type { ReadCache } from "../../backend/Backend.ts"
+import { rangeName } from "../../backend/rangeName.ts"
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
@@ -17,7 +18,7 @@ import type { GroupCommit } from "./GroupCommit.ts"
 import type { KeyQueues } from "./KeyQueues.ts"
 import { dependencyOf, overwrittenBy, type PendingCommit } from "./PendingCommit.ts"
 import { expectedAfter, maxExpectedRanges } from "./reads/expectedReads.ts"
-import { type Origin, rangeName, rangeOf, readPartOf, type Reads } from "./reads/Fetched.ts"
+import { type Origin, rangeOf, readPartOf, type Reads } from "./reads/Fetched.ts"
 import { Fetcher, firstAfter, knownPartOf } from "./reads/Fetcher.ts"
 import type { SpeculativeReads } from "./SpeculativeReads.ts"
 import type { StoreClient } from "./StoreClient.ts"

@@ -1,4 +1,5 @@
 /** What an attempt has fetched from the store, and what it expects to read but doesn't have. */
+import { rangeName } from "../../../backend/rangeName.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../../core/commits/Commit.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import type { Version } from "../../../core/commits/Version.ts"
@@ -125,9 +126,6 @@ export const distinct = ({ keys, ranges }: Reads, known: Reads = noReads): Reads
   for (const range of known.ranges) byName.delete(rangeName(range))
   return { keys: [...keySet], ranges: [...byName.values()] }
 }
-
-export const rangeName = ({ end, limit, reverse, start }: Range): string =>
-  `${reverse === true ? "-" : "+"}${limit ?? ""}:${start.length}:${start}${end}`
 
 /** Returns the range that holds only this key. */
 export const rangeOf = (key: Key): Range => ({ start: key, end: `${key}\0` })

@@ -10,6 +10,7 @@
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { ReadReply } from "../../../backend/Backend.ts"
+import { rangeName } from "../../../backend/rangeName.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range, RecentKeys } from "../../../core/commits/Commit.ts"
 import type { Journal } from "../../../core/commits/Journal.ts"
@@ -23,7 +24,7 @@ import { isBatchRefused, overwrittenBy, type PendingCommit } from "../PendingCom
 import { lastKey, type SpeculativeReads } from "../SpeculativeReads.ts"
 import type { StoreClient } from "../StoreClient.ts"
 import { Fetch } from "./Fetch.ts"
-import { concat, distinct, noReads, rangeName, rangeOf, readPartOf, type Reads, sizeOf } from "./Fetched.ts"
+import { concat, distinct, noReads, rangeOf, readPartOf, type Reads, sizeOf } from "./Fetched.ts"
 
 /** A request takes the reads of further fibers until it has so many keys and ranges. */
 const maxGatheredReads = 10_000
