@@ -1,14 +1,17 @@
 /** What calls cost on the wire and in the server, in counts that don't depend on the machine. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Schema } from "effect"
-import { DCounter, DMap, Store } from "@weft/domain"
-import { ReadCache } from "@weft/domain/BackendKit"
+import { Effect, Layer, Schema } from "effect"
+import { RateLimiter } from "effect/persistence"
+import { DCounter, DJobs, DMap, Lock, Store } from "@weft/domain"
+import { type CacheRequest, ReadCache } from "@weft/domain/BackendKit"
 import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { defaults } from "@weft/domain/core/commits/Limits"
+import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
 import { writeBatch } from "../../src/internal/redis/commitCodec.ts"
 import { connect, scriptOf } from "../../src/internal/redis/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { commitScript } from "../../src/internal/redis/luaCommit.ts"
+import { readCacheUpdate } from "../../src/internal/redis/readCodec.ts"
 import { type Call, Server } from "../../src/internal/redis/Server.ts"
 import { discover } from "../../src/internal/redis/topology.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -56,7 +59,9 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
         const commands = Array.from(info.matchAll(/cmdstat_(\S+):calls=(\d+)/g)).flatMap(([, name, calls]) =>
           each(calls) === 0 || name === "ping" ? [] : [`${name} ${each(calls)}`]
         )
-        return { commands: commands.sort().join(", "), bytes: each(/total_net_input_bytes:(\d+)/.exec(info)![1]) }
+        const bytesOf = (way: string) => each(new RegExp(`total_net_${way}_bytes:(\\d+)`).exec(info)![1])
+        const calls = Math.round(Number(/cmdstat_evalsha:calls=(\d+)/.exec(info)![1]) / times)
+        return { commands: commands.sort().join(", "), calls, bytes: bytesOf("input"), received: bytesOf("output") }
       })
       yield* Effect.gen(function* () {
         const add = yield* costOf(views.increment)
@@ -69,8 +74,61 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
         const get = yield* costOf(Effect.suspend(() => names.get(key++)))
         assert.strictEqual(get.commands, "evalsha 1, exists 1, hget 1, hmget 1, info 1, time 1")
         assert.isAtMost(get.bytes, 400)
-      }).pipe(Effect.provide(Store.layer(RedisBackend.layer({ url: server.url }))))
+        const limiter = yield* RateLimiter.RateLimiter
+        const others = [
+          ["a job", DJobs.make("mails", { value: Schema.String }).add("text"), 1, 900],
+          ["a rate limit", limiter.consume({ key: "user", limit: 1000, window: "1000000 hours" }), 1, 1400],
+          ["a lock around a write", Lock.write("/names/1").withLock(names.set(1, "Ada")), 3, 4800]
+        ] as const
+        for (const [name, call, calls, maxBytes] of others) {
+          const cost = yield* costOf(call)
+          assert.strictEqual(cost.calls, calls, name)
+          assert.isAtMost(cost.bytes + cost.received, maxBytes, name)
+        }
+      }).pipe(
+        Effect.provide(
+          RateLimiter.layer.pipe(
+            Layer.provide(WeftRateLimiter.layerStore()),
+            Layer.provideMerge(Store.layer(RedisBackend.layer({ url: server.url })))
+          )
+        )
+      )
       assert.match(yield* ask(server, "SLOWLOG", "GET", 5), /EVALSHA\r\n\$40\r\n\w+\r\n\$1\r\n6\r\n/)
+    })
+  )
+
+  /** Commits a batch with the script that counts. */
+  const countSteps = Effect.fnUntraced(function* (
+    namespace: string,
+    requests: ReadonlyArray<CommitRequest>,
+    asked?: CacheRequest
+  ) {
+    const topology = yield* Effect.acquireRelease(
+      Effect.promise(() => discover({ urls: [shared().url], replyMillis: 30_000 })),
+      ({ close }) => Effect.sync(close)
+    )
+    const connection = yield* Effect.promise(() => connect(topology, keysOf(namespace), 30_000))
+    const empty: Call = { script: counting, write: (to) => writeBatch(to, [], []) }
+    const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, cache: new ReadCache() }
+    const server = new Server(connection, settings, empty, empty)
+    const call: Call = { script: counting, write: (to) => writeBatch(to, requests, []), ...(asked && { asked }) }
+    const response = yield* Effect.promise((signal) => server.call(call, { signal }))
+    return { ...response, steps: Number(yield* ask(shared(), "GET", "steps")) }
+  })
+
+  it.live("a call that asks for no channel does no work for the commits of others, and keeps its cache", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const client = yield* open(options)
+      const since = yield* client.version
+      const alone = yield* countSteps(options.namespace, [], { since, channels: [] })
+      for (const key of "abc") yield* client.commit(set(key))
+      const beside = yield* countSteps(options.namespace, [], { since, channels: [] })
+      assert.strictEqual(beside.steps, alone.steps)
+      // The version watermark, and the empty list of replies.
+      beside.rest.number()
+      beside.rest.array()
+      assert.deepStrictEqual(readCacheUpdate(beside).recent, { from: since, missedUpTo: since + 3, commits: [] })
     })
   )
 
@@ -89,10 +147,6 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
 
   it.live.each(Object.keys(batches))("the work of a batch grows with its length, not with its square: %s", (name) =>
     Effect.gen(function* () {
-      const topology = yield* Effect.acquireRelease(
-        Effect.promise(() => discover({ urls: [shared().url], replyMillis: 30_000 })),
-        ({ close }) => Effect.sync(close)
-      )
       const stepsOfEach = Effect.fnUntraced(function* (length: number) {
         const options = fresh()
         const client = yield* open(options)
@@ -100,14 +154,9 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
         yield* client.commit(...numbers.map((i) => set(`queue${i}`)))
         const base = yield* client.version
         const requests = numbers.map((i) => client.request(base, [], batches[name]!(i, base)))
-        const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace), 30_000))
-        const empty: Call = { script: counting, write: (to) => writeBatch(to, [], []) }
-        const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, cache: new ReadCache() }
-        const server = new Server(connection, settings, empty, empty)
-        const call: Call = { script: counting, write: (to) => writeBatch(to, requests, []) }
-        const { version } = yield* Effect.promise((signal) => server.call(call, { signal }))
+        const { steps, version } = yield* countSteps(options.namespace, requests)
         assert.isAbove(version, base + (name.includes("added") ? length / 2 : length - 1))
-        return Number(yield* ask(shared(), "GET", "steps")) / length
+        return steps / length
       })
       // A heap of 8 times as many keys needs a few more comparisons.
       assert.isBelow(yield* stepsOfEach(400), 2 * (yield* stepsOfEach(50)))

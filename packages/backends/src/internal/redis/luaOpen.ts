@@ -138,8 +138,10 @@ const maxMissedBytes = 256 * 1024
  * entries of TOUCHED after `from`. That is `last` itself if they are forgotten or too many. Needs the local `kept`.
  */
 export const missedLua = (last: string): string => String.raw`
-local missed = mpack({ ${last}, ${last} })
-if ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= max(kept, ${last} - ${maxRecentCommits}) then
+local isBehind = ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= max(kept, ${last} - ${maxRecentCommits})
+-- A process that only writes soon asks for no channel. It has missed nothing then, and the log need not be read.
+local missed = mpack({ isBehind and #${argument.cacheChannels} == 0 and ${argument.cacheVersion} or ${last}, ${last} })
+if isBehind and #${argument.cacheChannels} > 0 then
   local entries = call('XRANGE', TOUCHED, format('%.0f', ${argument.cacheVersion} + 1), '+')
   local channels, wanted, size = ${argument.cacheChannels}, {}, 0
   -- Decoding is slow. So searches in the encoded entries first rule out most channels, and then most entries.
