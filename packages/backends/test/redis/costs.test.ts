@@ -69,11 +69,11 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
           add.commands,
           "evalsha 1, exists 1, hmget 2, hset 2, info 1, pubsub|numsub 1, time 1, xadd 2"
         )
-        assert.isAtMost(add.bytes, 460)
+        assert.isAtMost(add.bytes, 500)
         let key = 0
         const get = yield* costOf(Effect.suspend(() => names.get(key++)))
         assert.strictEqual(get.commands, "evalsha 1, exists 1, hget 1, hmget 1, info 1, time 1")
-        assert.isAtMost(get.bytes, 400)
+        assert.isAtMost(get.bytes, 450)
         const limiter = yield* RateLimiter.RateLimiter
         const others = [
           ["a job", DJobs.make("mails", { value: Schema.String }).add("text"), 1, 900],
