@@ -198,7 +198,11 @@ class Follower implements Listener {
       onFailure: () => this.lose(),
       onSuccess: (page) => {
         if (!continues(page, from)) return this.lose()
-        for (const each of this.subscriptions) if (!asked.has(each)) each.since = Math.max(each.since, page.upTo)
+        // The page lacks the channels of newer subscriptions. A stream that already waits for one would sleep through its
+        // commits, so it must wake and read them by itself.
+        const passedOver = [...this.subscriptions].filter((each) => !asked.has(each) && each.since < page.upTo)
+        for (const each of passedOver) each.since = page.upTo
+        if (passedOver.length > 0) this.waiting.wakeAll()
         this.add(log, page.records, page.upTo)
         if (log.version < page.version) this.wake()
       }
