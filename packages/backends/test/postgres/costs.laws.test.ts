@@ -1,9 +1,11 @@
 /** What jobs cost a PostgreSQL server, in bytes of WAL, statements and rows, and what becomes of large values. */
 import { createHash } from "node:crypto"
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Schedule, Schema, Stream } from "effect"
+import { type Context, Effect, Layer, Schema, Stream } from "effect"
 import { DJobs, Store } from "@weft/domain"
 import type { Write } from "@weft/domain/core/commits/Commit"
+import { until } from "@weft/domain/testing/until"
+import { Backoff, MakeBackoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { textOf, value } from "../file/support.ts"
 import { onPostgres, withPostgres } from "../services/onPostgres.ts"
@@ -23,12 +25,13 @@ const counting = Effect.gen(function* () {
   const costOf = Effect.fnUntraced(function* <E, R>(effect: Effect.Effect<unknown, E, R>) {
     yield* ask(server, "select pg_stat_statements_reset()")
     yield* effect
-    const [sums] = yield* ask<Record<"walBytes" | "pages" | "statements" | "fast" | "slow", number>>(
+    const [sums] = yield* ask<Record<"walBytes" | "pages" | "statements" | "fast" | "slow" | "fastInserts", number>>(
       server,
       `select sum(wal_bytes) filter (where toplevel)::int as "walBytes", sum(calls) filter (where not toplevel)::int as statements,
          sum(shared_blks_hit + shared_blks_read) filter (where toplevel)::int as pages,
          coalesce(sum(calls) filter (where query like '%commit_changes(%'), 0)::int as fast,
-         coalesce(sum(calls) filter (where query like '%commit_batch(%'), 0)::int as slow
+         coalesce(sum(calls) filter (where query like '%commit_batch(%'), 0)::int as slow,
+         coalesce(sum(rows) filter (where query like 'insert%c.address is null'), 0)::int as "fastInserts"
        from pg_stat_statements where userid = 'weft'::regrole`
     )
     return sums!
@@ -38,12 +41,13 @@ const counting = Effect.gen(function* () {
 
 const mails = DJobs.make("mails", { value: Schema.String })
 
-const runAll = Effect.scoped(
-  Effect.andThen(
-    Effect.forkScoped(mails.worker(() => Effect.void, { concurrency: 32 })),
-    Effect.repeat(mails.counts, { until: (it) => it.waiting + it.active === 0, schedule: Schedule.spaced(200) })
-  )
-)
+/** Runs so many jobs, with a worker in each store. */
+const runAll = Effect.fnUntraced(function* (stores: ReadonlyArray<Context.Context<Store>>, count: number) {
+  let done = 0
+  const worker = mails.worker(() => Effect.sync(() => void done++), { concurrency: 32 })
+  for (const store of stores) yield* Effect.forkScoped(Effect.provide(worker, store))
+  yield* until(() => done === count)
+}, Effect.scoped)
 
 withPostgres("what PostgreSQL does for Weft", () => {
   it.live("a job writes its value about once, and its round is a few statements on the fast path", () =>
@@ -52,19 +56,24 @@ withPostgres("what PostgreSQL does for Weft", () => {
       const count = 640
       // pg-boss writes 1.7 kB for a job of 100 bytes, and 5.9 kB for one of 1.5 kB.
       for (const [bytes, maxWalBytes] of [
-        [100, 2800],
-        [1500, 5500]
+        [100, 2200],
+        [1500, 3500]
       ] as const) {
-        const store = yield* Layer.build(
-          Store.layer(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })))
+        const stores = yield* Effect.forEach([1, 2], () =>
+          Layer.build(Store.layer(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` }))))
         )
-        const jobs = Array.from({ length: count }, (_, i) => ({ value: noise(i, bytes) }))
-        const added = yield* costOf(Effect.provide(mails.addMany(jobs), store))
-        const run = yield* costOf(Effect.provide(runAll, store))
+        // A job with a given id has a further cell.
+        const jobs = Array.from({ length: count }, (_, i) => ({
+          value: noise(i, bytes),
+          id: i % 8 === 0 ? `${i}` : undefined
+        }))
+        const added = yield* costOf(Effect.provide(mails.addMany(jobs), stores[0]!))
+        const run = yield* costOf(runAll(stores, count))
         assert.isBelow((added.walBytes + run.walBytes) / count, maxWalBytes)
-        assert.isAtLeast(run.fast, count / 32 - 2)
+        // A worker's second round leaves the idle workers, and any round may share its batch with a read of a range.
+        assert.isAbove(run.fastInserts, count / 2)
       }
-    })
+    }).pipe(Effect.provideService(MakeBackoff, () => Object.assign(new Backoff(), { isOpen: () => true })))
   )
 
   it.live("a round of 200 cells is a few statements, and the pages of a take don't grow with its batch", () =>
