@@ -70,18 +70,23 @@ const backlogOf =
     return withCounts((jobs / (last.at - first.at)) * 1000, perJob)
   }
 
-/** One of the counts for each job, from the first `add` or the first start until all jobs have run. */
-const bytesOf =
-  (count: "walBytes" | "receivedBytes", jobBytes: number): Scenario =>
+/** The bytes that all processes receive for a job. What a worker receives when it starts is part of the warm-up. */
+const receivedBytes: Scenario = async (processes, seconds, scale) => {
+  const { details } = await backlogOf("plain", 24_000)(processes, seconds, scale)
+  return { value: details!["receivedBytes"]! }
+}
+
+/** The WAL for each job, from the first `add` until all jobs have run. */
+const walBytesOf =
+  (jobBytes: number): Scenario =>
   async (processes, _seconds, scale) => {
     const jobs = Math.ceil(8000 * scale)
-    const empty = await processes.serverCounts()
+    const before = await processes.serverCounts()
     await processes.producer.call("fill", jobs, "plain", jobBytes)
-    const before = count === "walBytes" ? empty : await processes.serverCounts()
     await startWork(processes)
     await untilStarted(processes, jobs)
     await finish(processes)
-    return { value: growth(before, await processes.serverCounts(), jobs)[count]! }
+    return { value: growth(before, await processes.serverCounts(), jobs)["walBytes"]! }
   }
 
 /** The median time from `add` to the start of the handler, while most workers are idle. */
@@ -195,7 +200,7 @@ export const postgresWorkloads: ReadonlyArray<Workload> = [
   )
 ]
 
-const received = (workers: number) => subjects(bytesOf("receivedBytes", 100), workers).ours
+const received = (workers: number) => subjects(receivedBytes, workers).ours
 
 /** The goals are 1.5 and 1.3 times the bytes of the peer. */
 export const byteWorkloads: ReadonlyArray<Workload> = [
@@ -207,8 +212,6 @@ export const byteWorkloads: ReadonlyArray<Workload> = [
     goal: 1 / 1.5
   },
   ...[100, 1500]
-    .flatMap((bytes) =>
-      onPostgres(`WAL to add and run a job of ${bytes} bytes`, bytesOf("walBytes", bytes), 1, ["pg-boss"])
-    )
+    .flatMap((bytes) => onPostgres(`WAL to add and run a job of ${bytes} bytes`, walBytesOf(bytes), 1, ["pg-boss"]))
     .map((workload): Workload => ({ ...workload, unit: "bytes", goal: 1 / 1.3 }))
 ]
