@@ -206,7 +206,17 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   /** Takes the matches that `search` finds, without waiting. */
   private takeFound(tx: TxView, search: (tx: TxView) => ReadonlyArray<Found<T>>): ReadonlyArray<Taken<T>> {
     recoverAbandoned(tx, this.base.store)
-    return blockingTakes.catchPredicateErrors(this.name, () => search(tx).map((found) => this.cells.take(tx, found)))
+    return this.search(tx, () => search(tx).map((found) => this.cells.take(tx, found)))
+  }
+
+  /**
+   * Runs a search. After `migrate`, the indexes have the fields of the new Schema, so an old process would find nothing.
+   * Its search fails instead.
+   */
+  private search<A>(tx: TxView, run: () => A): A {
+    const fence = this.base.registration.fenceIn(tx.store)
+    if (fence.refusal !== undefined) throw fence.refusal
+    return tx.readWithFence(fence, () => blockingTakes.catchPredicateErrors(this.name, run))
   }
 
   readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError, Id> =>
@@ -403,9 +413,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     search: (tx: TxView, compiled: Compiled, watcher: SpaceWatcher.SpaceWatcher<T>) => A
   ): Effect.Effect<A, StoreError, any> {
     return Effect.flatMap(this.prepare(template), ({ compiled, watcher }) =>
-      this.base.operation(label, (tx) =>
-        blockingTakes.catchPredicateErrors(this.name, () => search(tx, compiled, watcher))
-      )
+      this.base.operation(label, (tx) => this.search(tx, () => search(tx, compiled, watcher)))
     )
   }
 

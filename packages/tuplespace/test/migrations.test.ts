@@ -34,6 +34,7 @@ it.live("tuples are found by their new fields, in their old order, once they are
     assert.equal((yield* Migrations.migrate(second)).rewritten, 3)
     assert.deepEqual(yield* third.takeDeadLetters, [["MAIL", "#1"]])
     assert.include((yield* Effect.flip(first.out(["mail", 4]))).message, "must not write")
+    assert.equal((yield* Effect.flip(first.readIfPresent(["mail", 2]))).reason._tag, "SchemaMismatch")
     assert.deepEqual(yield* second.takeAll(["MAIL", any]), [
       ["MAIL", "#2"],
       ["MAIL", "#3"]

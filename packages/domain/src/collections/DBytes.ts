@@ -110,11 +110,11 @@ class Impl implements DBytes<any> {
   }
 
   get size() {
-    return this.#base.operation("size", (tx) => tx.counter(this.#base.sizeKey))
+    return this.#base.checkedOperation("size", (tx) => tx.counter(this.#base.sizeKey))
   }
 
   readonly read = ({ from = 0, until }: Part = {}) =>
-    this.#base.operation("read", (tx) => {
+    this.#base.checkedOperation("read", (tx) => {
       const start = wholeNumber("An offset", from)
       const end = Math.min(
         tx.counter(this.#base.sizeKey),

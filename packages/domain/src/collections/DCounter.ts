@@ -181,7 +181,7 @@ class Impl implements DCounter<any> {
   }
 
   get get() {
-    return this.#base.operation("get", (tx) => tx.counter(this.#base.items))
+    return this.#base.checkedOperation("get", (tx) => tx.counter(this.#base.items))
   }
 
   readonly add = (delta: number) =>

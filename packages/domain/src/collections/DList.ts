@@ -457,11 +457,11 @@ class Impl<A> implements DList<A, any> {
   }
 
   get size() {
-    return this.#base.operation("size", (tx) => this.#size(tx))
+    return this.#base.checkedOperation("size", (tx) => this.#size(tx))
   }
 
   get isEmpty() {
-    return this.#base.operation("isEmpty", (tx) => this.#size(tx) === 0)
+    return this.#base.checkedOperation("isEmpty", (tx) => this.#size(tx) === 0)
   }
 
   get clear() {

@@ -198,11 +198,11 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   }
 
   readonly add = (value: A, options?: SetOptions) =>
-    this.base.operation("add", (tx) => this.#add(tx, this.cellKey(value), options?.timeToLive))
+    this.base.checkedOperation("add", (tx) => this.#add(tx, this.cellKey(value), options?.timeToLive))
 
   readonly addMany = (values: Iterable<A>, options?: SetOptions) => {
     const given = Array.from(values)
-    return this.base.operation("addMany", (tx) => {
+    return this.base.checkedOperation("addMany", (tx) => {
       const list = given.map((value) => this.cellKey(value))
       tx.prefetch(list, [])
       let count = 0
@@ -215,7 +215,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     this.base.operation("remove", (tx) => Items.removeAt(this.base, tx, this.cellKey(value)))
 
   readonly values = (range?: Range<A>) =>
-    this.base.operation("values", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
+    this.base.checkedOperation("values", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
 
   #first(tx: TxView, range: Range<A> | undefined, take: boolean): Option.Option<A> {
     const item = this.range(tx, { ...range, limit: 1 })[0]
@@ -224,7 +224,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     return Option.some(this.keyOf(item))
   }
 
-  readonly first = (range?: Range<A>) => this.base.operation("first", (tx) => this.#first(tx, range, false))
+  readonly first = (range?: Range<A>) => this.base.checkedOperation("first", (tx) => this.#first(tx, range, false))
 
   readonly takeFirst = (range?: Range<A>) => this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
 

@@ -559,7 +559,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
     })
 
   get counts() {
-    return this.#base.operation("counts", (tx) => countsOf(tx, this.#cells))
+    return this.#base.checkedOperation("counts", (tx) => countsOf(tx, this.#cells))
   }
 
   readonly failures = (id: string) =>

@@ -10,7 +10,7 @@ import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
 const { DBytes, DCounter, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DStruct, DTopic } = Weft
-const { Archive, Migrations, Tx } = Weft
+const { Archive, Backup, Migrations, Tx } = Weft
 
 const key = Schema.String
 const Old = Schema.Struct({ n: Schema.Int })
@@ -77,7 +77,9 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   const setUp = Effect.suspend(() => {
     const memory = MemoryBackend.make()
     const start = Effect.map(
-      FarStore.openProcess(where === "in memory" ? memory : FarStore.remote(memory)),
+      FarStore.openProcess(
+        where === "in memory" ? memory : { ...FarStore.remote(memory), raiseEpoch: memory.raiseEpoch! }
+      ),
       ({ run }) => run
     )
     return Effect.map(Effect.all([start, start]), ([inOld, inNew]) => ({ inOld, inNew, start }))
@@ -118,11 +120,92 @@ describe.each(["in memory", "far away"])("%s", (where) => {
         yield* inOld(writes[0]!)
         yield* inNew(Effect.andThen(Migrations.drop(old.name), store!))
         const before = yield* content
-        // Adding an element that is there writes nothing.
-        for (const write of writes.slice(old.name === "set" ? 1 : 0).toReversed())
-          yield* inOld(fails(write, "SchemaMismatch"))
+        for (const write of writes.toReversed()) yield* inOld(fails(write, "SchemaMismatch"))
         yield* gives(content, before)
       }
+    })
+  )
+
+  simulate(
+    "after drop, an old process does not take the keys and counters of the successor for its own",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const set = () => DSet.make("name", { value: key })
+      const map = () => DMap.make("name", older)
+      const reads: ReadonlyArray<Write> = [
+        set().has("a"),
+        set().values(),
+        set().first(),
+        set().size,
+        set().isEmpty,
+        set().add("a"),
+        Stream.runCollect(map().stream()),
+        Stream.runHead(set().follow()),
+        map().keys(),
+        DCounter.make("name").get,
+        DBytes.make("name").size,
+        DBytes.make("name").read(),
+        DList.make("name", older).size,
+        DQueue.make("name", older).size,
+        DJobs.make("name", { value: Old }).counts
+      ]
+      const successor = DMap.make("name", { key, value: New })
+      for (const read of reads) {
+        // A drop needs something to remove.
+        yield* inOld(read)
+        yield* inNew(Effect.ignore(successor.set("a", initial)))
+        yield* inNew(Effect.andThen(Migrations.drop("name"), successor.set("a", initial)))
+        yield* inOld(fails(read, "SchemaMismatch", /was dropped/))
+        yield* inNew(Migrations.drop("name"))
+      }
+    })
+  )
+
+  simulate(
+    "after drop, the streams of an old process fail before they show the successor",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const old = DSet.make("name", { value: key })
+      yield* inOld(old.add("a"))
+      const streams: ReadonlyArray<Stream.Stream<unknown, StoreError, Weft.Store>> = [old.follow(), old.changes()]
+      const running = yield* Effect.forEach(streams, (stream) =>
+        Effect.forkChild(inOld(fails(Stream.runDrain(stream), "SchemaMismatch", /dropped/)))
+      )
+      yield* Effect.sleep("1 second")
+      yield* inNew(Effect.andThen(Migrations.drop("name"), DMap.make("name", older).set("b", one)))
+      yield* Fiber.joinAll(running)
+    })
+  )
+
+  simulate(
+    "after migrate, an old process reads through its migration back, also if it starts with an index",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const migrations = [Migrations.migrationBack(New, ({ text }) => ({ n: Number(text) }))]
+      const indexes = { n: { key: Schema.Int, of: ({ n }: typeof one) => [n] } }
+      const running = DMap.make("map", { ...older, migrations })
+      yield* inOld(running.set("a", one))
+      yield* inNew(Migrations.migrate(DMap.make("map", newer)))
+      const starting = DMap.indexed("map", { ...older, migrations, indexes })
+      for (const map of [running, starting]) yield* inOld(gives(Effect.all([map.size, map.values()]), [1, [one]]))
+      yield* inOld(fails(starting.by.n.get(1), "SchemaMismatch"))
+    })
+  )
+
+  simulate(
+    "a fence survives a restore, and a fence after a restore is never taken for an earlier one",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const backUp = inNew(Stream.runCollect(Backup.stream()))
+      const restore = (chunks: ReadonlyArray<Uint8Array>) =>
+        inNew(Backup.restore(Stream.fromIterable(chunks), { replace: true }))
+      const [old, current] = [DMap.make("map", older), DMap.make("map", newer)]
+      yield* inOld(old.set("a", one))
+      const before = yield* backUp
+      yield* inNew(Migrations.migrate(DMap.make("map", newer)))
+      yield* Effect.flatMap(backUp, restore)
+      yield* inOld(Effect.andThen(fails(old.set("b", one), "SchemaMismatch"), current.set("b", initial)))
+      yield* restore(before)
+      // A refused write asks no store, so only a read tells the process of the restore.
+      yield* inOld(Effect.andThen(old.size, old.set("b", one)))
+      yield* inNew(Migrations.drop("map"))
+      yield* inOld(fails(current.set("c", initial), "SchemaMismatch", /was dropped/))
     })
   )
 
@@ -210,5 +293,22 @@ it("the fence costs a blind write no read, and one short key in its commit", () 
       calls.length = 0
       yield* run(Tx.transact(Effect.repeat(hits.increment, { times: 2 })))
       expect(calls).toEqual([[{ key: " hits\0", version: 0 }]])
+    }).pipe(Effect.scoped, Effect.orDie)
+  ))
+
+it("the fence costs a read of keys no further round trip, and a read of a value nothing", () =>
+  new Sim({ seed: 1 }).run(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      const keyCounts: Array<number> = []
+      const { run } = yield* FarStore.openProcess({
+        ...far,
+        read: (request) => (keyCounts.push(request.keys.length), far.read(request))
+      })
+      const map = DMap.make("map", older)
+      yield* run(Effect.repeat(map.set("a", one), { times: 1 }))
+      keyCounts.length = 0
+      yield* run(Effect.all([map.get("b"), map.has("c"), map.keys()]))
+      expect(keyCounts).toEqual([1, 2, 1])
     }).pipe(Effect.scoped, Effect.orDie)
   ))

@@ -146,8 +146,8 @@ export class Model {
 
   /** Whether the release must be able to use the collection. Otherwise any operation may fail with `SchemaMismatch`. */
   admits(release: Release, isToMigrate = false): boolean {
-    // Opening a map may have to register its index, which is a write.
-    if (release.index !== undefined && this.#mayBeFenced(release)) return false
+    // The indexes of a tuple space have the fields of the new Schema, so an old process can't search them.
+    if (this.#mustMigrateFirst && this.#mayBeFenced(release)) return false
     const own = release.version
     const written = [...this.#written]
     return written.every((version, position) => {

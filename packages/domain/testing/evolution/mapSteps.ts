@@ -81,8 +81,10 @@ const indexRead = Effect.fnUntraced(function* (world: World, process: Process) {
       : how === "get"
         ? handle.index.get(range.from)
         : handle.index.entries(range)
+  // The read may have to build the index.
+  const isPromised = model.promises(release) && model.admitsWrites(release)
   const text = `index ${how}, ranks ${low} to ${high}${reverse ? " in reverse" : ""}`
-  const result = yield* world.attempt(process, text, read, model.promises(release))
+  const result = yield* world.attempt(process, text, read, isPromised)
   if (Result.isFailure(result)) return
   const expected = entries
     .flatMap((entry) => indexFields[field](entry.ranks).map((rank) => ({ ...entry, rank })))

@@ -251,11 +251,11 @@ const stream = <K, V>(
   options: Options | undefined
 ): Stream.Stream<Change<K, V>, StoreError, any> => {
   const { end, start } = source
-  return commits(base, [base.migratedRange, { start, end }], options, (record, handledIndex, isLocal) => {
+  return commits(base, [...base.upkeepRanges, { start, end }], options, (record, handledIndex, isLocal) => {
     const writer = { isLocal, ...base.markOf(record) }
     const { expiring } = base
     const committed = sourceAt(base, source, record.version)
-    return base.operation("changes", (tx) =>
+    return base[base.beginsGeneration(record) ? "checkedOperation" : "operation"]("changes", (tx) =>
       record.changes
         .filter(({ key }) => key >= start && key < end)
         .flatMap((change, index) => {
@@ -306,7 +306,7 @@ export const pages = <K, V>(
       return { version, entries: readable, unreadable }
     })
   // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
-  const within = base.operation("stream", () => rangeOf(base.items, key, bounds))
+  const within = base.checkedOperation("stream", () => rangeOf(base.items, key, bounds))
   return Stream.unwrap(
     Effect.gen(function* () {
       const { engine } = yield* storeIn(base.store)

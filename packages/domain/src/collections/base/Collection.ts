@@ -21,6 +21,7 @@ import { CollectionValues, type Migrates } from "../../schema/CollectionValues.t
 import type { KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
+import { generationKey } from "../../schema/generation.ts"
 import { Registration } from "../../schema/SchemaRegistry.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
@@ -198,6 +199,14 @@ export class Collection<A> {
     return Effect.catchIf(operation, (error) => error === outdatedIndex, again)
   }
 
+  /**
+   * Makes an operation whose result does not come from decoded values, such as a size or keys. After a drop, the same
+   * cells may belong to another collection, and only values have a schema number that tells. So it reads the generation.
+   */
+  checkedOperation<B>(label: string, run: (tx: TxView) => B): Effect.Effect<B, StoreError, any> {
+    return this.operation(label, (tx) => tx.readWithFence(this.registration.fenceIn(tx.store), run))
+  }
+
   /** For `Migrations.migrate`: encodes old values under the current schema. Returns a function that writes them. */
   prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
     if (this.#hooks.prepareRewrite !== undefined) return this.#hooks.prepareRewrite(tx, items)
@@ -205,9 +214,15 @@ export class Collection<A> {
     return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
   }
 
-  /** The range that a change stream must follow besides its own, for `markOf`. */
-  get migratedRange(): KeySpan {
-    return { start: this.migratedKey, end: successor(this.migratedKey) }
+  /** The ranges that a change stream must follow besides its own, for `beginsGeneration` and `markOf`. */
+  get upkeepRanges(): ReadonlyArray<KeySpan> {
+    return [generationKey(this.name), this.migratedKey].map((start) => ({ start, end: successor(start) }))
+  }
+
+  /** Whether a commit may have dropped the collection. A change stream then needs a `checkedOperation`. */
+  beginsGeneration({ changes }: CommitRecord): boolean {
+    const key = generationKey(this.name)
+    return changes.some((change) => change.key === key)
   }
 
   /** Returns the field that marks the changes of a commit, if `migrate` has made it. */

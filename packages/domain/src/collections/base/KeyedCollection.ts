@@ -33,7 +33,8 @@ export class KeyedCollection<K, V> {
     return Items.liveItems(this.base, tx, rangeOf(this.base.items, this.key, range))
   }
 
-  readonly has = (key: K) => this.base.operation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
+  readonly has = (key: K) =>
+    this.base.checkedOperation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
 
   readonly removeMany = (keys: Iterable<K>) => {
     const given = Array.from(keys)
@@ -47,11 +48,11 @@ export class KeyedCollection<K, V> {
   }
 
   get size() {
-    return this.base.operation("size", (tx) => Items.size(this.base, tx))
+    return this.base.checkedOperation("size", (tx) => Items.size(this.base, tx))
   }
 
   get isEmpty() {
-    return this.base.operation("isEmpty", (tx) => this.range(tx, { limit: 1 }).length === 0)
+    return this.base.checkedOperation("isEmpty", (tx) => this.range(tx, { limit: 1 }).length === 0)
   }
 
   readonly evictExpired = (limit?: number) =>

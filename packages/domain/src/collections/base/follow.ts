@@ -53,12 +53,19 @@ class Follower<K, V> {
   readonly #key: KeyOf<K>
   readonly #span: KeySpan
   readonly #engine: Engine
+  /** Whether the collection may have been dropped, so that later changes may be those of its successor. */
+  #mayBeDropped = false
 
   constructor(base: Collection<V>, key: KeyOf<K>, span: KeySpan, engine: Engine) {
     this.#base = base
     this.#key = key
     this.#span = span
     this.#engine = engine
+  }
+
+  #checkNotDropped(): Effect.Effect<void, StoreError, any> {
+    this.#mayBeDropped = false
+    return this.#base.checkedOperation("follow", () => undefined)
   }
 
   /** Streams one snapshot and its changes. Ends at a gap in the changes. */
@@ -69,6 +76,8 @@ class Follower<K, V> {
       const { changed, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
       const queue = yield* Stream.toQueue(this.#changesAfter(version), { capacity })
+      // This comes after the subscription, which must begin while the store still remembers `version`.
+      yield* this.#checkNotDropped()
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.#decode(written, version)
       // Both lists are nearly or fully in order, which makes the sort fast.
@@ -87,6 +96,7 @@ class Follower<K, V> {
       if (change._tag !== "Commit") return []
       const { atMillis, changes, id: origin, version } = change
       const isLocal = origin.client === clientId
+      this.#mayBeDropped ||= this.#base.beginsGeneration(change)
       const mark = this.#base.markOf(change)
       return changes
         .filter(({ key }) => key >= start && key < end)
@@ -98,7 +108,7 @@ class Follower<K, V> {
         }))
     }
     return backend
-      .changes({ from, ranges: [this.#base.migratedRange, this.#span], values: true, progress: false })
+      .changes({ from, ranges: [...this.#base.upkeepRanges, this.#span], values: true, progress: false })
       .pipe(
         Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
         Stream.map(changesOf),
@@ -118,6 +128,7 @@ class Follower<K, V> {
           Queue.sizeUnsafe(queue) > 0 ||
           (yield* Effect.raceFirst(Effect.as(Queue.peek(queue), true), Effect.as(sleepUntil(nextExpiry), false)))
         const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodedAtOnce) : []
+        if (this.#mayBeDropped) yield* this.#checkNotDropped()
         for (const change of hasChange ? yield* this.#decodeChanges(stored) : []) elements.push(...copy.apply(change))
         // A change that waits in the queue may prolong an entry. So time passes only up to the last change that was handled.
         const handledMillis = stored.at(-1)?.commit.atMillis ?? Infinity

@@ -409,7 +409,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
 
   readonly keys = (range?: Range<K>) =>
-    this.base.operation("keys", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
+    this.base.checkedOperation("keys", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
 
   readonly values = (range?: Range<K>) =>
     this.base.operation("values", (tx) => this.#valuesOf(tx, this.range(tx, range)))

@@ -252,13 +252,17 @@ export class MapIndexes<K, V> {
 
   /**
    * Runs before the first operation on a store. It takes one step of each build, which completes the index of a small
-   * map. A user who may only read can't add an index, but can use the map and its other indexes.
+   * map. A user who may only read can't add an index, but can use the map and its other indexes. So can a process that
+   * `migrate` has fenced off.
    */
   readonly open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
-    const { indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
+    const store = yield* this.operation((tx) => tx.store)
+    const { indexes } = this.#inStore(store)
+    const mayNotWrite = (error: StoreError) =>
+      isDenied(error) || error === this.base.registration.fenceIn(store).refusal
     for (const declared of this.declared) {
       const begin = Effect.flatMap(this.#choose(declared, indexes), (index) => this.#buildStep(index))
-      yield* Effect.catchIf(begin, isDenied, () => Effect.void)
+      yield* Effect.catchIf(begin, mayNotWrite, () => Effect.void)
     }
   })
 

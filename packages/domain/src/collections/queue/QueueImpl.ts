@@ -295,16 +295,16 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   // Size and content --------------------------------------------------------------------------------------------------
 
   get size() {
-    return this.base.operation("size", (tx) => this.cells.size(tx))
+    return this.base.checkedOperation("size", (tx) => this.cells.size(tx))
   }
 
   get isEmpty() {
-    return this.base.operation("isEmpty", (tx) => this.#peekItems(tx, 1).length === 0)
+    return this.base.checkedOperation("isEmpty", (tx) => this.#peekItems(tx, 1).length === 0)
   }
 
   get isFull() {
     const { capacity } = this.cells
-    return this.base.operation("isFull", (tx) => capacity.isBounded && capacity.count(tx) >= capacity.max)
+    return this.base.checkedOperation("isFull", (tx) => capacity.isBounded && capacity.count(tx) >= capacity.max)
   }
 
   get clear() {

@@ -564,7 +564,7 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   get subscriptions() {
-    return this.#base.operation("subscriptions", (tx) =>
+    return this.#base.checkedOperation("subscriptions", (tx) =>
       tx
         .range({ start: this.#subscriptionPrefix, end: prefixEnd(this.#subscriptionPrefix) })
         .map(({ key }) => decodePart(key, this.#subscriptionPrefix.length).part as string)

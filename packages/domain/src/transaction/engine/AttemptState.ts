@@ -69,7 +69,7 @@ export abstract class AttemptState {
   stale: Stale | undefined = undefined
   /** Effects to run after the commit. */
   hooks: Array<CommitHook> | undefined = undefined
-  /** The fences of the collections that the attempt or one of its branches has written to. */
+  /** The fences of the collections that the attempt or one of its branches has written to, or found changed. */
   writeFences: Array<WriteFence> | undefined = undefined
   /** What to wait for before an operation that threw `suspend` runs again. */
   suspension: Effect.Effect<void, StoreError> | undefined = undefined

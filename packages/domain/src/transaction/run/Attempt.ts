@@ -37,6 +37,7 @@ import type { Reader } from "../engine/SyncReader.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
 import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, valueTooLarge } from "./refusals.ts"
 import { hasEndedBySignal, isRetry, restart, restartExit, retryExit, suspend } from "../engine/signals.ts"
+import { concat } from "../engine/reads/Fetched.ts"
 import { IsReleasing, type WriteFence } from "../engine/writeFences.ts"
 import type { Opening } from "./OperationSpec.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
@@ -425,6 +426,20 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     // A key whose value this transaction has written needs no fetch.
     const isOwn = this.journal.hasWrites && this.engine.sync === undefined
     this.reader.prefetch(this, isOwn ? keys.filter((key) => !this.determines(key)) : keys, ranges)
+  }
+
+  readWithFence<A>(fence: WriteFence, read: (tx: TxView) => A): A {
+    const { key } = fence
+    const { root } = this
+    if (this.engine.sync === undefined) {
+      const { fetched } = root.snapshot
+      if (!fetched.expected.keys.includes(key)) fetched.expected = concat(fetched.expected, { keys: [key], ranges: [] })
+    }
+    const result = read(this)
+    const [expected, actual] = [fence.cell?.version ?? 0, this.versionOf(key)]
+    if (actual === expected) return result
+    this.addCheck(fence)
+    return root.abandon({ keys: [{ key, expected, actual }], ranges: [], local: false })
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------

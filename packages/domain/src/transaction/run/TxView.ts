@@ -68,6 +68,11 @@ export interface TxView {
    * it is known that it may not. The engine calls this for the collection of each operation that writes.
    */
   readonly addWriteFence: (fence: WriteFence) => void
+  /**
+   * Runs `read`, and reads the cell of a fence in the same round trip. If the cell has changed, the transaction opens the
+   * collection again, and starts over.
+   */
+  readonly readWithFence: <A>(fence: WriteFence, read: (tx: TxView) => A) => A
   readonly set: (key: Key, value: Value) => void
   /**
    * Sets a key, and adds 1 to `counter` if the key was absent. On a store in memory it reads the key. On other stores

@@ -26,7 +26,7 @@ import { eventually, hasTakenEffect, type InterruptedCommit } from "./eventually
 import type { OperationEffect } from "./OperationSpec.ts"
 import { checkReads, canCheckByRead, awaitDependencies, submit } from "./commitAsync.ts"
 import { commitSync } from "../engine/commitSync.ts"
-import { isSignal } from "../engine/signals.ts"
+import { isSignal, restart } from "../engine/signals.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { checkWriteFences } from "../engine/writeFences.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
@@ -124,7 +124,7 @@ const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: Any
     engine.stats.attempts++
     return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
   } catch (thrown) {
-    if (thrown === retry) return undefined
+    if (thrown === retry || thrown === restart) return undefined
     if (StoreError.is(thrown)) return Exit.fail(thrown)
     throw thrown
   } finally {
