@@ -227,6 +227,10 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.match(`${found?.severity} ${found?.message}`, /^error .*other keys for entry 530/)
       assert.deepEqual(yield* Migrations.check([after()], { maxIndexEntries: 500 }), [])
 
+      // A process needs no check to notice it, and leaves the index as it is.
+      assert.equal(yield* reasonOf(after().by.email.get("ada")), "SchemaMismatch")
+      assert.equal(yield* reasonOf(after().set(1_000, { email: "ada" })), "SchemaMismatch")
+
       const mended = after()
       yield* Migrations.migrate(mended)
       assert.deepEqual(yield* keysOf(mended.by.email.get("ada")), [530])
@@ -234,6 +238,22 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.equal((yield* cellsOf(name, null, "by")).length, 560)
       // Processes with the other `of` must not miss the entry in turn.
       for (const old of [running, before()]) assert.equal(yield* reasonOf(old.by.email.get("Ada")), "SchemaMismatch")
+    })
+  },
+  {
+    name: "index change: an `of` with another text and the same keys is compared with all entries once",
+    run: Effect.gen(function* () {
+      const name = "changed-text"
+      let calls = 0
+      const reworded = () => usersOf(name, { of: ({ email }) => (calls++, [email]) })
+      yield* usersOf(name).setMany(Array.from({ length: 510 }, (_, i) => [i, { email: `${i}` }] as const))
+      // Before its proof, a process only leaves a note.
+      yield* reworded().set(1_000, { email: "new" })
+      assert.equal((yield* cellsOf(name, null, "todo")).length, 1)
+      assert.deepEqual(yield* keysOf(reworded().by.email.get("new")), [1_000])
+      calls = 0
+      assert.deepEqual(yield* keysOf(reworded().by.email.get("7")), [7])
+      assert.ok(calls < 200, `${calls} calls of \`of\``)
     })
   },
   {

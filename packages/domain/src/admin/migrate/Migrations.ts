@@ -24,7 +24,7 @@ import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
-import type { Proof, ProofOptions } from "../../collections/map/indexProof.ts"
+import { type Proof, type ProofOptions, thenYield } from "../../collections/map/indexProof.ts"
 import { dropInSteps, type DropProgress } from "./drop.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
@@ -285,7 +285,7 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
     yield* outsideTransactions("check")
     if (!(maxEntries >= 0))
       return yield* invalid(`maxIndexEntries must be 0 or more, not ${maxEntries}. Nothing was done`)
-    const proof: Proof<E, R> = { ...options, maxEntries, pace: (step) => Effect.tap(step, Effect.yieldNow) }
+    const proof: Proof<E, R> = { ...options, maxEntries, pace: thenYield }
     return (yield* Effect.forEach(collections, (each) => mismatchesOf(each, proof), { concurrency: 8 })).flat()
   })
 

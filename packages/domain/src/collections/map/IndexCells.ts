@@ -86,6 +86,11 @@ export class IndexCells<K, V> {
    * then neither reads nor updates the cells.
    */
   mismatch: StoreError | undefined = undefined
+  /**
+   * Whether this process's code has built these cells, or was compared with all of them (`indexProof.ts`). Until then this
+   * process neither reads nor updates the cells.
+   */
+  isProved = false
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
   readonly #indexKeys: IndexKeys

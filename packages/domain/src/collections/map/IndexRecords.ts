@@ -22,6 +22,7 @@ import { Value } from "../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
+import type { IndexOptions } from "./MapTypes.ts"
 
 /** Everything that decides which index cells a stored entry has, except the code of `of` and of migrations. */
 export interface Definition extends Pick<Generation, "name" | "version" | "isUnique"> {
@@ -29,6 +30,8 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   readonly value: Shape.Shape
   /** The Schemas that migrations convert from, also those that have left the application. */
   readonly migrations: ReadonlyArray<Shape.Shape>
+  /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
+  readonly provedCode?: ReadonlyArray<number> | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
 }
@@ -68,7 +71,18 @@ const fits = (stored: Definition, own: Definition): boolean =>
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
 
 /** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
-export type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "mends">
+type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "provedCode" | "mends">
+
+/** An index that this process declares. */
+export interface Declared<K, V> {
+  readonly definition: DeclaredDefinition
+  readonly options: IndexOptions<any, K, V>
+  /** The fingerprint of `of` and of the migrations. */
+  readonly code: number
+}
+
+/** A generation remembers so many fingerprints, the latest ones. */
+const maxProvedCode = 16
 
 const none: ReadonlyArray<Generation> = []
 
@@ -153,8 +167,8 @@ export class IndexRecords {
   }
 
   /** Adds a generation. From this commit on, each writer updates the generation or leaves notes in it. */
-  add(tx: TxView, declared: DeclaredDefinition, mends?: Mending): Generation {
-    const own = { ...this.#complete(tx, declared), mends }
+  add(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending): Generation {
+    const own = { ...this.#complete(tx, declared), provedCode: [code], mends }
     const list = this.list(tx)
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.
@@ -165,6 +179,18 @@ export class IndexRecords {
     tx.set(this.#definitionKey(id), jsonValue(own))
     tx.delete(cellPrefix(this.#base.meta, "build", added))
     return added
+  }
+
+  isProvedFor(tx: TxView, id: number, code: number): boolean {
+    return this.definitionOf(tx, id)?.provedCode?.includes(code) === true
+  }
+
+  /** Records that a generation fits this code. Without `code`, forgets all code that it was known to fit. */
+  setProved(tx: TxView, id: number, code: number | undefined): void {
+    const stored = this.definitionOf(tx, id)
+    if (stored === undefined || (code !== undefined && this.isProvedFor(tx, id, code))) return
+    const provedCode = code === undefined ? [] : [...(stored.provedCode ?? []), code].slice(-maxProvedCode)
+    tx.set(this.#definitionKey(id), jsonValue({ ...stored, provedCode }))
   }
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {

@@ -23,12 +23,13 @@ import type { KeyOf } from "../../schema/Key.ts"
 import { inSmallSteps, isTooLarge } from "../../transaction/scan.ts"
 import { holdersOf, IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
-import { type DeclaredDefinition, IndexRecords } from "./IndexRecords.ts"
+import { type Declared, IndexRecords } from "./IndexRecords.ts"
+import { codeOf, proveIfNewCode } from "./indexProof.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
 /**
- * The store can't compare code. So a process checks so many entries at each end of the map, to see whether its own `of`
- * gives the stored index keys.
+ * The text of `of` does not show the functions that it calls. So each process checks so many entries at each end of the
+ * map, to see whether its own `of` gives the stored index keys.
  */
 const sampleItems = 16
 
@@ -36,12 +37,6 @@ const sampleItems = 16
 const entriesPerReport = 50_000
 
 export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "Denied"
-
-/** An index that this process declares. */
-export interface Declared<K, V> {
-  readonly definition: DeclaredDefinition
-  readonly options: IndexOptions<any, K, V>
-}
 
 /** What this process uses in one store. */
 interface InStore<K, V> {
@@ -64,6 +59,7 @@ export class MapIndexes<K, V> {
     this.records = new IndexRecords(base)
     this.declared = Object.entries(indexes).map(([name, options]) => ({
       options,
+      code: codeOf([options.of, ...base.registration.migrations.map(({ up }) => up)]),
       definition: {
         name,
         version: wholeOption(`The version of index ${JSON.stringify(name)}`, options.version ?? 1),
@@ -74,9 +70,9 @@ export class MapIndexes<K, V> {
     if (this.declared.length === 0) base.registration.usuallyAbsent = this.records.listKey
   }
 
-  /** Completes the indexes outside the caller's transaction. That transaction then restarts, to see them. */
+  /** Proves and completes the indexes outside the caller's transaction. That transaction then restarts, to see them. */
   readonly catchUp: Effect.Effect<void, StoreError, any> = Effect.withFiber((fiber) => {
-    const complete = outsideTransactions(this.complete)
+    const complete = outsideTransactions(this.#complete(true))
     return attemptOf(fiber) === undefined
       ? complete
       : Effect.andThen(
@@ -103,6 +99,7 @@ export class MapIndexes<K, V> {
     // of the build.
     if (index === undefined || this.records.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
+    if (!index.isProved) throw outdatedIndex
     return index
   }
 
@@ -138,8 +135,9 @@ export class MapIndexes<K, V> {
     for (const generation of generations) {
       if (generation.state === "dropping") continue
       const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
-      if (index?.id === generation.id && index.mismatch === undefined) {
-        if (by === "migrate") continue
+      const isUsed = index?.id === generation.id && index.mismatch === undefined
+      if (isUsed && by === "migrate") continue
+      if (isUsed && index.isProved) {
         index.update(tx, cellKey, before, after, (ranges) => {
           tx.prefetch([], [Entries.firstNotes(index), ...ranges])
           this.#catchUpExcept(tx, index, cellKey)
@@ -222,12 +220,13 @@ export class MapIndexes<K, V> {
    * Returns the stored generation that fits a declared index, if there is one. Compares a sample of its cells with this
    * process's `of`, and sets `mismatch` if they differ. Only reads.
    */
-  find({ definition, options }: Declared<K, V>): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
+  find({ code, definition, options }: Declared<K, V>): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
     const find = (limit: () => number) =>
       this.operation((tx) => {
         const generation = this.records.find(tx, definition)
         if (generation === undefined) return undefined
         const index = new IndexCells(this.base, this.key, generation, options)
+        index.isProved = this.records.isProvedFor(tx, generation.id, code)
         if (generation.state !== "ready") return index
         const witnesses = this.records.definitionOf(tx, generation.id)!.mends?.witnesses.slice(0, limit()) ?? []
         index.mismatch = Entries.compareWitnesses(index, tx, witnesses) ?? Entries.compareSample(index, tx, limit())
@@ -241,8 +240,8 @@ export class MapIndexes<K, V> {
     declared: Declared<K, V>,
     indexes: InStore<K, V>["indexes"]
   ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
-    const { definition } = declared
-    const add = this.operation((tx) => this.records.find(tx, definition) ?? this.records.add(tx, definition))
+    const { code, definition } = declared
+    const add = this.operation((tx) => this.records.find(tx, definition) ?? this.records.add(tx, definition, code))
     return Effect.flatMap(this.find(declared), (index) => {
       if (index === undefined) return Effect.andThen(add, this.#choose(declared, indexes))
       indexes.set(definition.name, index)
@@ -251,7 +250,7 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Runs before the first operation on a store. It takes one step of each build, which completes the index of a small
+   * Runs before the first operation on a store. It takes one step of each proof and build, which completes the index of a small
    * map. A user who may only read can't add an index, but can use the map and its other indexes. So can a process that
    * `migrate` has fenced off.
    */
@@ -261,7 +260,9 @@ export class MapIndexes<K, V> {
     const mayNotWrite = (error: StoreError) =>
       isDenied(error) || error === this.base.registration.fenceIn(store).refusal
     for (const declared of this.declared) {
-      const begin = Effect.flatMap(this.#choose(declared, indexes), (index) => this.#buildStep(index))
+      const begin = Effect.flatMap(this.#choose(declared, indexes), (index) =>
+        Effect.andThen(proveIfNewCode(this, declared, index, 1), this.#buildStep(index))
+      )
       yield* Effect.catchIf(begin, mayNotWrite, () => Effect.void)
     }
   })
@@ -274,6 +275,8 @@ export class MapIndexes<K, V> {
     return inSmallSteps(Entries.maxBuildItems, (limit) =>
       this.operation((tx) => {
         if (this.records.stateOf(tx, index.id) !== "building") return undefined
+        // The generation now gets cells from two versions of the code, so it may fit neither.
+        if (!index.isProved) this.records.setProved(tx, index.id, undefined)
         const { count, isComplete } = Entries.buildStep(index, tx, limit())
         if (!isComplete) return count
         this.records.setState(tx, index.id, "ready")
@@ -298,6 +301,8 @@ export class MapIndexes<K, V> {
         const size = yield* this.operation((tx) => tx.counter(this.base.sizeKey))
         yield* Effect.logInfo(`Building the ${index.label}: ${count} of about ${size} entries`)
       }
+      // With another `of`, this process would spoil the index for the others.
+      if (!index.isProved) return
       let after: Key | undefined
       const catchUp = inSmallSteps(Entries.maxBuildItems, (limit) =>
         this.operation((tx) =>
@@ -310,19 +315,27 @@ export class MapIndexes<K, V> {
   }
 
   /** Builds all declared indexes, and brings them up to date. It must not run in a transaction. */
-  readonly complete: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
-    const { builder, indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
-    for (const declared of this.declared) {
-      const inUse = this.operation((tx) => {
-        const index = indexes.get(declared.definition.name)
-        const state = index && this.records.stateOf(tx, index.id)
-        return state === "building" || state === "ready" ? index : undefined
-      })
-      const build = Effect.gen({ self: this }, function* () {
-        const index = (yield* inUse) ?? (yield* this.#choose(declared, indexes))
-        if (index.mismatch === undefined) yield* this.build(index)
-      })
-      yield* builder.withPermit(build)
-    }
-  })
+  get complete(): Effect.Effect<void, StoreError, any> {
+    return this.#complete(false)
+  }
+
+  /** `migrate` passes `false` for `proves`, because it has a proof of its own, which can be resumed. */
+  #complete(proves: boolean): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { builder, indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
+      for (const declared of this.declared) {
+        const inUse = this.operation((tx) => {
+          const index = indexes.get(declared.definition.name)
+          const state = index && this.records.stateOf(tx, index.id)
+          return state === "building" || state === "ready" ? index : undefined
+        })
+        const build = Effect.gen({ self: this }, function* () {
+          const index = (yield* inUse) ?? (yield* this.#choose(declared, indexes))
+          if (proves) yield* proveIfNewCode(this, declared, index, Infinity)
+          if (index.mismatch === undefined) yield* this.build(index)
+        })
+        yield* builder.withPermit(build)
+      }
+    })
+  }
 }

@@ -477,8 +477,8 @@ export interface IndexOptions<S extends Schema.Constraint, K, V> {
    * A whole number, 1 by default. Raise it when `of` returns other keys for a stored entry than before, also if the
    * cause is a corrected migration, or a new optional field that `of` now uses. Then the index is built anew.
    *
-   * The store can't compare code. It compares the first and the last 16 entries when a process starts, and reads fail
-   * with `SchemaMismatch` if one lacks a key. Don't rely on that: it misses a change that concerns only other entries.
+   * If you forget it, reads fail with `SchemaMismatch`: a process whose `of` or migrations have a new text compares the
+   * index with all entries first. The text does not show the functions that `of` calls. `Migrations.check` covers these.
    */
   readonly version?: number | undefined
   /**

@@ -1,6 +1,7 @@
 /**
  * Proves an index: compares every entry of its map with the index cells. The store can't compare code, so only this
- * notices for certain that `of` or a migration has changed without a new `version`.
+ * notices for certain that `of` or a migration has changed without a new `version`. `check` and `migrate` always do it, and
+ * a process does it before its first use of an index if the text of these functions is new to the store.
  *
  * Each step is a transaction that only reads. Writers keep the invariant of `IndexCells.ts` for the entries that they
  * change, so the steps need not see one version. Stale cells are no fault, because every read skips them.
@@ -10,10 +11,23 @@ import * as Base64Url from "effect/encoding/Base64Url"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
+import type { Collection } from "../base/Collection.ts"
 import { IndexCells } from "./IndexCells.ts"
 import { compareStep, maxBuildItems, witnessOf } from "./indexEntries.ts"
-import type { Declared, MapIndexes } from "./MapIndexes.ts"
+import type { Declared, IndexRecords } from "./IndexRecords.ts"
+
+/** The part of `MapIndexes` that a proof uses. */
+interface Indexes {
+  readonly base: Collection<any>
+  readonly key: KeyOf<any>
+  readonly records: IndexRecords
+  operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any>
+  build(index: IndexCells<any, any>): Effect.Effect<void, StoreError, any>
+}
 
 /** How far the comparison of an index with its map is. No entry up to here was missing from the index. */
 export interface IndexProgress {
@@ -57,14 +71,14 @@ const positionsIn = (index: IndexCells<any, any>, cursors: ReadonlyArray<string>
 
 /**
  * Returns the suffixes of some entries that a complete index lacks. It stops at the first step that finds any, so the result
- * is empty only if the index lacks none. The proof also ends if the generation is dropped meanwhile, since no process
- * reads that any more.
+ * is empty only if the index lacks none. `isComplete` says that it has come to the end of the map. The proof also ends if
+ * the generation is dropped meanwhile, since no process reads that any more.
  */
 export const findMissing = Effect.fnUntraced(function* <E, R>(
-  indexes: MapIndexes<any, any>,
+  indexes: Indexes,
   index: IndexCells<any, any>,
   { maxEntries, onIndexProgress, pace, resumeAt = [] }: Proof<E, R>
-): Effect.fn.Return<ReadonlyArray<Key>, StoreError | E, any> {
+): Effect.fn.Return<{ readonly missing: ReadonlyArray<Key>; readonly isComplete: boolean }, StoreError | E, any> {
   const { name: collection, sizeKey } = indexes.base
   let after = positionsIn(index, resumeAt).toSorted().at(-1)
   const step = inSmallSteps(maxBuildItems, (limit) =>
@@ -76,17 +90,58 @@ export const findMissing = Effect.fnUntraced(function* <E, R>(
   const size = indexes.operation((tx) => tx.counter(sizeKey))
   for (let compared = 0; compared < maxEntries;) {
     const found = yield* pace(step)
-    if (found === undefined || found.missing.length > 0) return found?.missing ?? []
+    if (found === undefined || found.missing.length > 0) return { missing: found?.missing ?? [], isComplete: false }
     compared += found.count
     after = found.last ?? after
     if (onIndexProgress !== undefined && after !== undefined) {
       const cursor = Base64Url.encode(toBytes(index.cells + after))
       yield* onIndexProgress({ collection, index: index.name, compared, size: yield* size, cursor })
     }
-    if (!found.hasMore) break
+    if (!found.hasMore) return { missing: [], isComplete: true }
   }
-  return []
+  return { missing: [], isComplete: false }
 })
+
+/** Returns the fingerprint of some functions. It ignores their layout, and can't see the functions that they call. */
+export const codeOf = (functions: ReadonlyArray<unknown>): number =>
+  murmur3(
+    functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
+  )
+
+/** Trusts an index from now on. Tells the store, if this process may write, so that the next process needs no proof. */
+export const markProved = (
+  indexes: Indexes,
+  { code }: Declared<any, any>,
+  index: IndexCells<any, any>
+): Effect.Effect<void, never, any> => {
+  index.isProved = true
+  return Effect.ignore(indexes.operation((tx) => indexes.records.setProved(tx, index.id, code)))
+}
+
+/**
+ * Compares a complete index with its map, unless it is known to fit this process's code. Sets `isProved` or `mismatch`,
+ * or neither if it stops at `maxEntries`.
+ */
+export const proveIfNewCode = Effect.fnUntraced(function* (
+  indexes: Indexes,
+  declared: Declared<any, any>,
+  index: IndexCells<any, any>,
+  maxEntries: number
+): Effect.fn.Return<void, StoreError, any> {
+  if (index.isProved || index.mismatch !== undefined) return
+  const { records } = indexes
+  const { isProved, state } = yield* indexes.operation((tx) => ({
+    state: records.stateOf(tx, index.id),
+    isProved: records.isProvedFor(tx, index.id, declared.code)
+  }))
+  index.isProved = isProved
+  if (isProved || state !== "ready") return
+  const { isComplete, missing } = yield* findMissing<never, never>(indexes, index, { maxEntries, pace: thenYield })
+  if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
+  else if (isComplete) yield* markProved(indexes, declared, index)
+})
+
+export const thenYield: Proof<never, never>["pace"] = (step) => Effect.tap(step, Effect.yieldNow)
 
 /**
  * Builds a new generation beside one that lacks the entries `missing`, and then marks the old one as `dropping`. All
@@ -94,8 +149,8 @@ export const findMissing = Effect.fnUntraced(function* <E, R>(
  * would never notice it, and would spoil the index again.
  */
 export const replace = Effect.fnUntraced(function* (
-  indexes: MapIndexes<any, any>,
-  { definition, options }: Declared<any, any>,
+  indexes: Indexes,
+  { code, definition, options }: Declared<any, any>,
   old: IndexCells<any, any>,
   missing: ReadonlyArray<Key>
 ): Effect.fn.Return<void, StoreError, any> {
@@ -104,10 +159,12 @@ export const replace = Effect.fnUntraced(function* (
     if (records.stateOf(tx, old.id) !== "ready") return undefined
     const present = missing.slice(0, maxWitnesses).filter((each) => tx.get(base.items + each) !== undefined)
     const witnesses = present.map((entrySuffix) => witnessOf(old, tx, entrySuffix))
-    return records.replacementOf(tx, old.id) ?? records.add(tx, definition, { id: old.id, witnesses })
+    return records.replacementOf(tx, old.id) ?? records.add(tx, definition, code, { id: old.id, witnesses })
   })
   if (generation === undefined) return
-  yield* indexes.build(new IndexCells(base, key, generation, options))
+  const index = new IndexCells(base, key, generation, options)
+  index.isProved = yield* indexes.operation((tx) => records.isProvedFor(tx, index.id, code))
+  yield* indexes.build(index)
   yield* indexes.operation((tx) => {
     if (records.stateOf(tx, generation.id) === "ready") records.setState(tx, old.id, "dropping")
   })

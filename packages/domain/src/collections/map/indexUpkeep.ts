@@ -8,8 +8,9 @@ import { inSmallSteps } from "../../transaction/scan.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
-import { findMissing, type Proof, replace } from "./indexProof.ts"
-import type { Declared, MapIndexes } from "./MapIndexes.ts"
+import { findMissing, markProved, type Proof, replace } from "./indexProof.ts"
+import type { Declared } from "./IndexRecords.ts"
+import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
@@ -135,7 +136,7 @@ export class IndexUpkeep {
           )
         }
         if (index === undefined) continue
-        const [missing] = index.mismatch === undefined ? yield* findMissing(indexes, index, proof) : []
+        const [missing] = index.mismatch === undefined ? (yield* findMissing(indexes, index, proof)).missing : []
         const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
         if (mismatch !== undefined) add("changed", mismatch.reason.message)
         else for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
@@ -164,9 +165,15 @@ export class IndexUpkeep {
         const index = (yield* indexes.operation((tx) => indexes.usedIn(tx, declared.definition.name)))!
         // If the index is known to differ, a cursor may lie behind the entries that show it.
         const whole = index.mismatch === undefined ? proof : { ...proof, resumeAt: [] }
-        const missing = yield* findMissing(indexes, index, whole)
+        const { isComplete, missing } = yield* findMissing(indexes, index, whole)
         const mismatch = missing.length === 0 ? index.mismatch : index.differsAt(missing[0]!)
-        if (mismatch === undefined) return yield* Effect.asVoid(this.#flaws(index, true))
+        if (mismatch === undefined) {
+          if (isComplete && !index.isProved) {
+            yield* markProved(indexes, declared, index)
+            yield* indexes.complete
+          }
+          return yield* Effect.asVoid(this.#flaws(index, true))
+        }
         if (replaced === maxReplacements) return yield* neverAgrees(index)
         yield* Effect.logWarning(`The ${index.label} was built by another \`of\` or migration. It is built anew`)
         yield* replace(indexes, declared, index, missing)
