@@ -18,6 +18,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+import { decodeNoticing, wouldDrop } from "./sentFields.ts"
 
 type Path = ReadonlyArray<string>
 type AnyDoc = DDoc<any, any>
@@ -65,13 +66,17 @@ class PartCodec {
     })
   }
 
-  fromJson(keys: Path, { value }: PartJson): Effect.Effect<unknown, StoreError, any> {
+  /** `writtenTo` is the name of the document if the value is to be stored. It must then lose no field. */
+  fromJson(keys: Path, { value }: PartJson, writtenTo?: string): Effect.Effect<unknown, StoreError, any> {
     const codec = this.#codec(keys)
     if (codec === undefined)
       return Effect.fail(invalidInput(`The document has no part ${keys.join(".")}. Nothing was done`))
     if (value === undefined) return Effect.undefined
-    return Effect.mapError(Schema.decodeUnknownEffect(codec)(value), ({ message }) =>
+    const decoded = Effect.mapError(decodeNoticing(codec, value), ({ message }) =>
       invalidInput(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`)
+    )
+    return Effect.flatMap(decoded, ({ dropped, value }) =>
+      dropped === undefined || writtenTo === undefined ? Effect.succeed(value) : wouldDrop(writtenTo, dropped)
     )
   }
 
@@ -97,7 +102,7 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
     { path: keys, ...json }: PartJson & { readonly path: Path },
     run: (part: AnyDoc, value: unknown) => Effect.Effect<A, StoreError, any>
   ): Effect.Effect<A, StoreError, any> =>
-    Effect.flatMap(parts.fromJson(keys, json), (value) =>
+    Effect.flatMap(parts.fromJson(keys, json, h.name), (value) =>
       run(
         keys.reduce((above, key) => above.at(key), h),
         value

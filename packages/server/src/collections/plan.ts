@@ -6,10 +6,12 @@ import { JsonCodec } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import { sessionMembers } from "../locks/sessionTable.ts"
+import { writes } from "../protocol/Mode.ts"
 import { wire } from "../protocol/Wire.ts"
 import type { Declarations, Member, Operation } from "./Kind.ts"
 import { memberOf } from "./kinds.ts"
 import { withListChunks } from "./listChunks.ts"
+import { writePayload } from "./sentFields.ts"
 
 export interface Plan {
   /** By their names in the record. The calls of a member are tagged `tag.operation`. */
@@ -21,7 +23,7 @@ export interface Plan {
 
 const rpcOf = (tag: string, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
-    payload: JsonCodec.unambiguous(Schema.Struct(payload)),
+    payload: writes(mode) ? writePayload(payload) : JsonCodec.unambiguous(Schema.Struct(payload)),
     success: JsonCodec.unambiguous(wire(success)),
     error: error === undefined ? StoreError : JsonCodec.unambiguous(Schema.Union([StoreError, wire(error)])),
     stream: mode === "feed"

@@ -18,6 +18,7 @@ import { User } from "../auth/Rights.ts"
 import type { Call, Member, Operation, ServerCall, Undo } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
+import { refusalOf } from "../collections/sentFields.ts"
 import { locksIn } from "../locks/lockHandlers.ts"
 import { sessionsIn, type Stores, streamUnderHeaders, underHeaders } from "../locks/sessionHandlers.ts"
 import { type CallId, fromHeaders } from "../protocol/callId.ts"
@@ -210,7 +211,8 @@ const handlerOf = (
     if (StoreError.is(id)) return Effect.fail(id)
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit)
-    const run = operation.run(payload, call)
+    const refusal = refusalOf(member.name, payload)
+    const run = refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal)
     if (runs === "unguarded") return underHeaders(stores, headers, run)
     return underHeaders(stores, headers, around(id, right === "own" ? run : permit(run), call))
   })

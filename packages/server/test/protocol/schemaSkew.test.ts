@@ -7,7 +7,8 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
-import { DDoc, DList, DMap, DRef, DStruct } from "@weft/domain"
+import { DDoc, DJobs, DList, DMap, DQueue, DRef, DStruct, DTopic, Migrations, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../src/client/Remote.ts"
@@ -26,6 +27,8 @@ const cases: ReadonlyArray<Case> = [
   ["a value that became nullable", String, NullOr(String), "ab", true],
   ["optional and optionalKey", Struct({ a: optional(String) }), Struct({ a: optionalKey(String) }), { a: "x" }, true],
   ["a new member of a union", oneOf("a", "b"), oneOf("a", "b", "c"), { a: { _tag: "c", n: 1 } }, false],
+  ["a new field", Struct({ a: Int }), Struct({ a: Int, b: optionalKey(Int) }), { a: 1, b: 2 }, false],
+  ["a new field that is absent", Struct({ a: Int }), Struct({ a: Int, b: optionalKey(Int) }), { a: 1 }, true],
   ["another type", String, Int, 4, false]
 ]
 
@@ -101,3 +104,67 @@ it("a client that lacks a field can't lose it by an update, and updates values w
     })
   )
 })
+
+const withAddress = (address: Schema.Codec<any>) => {
+  const value = Struct({ homes: Schema.Record(String, address) })
+  const initial = { homes: {} }
+  return {
+    map: DMap.make("map", { key: String, value }),
+    struct: DStruct.make("struct", { fields: value.fields, initial }),
+    doc: DDoc.make("doc", { value, initial }),
+    queue: DQueue.make("queue", { value }),
+    topic: DTopic.make("topic", { value }),
+    jobs: DJobs.make("jobs", { value })
+  }
+}
+
+type Addresses = ReturnType<typeof withAddress>
+
+/** Serves a record, and returns a function that runs effects in a client with `ours`. */
+const connect = Effect.fnUntraced(function* (theirs: Addresses, ours: Addresses) {
+  const backend = Layer.succeed(Backend, MemoryBackend.make())
+  const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), backend)
+  const { address } = Context.get(yield* Layer.build(served), SocketServer)
+  const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
+  const client = yield* Layer.build(Client.layer(ours, url))
+  return { inClient: Effect.provideContext(client), inOther: Effect.provide(Layer.fresh(Store.layer(backend))) }
+})
+
+const writesOf = (record: Addresses, main: object) => {
+  const { doc, jobs, map, queue, struct, topic } = Collections.remote(record)
+  const value = { homes: { main } }
+  const writes: ReadonlyArray<Effect.Effect<unknown, StoreError, Remote>> = [
+    map.setMany([["k", value]]),
+    struct.patch(value),
+    doc.at("homes").set(value.homes),
+    queue.offer(value),
+    topic.publish(value),
+    jobs.add(value)
+  ]
+  return writes
+}
+
+const [City, CityAndZip] = [Struct({ city: String }), Struct({ city: String, zip: optionalKey(String) })]
+
+it("a server that lacks a field refuses a write that has it", () =>
+  run(
+    Effect.gen(function* () {
+      const ours = withAddress(CityAndZip)
+      const { inClient } = yield* connect(withAddress(City), ours)
+      for (const write of writesOf(ours, { city: "Oslo", zip: "1" }))
+        expect((yield* inClient(Effect.flip(write))).message).toMatch(/^SchemaMismatch.*main\.zip, which the server/)
+      yield* inClient(Effect.all(writesOf(ours, { city: "Oslo" })))
+    })
+  ))
+
+it("the clients of a server that drop has fenced off can't write", () =>
+  run(
+    Effect.gen(function* () {
+      const record = withAddress(City)
+      const { inClient, inOther } = yield* connect(record, record)
+      const writes = writesOf(record, { city: "Oslo" })
+      yield* inClient(Effect.all(writes))
+      yield* inOther(Effect.forEach(Object.keys(record), (name) => Migrations.drop(name)))
+      for (const write of writes) expect((yield* inClient(Effect.flip(write))).message).toMatch(/was dropped/)
+    })
+  ))

@@ -9,9 +9,11 @@ import { expect, it } from "vitest"
 import type { Followed } from "@weft/domain/Changes"
 import * as Shape from "@weft/domain/core/values/Shape"
 import type * as DRef from "@weft/domain/DRef"
+import { JsonCodec } from "@weft/domain/internal"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import { make as storeError, Undecodable } from "@weft/domain/StoreError"
 import * as Collections from "../../src/Collections.ts"
+import { planOf } from "../../src/collections/plan.ts"
 import { StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
 import { followedOf } from "../../src/protocol/Wire.ts"
 
@@ -60,10 +62,14 @@ it("each call of each collection has a binary form", () => {
  */
 it("calls keep their binary form", async () => {
   const kinds = new Map(CollectionSuite.subjects.map(({ make, name }) => [name.split(" ")[0]!, make]))
-  const groups = [["Store", StoreRpcs] as const, ...Array.from(kinds, ([kind, make]) => [kind, groupOf(make)] as const)]
+  const plans = new Map(Array.from(kinds, ([kind, make]) => [kind, planOf({ it: make() })]))
+  const groups = [["Store", StoreRpcs] as const, ...Array.from(plans, ([kind, { group }]) => [kind, group] as const)]
   const lines = groups.flatMap(([kind, group]) =>
     Array.from(callsOf(group), (rpc) => {
-      const { payload, success } = schemasOf(rpc)
+      const { success } = schemasOf(rpc)
+      // The Schema of a write hides its fields, so they come from the table.
+      const fields = plans.get(kind)?.members[0]![1].table[rpc._tag.slice("it.".length)]!.payload
+      const payload = fields === undefined ? rpc.payloadSchema : JsonCodec.unambiguous(Schema.Struct(fields))
       const [sent, received] = [payload, success].map((schema) =>
         hashOf(Shape.of(kind === "Store" ? Schema.toEncoded(schema) : Schema.toType(schema)))
       )
