@@ -78,11 +78,14 @@ interface Found {
 interface Finder {
   readonly by: By
   readonly key: AnySchema
-  readonly warning?: string | undefined
   readonly page: (
     bounds: Bounds<any>,
     cursor: string | undefined
-  ) => Read<{ readonly found: ReadonlyArray<Found>; readonly next: string | undefined }>
+  ) => Read<{
+    readonly found: ReadonlyArray<Found>
+    readonly next: string | undefined
+    readonly warning?: string | undefined
+  }>
 }
 
 const byKey = ({ handle, key }: StoredMap): Finder => ({
@@ -108,15 +111,12 @@ const byOwnIndex = (name: string, index: Indexes[string], key: AnySchema): Finde
 })
 
 /** Shows the index key beside each entry, because only the application can tell whether it is stale. */
-const byStoredIndex = ({ handle }: StoredMap, { isBehind, key, name, page }: InspectMaps.Index): Finder => ({
+const byStoredIndex = ({ handle }: StoredMap, { key, name, page }: InspectMaps.Index): Finder => ({
   by: { index: name },
   key,
-  warning: isBehind
-    ? `The index ${JSON.stringify(name)} lacks some changes until its application reads it. Entries may be missing.`
-    : undefined,
   page: Effect.fnUntraced(function* (bounds, cursor) {
     const { entries, next } = yield* page({ ...bounds, cursor, limit: pageRows })
-    const read = entries.map(([indexKey, entryKey]) => {
+    const read = entries.map(({ entryKey, indexKey }) => {
       // The map's own Schema has decoded it.
       const at = entryKey as Part
       const cells = { [`by ${name}`]: cellOf(toJsonBy(key)(indexKey), false) }
@@ -124,7 +124,10 @@ const byStoredIndex = ({ handle }: StoredMap, { isBehind, key, name, page }: Ins
         found.map(([key, value]) => ({ key, value, cells }))
       )
     })
-    return { found: (yield* Effect.all(read, { concurrency: pageRows })).flat(), next }
+    const warning = entries.some(({ mayBeStale }) => mayBeStale)
+      ? `Some of these entries have changed since they were indexed, and may no longer match. Compare them with "by ${name}".`
+      : undefined
+    return { found: (yield* Effect.all(read, { concurrency: pageRows })).flat(), next, warning }
   })
 })
 
@@ -154,20 +157,19 @@ export const findEntries = Effect.fnUntraced(function* (
     return yield* invalidInput(`${JSON.stringify(entry.name)} has no such index. It has: ${names.join(", ") || "none"}`)
   const [keyJson, fields] = [toJsonBy(entry.key), fieldsBy(entry)]
   const isTimeKey = isTime(Shape.of(entry.key!))
-  const warning = tried.find((each) => each.warning !== undefined)?.warning
   for (const finder of tried) {
     const bounds = boundsOf(finder.key, search)
     if (bounds === undefined) continue
-    const { found, next } = yield* finder.page(bounds, cursor)
+    const { found, next, warning } = yield* finder.page(bounds, cursor)
     if (found.length === 0 && next === undefined) continue
     const rows = found.map(({ cells, key, value }) => ({
       id: JSON.stringify(keyJson(key)),
       cells: { key: cellOf(keyJson(key), isTimeKey), ...cells },
       fields: fields(value)
     }))
-    return { rows, next, indexes: names, by: finder.by, warning: finder.warning }
+    return { rows, next, indexes: names, by: finder.by, warning }
   }
-  return { rows: [], indexes: names, warning }
+  return { rows: [], indexes: names }
 })
 
 const advice = "To edit it here, give the page this map: `collections` of `Page.routes`, or `weft serve --module`"

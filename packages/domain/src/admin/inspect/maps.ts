@@ -6,11 +6,13 @@ import * as Description from "../../collections/base/Description.ts"
 import { IndexRecords, rangeWithin } from "../../collections/map/IndexRecords.ts"
 import type { Page, PageOptions } from "../../collections/map/MapTypes.ts"
 import { planPage } from "../../collections/map/pages.ts"
+import { mismatchOf } from "../../schema/Comparison.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import { rangeOf } from "../../schema/KeyRange.ts"
 import { restoreSchema } from "../../schema/restoreSchema.ts"
 import * as Records from "../../schema/SchemaRecords.ts"
 import { cellPrefix } from "../../core/commits/Generations.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { fits } from "../../core/values/Lineage.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
@@ -21,10 +23,18 @@ export interface Index {
   readonly name: string
   readonly isUnique: boolean
   readonly key: Schema.Codec<unknown, unknown>
-  /** Whether it is still being built, or lacks changes of processes that don't declare it. */
-  readonly isBehind: boolean
-  /** Returns index keys, each with the key of an entry. Reads `limit` + 1 cells. */
-  readonly page: (options: PageOptions<unknown>) => Effect.Effect<Page<readonly [unknown, unknown]>, StoreError, Store>
+  /**
+   * Returns index keys, each with the key of an entry. Reads `limit` + 1 cells, and their entries. Fails with
+   * `SchemaMismatch` while the index is being built, or lacks changes of processes that don't declare it.
+   */
+  readonly page: (options: PageOptions<unknown>) => Effect.Effect<Page<Hit>, StoreError, Store>
+}
+
+interface Hit {
+  readonly indexKey: unknown
+  readonly entryKey: unknown
+  /** Whether the entry was changed after the cell was written. It may then have another index key by now. */
+  readonly mayBeStale: boolean
 }
 
 const partsOf = (map: object) => {
@@ -32,7 +42,7 @@ const partsOf = (map: object) => {
   return { base, entryKey: new KeyOf<unknown>(key!, `map ${JSON.stringify(base.name)}`) }
 }
 
-/** Returns the indexes of a map, the newest generation of each first. Reads two cells for each. */
+/** Returns the indexes of a map, the newest generation of each first. Reads one cell for each. */
 export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, StoreError, Store> => {
   const { base, entryKey } = partsOf(map)
   const records = new IndexRecords(base)
@@ -48,21 +58,40 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
         const { schema: key } = restoreSchema(definition.key, "bounded")
         const indexKey = new KeyOf<unknown>(key, label)
         const prefix = cellPrefix(base.meta, "by", generation)
-        const notes = tx.range({ ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 })
         const page: Index["page"] = (options) =>
           base.operation("index", (inner) => {
             const { cells, pageOf } = planPage({ label, prefix }, rangeOf(prefix, indexKey, options), options.cursor)
+            const notes = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
+            inner.prefetch([records.listKey], [notes, cells])
+            if (records.stateOf(inner, id) !== "ready" || inner.range(notes).length > 0)
+              throw isBehind(base.name, label)
             const found = pageOf(inner.range(cells))
+            const entryCell = (cell: Key) => base.items + cell.slice(decodePart(cell, prefix.length).next)
+            inner.prefetch(
+              found.entries.flatMap(({ key: cell }) => [cell, entryCell(cell)]),
+              []
+            )
             const entries = found.entries.map(({ key: cell }) => {
               const { next } = decodePart(cell, prefix.length)
-              return [indexKey.decode(cell.slice(0, next), prefix.length), entryKey.decode(cell, next)] as const
+              return {
+                indexKey: indexKey.decode(cell.slice(0, next), prefix.length),
+                entryKey: entryKey.decode(cell, next),
+                mayBeStale: inner.versionOf(entryCell(cell)) > inner.versionOf(cell)
+              }
             })
             return { ...found, entries }
           })
-        return [{ name, isUnique, key, isBehind: state !== "ready" || notes.length > 0, page }]
+        return [{ name, isUnique, key, page }]
       })
   )
 }
+
+const isBehind = (collection: string, label: string): StoreError =>
+  mismatchOf(
+    collection,
+    `The ${label} lacks changes that only its application can index, so a search could miss entries. ` +
+      "Search by key, or let the application read the index once. The page can do that itself if you give it the map"
+  )
 
 /**
  * Returns whether only a migration can bring an entry to the Schema of the handle. Writing it under that Schema would
