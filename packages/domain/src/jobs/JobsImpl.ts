@@ -47,7 +47,7 @@ import type { AddOptions, NewJob } from "./types/AddTypes.ts"
 import { removeAll, retryAll } from "./operations/allFinished.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
-import { decodeValue, findJob, type JobQueue } from "./operations/JobQueue.ts"
+import { decodeValue, findJob, type JobQueue, shownValue } from "./operations/JobQueue.ts"
 import { listSchedules, setSchedule } from "./operations/repeat.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf } from "./stored/failureOf.ts"
@@ -512,7 +512,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       id,
       // The cast is right, because callers never pass a `used` record.
       state: record.state as JobTypes.State,
-      value: Result.getSuccess(decodeValue(this.#queue, tx, stored)),
+      ...shownValue(this.#queue, tx, stored),
       result: this.#settings.result?.decode(id, record) ?? Option.none(),
       priority,
       attempts: attemptsOf(record),

@@ -68,7 +68,9 @@ export const failureLaws: ReadonlyArray<Law> = [
         assert.match(logged[i]!, new RegExp(`attempt ${i + 1} of job.*${clue}`, "s"))
       // Another Schema can't read the error, and still shows the text.
       const other = DJobs.make("law-why", { value: Schema.Int, error: Schema.Int })
-      assert.deepEqual((yield* other.failures(id))[1], { ...typed, error: Option.none() })
+      const { unreadable, ...rest } = (yield* other.failures(id))[1]!
+      assert.deepEqual(rest, { ...typed, error: Option.none() })
+      assert.match(unreadable ?? "", /does not fit/)
     })
   },
   {

@@ -288,6 +288,7 @@ const unreadableJobs: Law = {
     }
     const job = Option.getOrThrow(yield* older.get("new"))
     ensure(job.state !== "dead" && job.attempts === 0 && Option.isNone(job.value), JSON.stringify(job))
+    ensure(job.unreadable?.startsWith("Undecodable") === true, "the job does not say why it has no value")
     ensure((yield* newer.process(Effect.succeed)).note === "new", "it did not come back whole")
   })
 }

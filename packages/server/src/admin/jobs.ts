@@ -48,7 +48,14 @@ const Position = JobSchemas.jobOf(Schema.Never, Schema.Never)
 
 const cursorOf = (job: DJobs.Job<unknown>): string => {
   const none = Option.none()
-  const position = { ...job, value: none, result: none, failure: undefined, progress: undefined, parents: [] }
+  const position = {
+    ...Struct.omit(job, ["unreadable"]),
+    value: none,
+    result: none,
+    failure: undefined,
+    progress: undefined,
+    parents: []
+  }
   return JSON.stringify(toJsonBy(Position)(position))
 }
 

@@ -1,4 +1,5 @@
 /** The parts of a `DJobs` queue that its operations share. */
+import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -35,3 +36,10 @@ export const decodeValue = <A>(
   const message = `The job ${JSON.stringify(job.id)} of ${JSON.stringify(cells.name)} has no value. An import may have lacked its line. Remove the job`
   return Result.fail(undecodable(message, { key: job.id }))
 }
+
+/** Returns the fields in which a list shows the value of a job. One value that can't be read must not fail the list. */
+export const shownValue = <A>(queue: JobQueue<A>, tx: TxView, job: StoredJob) =>
+  Result.match(decodeValue(queue, tx, job), {
+    onSuccess: (value) => ({ value: Option.some(value) }),
+    onFailure: ({ message }) => ({ value: Option.none<A>(), unreadable: message })
+  })

@@ -4,7 +4,6 @@
  */
 import * as Cron from "effect/Cron"
 import type * as Duration from "effect/Duration"
-import * as Result from "effect/Result"
 import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
@@ -12,7 +11,7 @@ import { millisOf } from "../../transaction/run/durations.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
-import { decodeValue, findJob, type JobQueue } from "./JobQueue.ts"
+import { findJob, type JobQueue, shownValue } from "./JobQueue.ts"
 import { Overlap } from "../types/JobSchemas.ts"
 import { dateMillis, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
@@ -101,7 +100,7 @@ export const listSchedules = <A>(
     const { end, last, overlap, skipped = 0, start, times } = record.schedule!
     return {
       id,
-      value: Result.getSuccess(decodeValue(queue, tx, job)),
+      ...shownValue(queue, tx, job),
       times: typeof times === "number" ? times : cronOf(times),
       startMillis: start,
       endMillis: end,

@@ -17,6 +17,9 @@ const maxMessageCharacters = 500
 /** Most characters of the JSON of a typed error. A longer one is kept only as text. */
 const maxErrorCharacters = 8_000
 
+const unreadableError =
+  "This failure has a typed error that does not fit this process's `error` Schema. `message` and `cause` have its text"
+
 /** What a worker knows of a failure. The other fields come from the job's record. */
 export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 
@@ -49,14 +52,17 @@ export const reasonOf = (
 }
 
 /**
- * Converts a stored failure for callers. If the Schema can't read its typed error any more, the error is `None`, and
+ * Converts a stored failure for callers. If the Schema can't read its typed error any more, `unreadable` says so, and
  * the texts are still returned.
  */
 export const failureOf = <F>(id: string, stored: StoredFailure, codec: ResultCodec<F> | undefined): Failure<F> => {
   const { attempt, cause, error, finished, isCrash, message, session, started, worker } = stored
   // The cast is right, because the stored JSON of `resultShape` is a `Shape`.
   const decode = () => codec?.decode(id, (error ?? {}) as Parameters<ResultCodec<F>["decode"]>[1]) ?? Option.none()
-  const typed = Result.getOrElse(Result.try(decode), () => Option.none())
+  const typed = Result.match(Result.try(decode), {
+    onSuccess: (error) => ({ error }),
+    onFailure: () => ({ error: Option.none(), unreadable: unreadableError })
+  })
   return {
     attempt,
     isCrash,
@@ -66,6 +72,6 @@ export const failureOf = <F>(id: string, stored: StoredFailure, codec: ResultCod
     worker,
     message,
     cause,
-    error: typed
+    ...typed
   }
 }

@@ -34,6 +34,7 @@ export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(
     id: Schema.String,
     state: State,
     value: Schema.Option(value),
+    unreadable: Schema.optional(Schema.String),
     result: Schema.Option(result),
     priority: Schema.Number,
     attempts: Schema.Int,
@@ -68,7 +69,8 @@ export const failureOf = <F extends Schema.Constraint>(error: F) =>
     worker: maybe(Schema.String),
     message: Schema.String,
     cause: Schema.String,
-    error: Schema.Option(error)
+    error: Schema.Option(error),
+    unreadable: Schema.optional(Schema.String)
   })
 
 const event = {

@@ -47,8 +47,10 @@ export interface Child<out B = unknown> {
 export interface Job<out A, out B = unknown> {
   readonly id: string
   readonly state: State
-  /** What the handler gets. `None` if this process cannot read it. */
+  /** What the handler gets. `None` only together with `unreadable`. */
   readonly value: Option.Option<A>
+  /** Present if this process cannot read the value. It says why, and what to do. */
+  readonly unreadable?: string | undefined
   /** The result of a completed job, if the queue keeps results. */
   readonly result: Option.Option<B>
   readonly priority: number
@@ -105,6 +107,8 @@ export interface Failure<out F = unknown> {
   readonly cause: string
   /** The error, if it fits the queue's `error` Schema, and its JSON has at most 8,000 characters. */
   readonly error: Option.Option<F>
+  /** Present if there is a typed error, but this process cannot read it. `error` is then `None`, and this says why. */
+  readonly unreadable?: string | undefined
 }
 
 /**

@@ -20,8 +20,10 @@ export interface RepeatOptions extends JobOptions {
 /** A schedule as others see it. Times are in milliseconds since 1970. */
 export interface JobSchedule<out A> {
   readonly id: string
-  /** The value that the schedule's jobs get. `None` if this process cannot read it. */
+  /** The value that the schedule's jobs get. `None` only together with `unreadable`. */
   readonly value: Option.Option<A>
+  /** Present if this process cannot read the value. It says why, and what to do. */
+  readonly unreadable?: string | undefined
   /** Its `Cron`, or its interval in milliseconds. */
   readonly times: Cron.Cron | number
   readonly startMillis: number | undefined

@@ -109,7 +109,8 @@ const list = Command.make(
       attempts: job.attempts,
       since: dateOf(job.finishedMillis ?? job.startedMillis ?? job.readyMillis),
       failure: job.failure,
-      value: Option.getOrUndefined(Option.map(job.value, toJson))
+      value: Option.getOrUndefined(Option.map(job.value, toJson)),
+      ...(job.unreadable === undefined ? {} : { unreadable: job.unreadable })
     }))
     yield* printPage(json, rows, limit)
   }, inStore)

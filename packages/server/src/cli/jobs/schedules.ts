@@ -68,7 +68,8 @@ export const schedules = Command.make(
       end: schedule.endMillis === undefined ? undefined : dateOf(schedule.endMillis),
       last: schedule.lastJob,
       skipped: schedule.skipped,
-      value: Option.getOrUndefined(Option.map(schedule.value, toJson))
+      value: Option.getOrUndefined(Option.map(schedule.value, toJson)),
+      ...(schedule.unreadable === undefined ? {} : { unreadable: schedule.unreadable })
     }))
     yield* printPage(json, rows, limit)
   }, inStore)

@@ -66,6 +66,7 @@ export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
   const schedule = Schema.Struct({
     id: Schema.String,
     value: Schema.Option(value),
+    unreadable: Schema.optional(Schema.String),
     times: Times,
     startMillis: Schema.UndefinedOr(Schema.Number),
     endMillis: Schema.UndefinedOr(Schema.Number),
