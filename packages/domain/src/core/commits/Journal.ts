@@ -10,6 +10,7 @@
  * - `merge` has the same effect as making all writes of the nested journal in this journal, at the time of the merge.
  */
 import type { Cell, Entry, Range, RangeCheck, ReadCheck, Take, Write } from "./Commit.ts"
+import { type Channel, channelOf, channelsOfReads, prefixOf } from "../keys/Channels.ts"
 import type { Key } from "../keys/Key.ts"
 import type { AppendedKey, FailedAddition } from "./JournalEntry.ts"
 import { isUncounted, JournalEntry, placeholderOf, WriteKind, writeOf } from "./JournalEntry.ts"
@@ -89,6 +90,8 @@ export class Journal {
   private order: JournalOrder | undefined = undefined
   /** The deleted ranges in order, if there are many. */
   private sortedDeletedRanges: KeyRanges | undefined = undefined
+  /** The result of `readChannels`, from its first call on. */
+  private channels: Set<Channel> | undefined = undefined
   /**
    * The undo log of the current operation. `undefined` if the journal was empty before the operation, because a
    * rollback then simply clears everything.
@@ -133,11 +136,13 @@ export class Journal {
   markRead(entry: JournalEntry): void {
     if (entry.read) return
     entry.read = true
+    this.channels?.add(prefixOf(entry.key))
     this.undo?.push(undoRead, entry, 0, undefined, 0)
   }
 
   addRange(range: RangeRead): void {
     ;(this.ranges ??= []).push(range)
+    this.channels?.add(channelOf(range))
     this.undo?.push(undoRange, undefined, 0, undefined, 0)
   }
 
@@ -465,6 +470,16 @@ export class Journal {
     const reads: Array<JournalEntry> = []
     for (const entry of this.entries) if (entry.read) reads.push(entry)
     return reads
+  }
+
+  /**
+   * Returns channels that together have the read set, and perhaps reads that were undone. In a busy store an attempt asks
+   * after each of its round trips, so only the first call looks at all reads.
+   */
+  readChannels(): ReadonlySet<Channel> {
+    return (this.channels ??= new Set(
+      channelsOfReads({ keys: this.reads().map(({ key }) => key), ranges: this.ranges ?? none })
+    ))
   }
 
   /**

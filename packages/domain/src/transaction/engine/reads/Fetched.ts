@@ -1,6 +1,7 @@
 /** What an attempt has fetched from the store, and what it expects to read but doesn't have. */
 import { rangeName } from "../../../backend/rangeName.ts"
 import type { Cell, Entry, Range, ReadReply } from "../../../core/commits/Commit.ts"
+import { type Channel, channelsOfReads } from "../../../core/keys/Channels.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 
@@ -58,12 +59,14 @@ export class Fetched {
    * it, to notice that the attempt needs more rows than the cache holds.
    */
   overflows: number | undefined = undefined
+  #channels: Set<Channel> | undefined = undefined
 
   /**
    * Keeps the part of a reply that answers some keys and ranges. That part begins at the indexes `firstCell` and
    * `firstRange` of the reply.
    */
   add({ keys, ranges }: Reads, reply: ReadReply, firstCell: number, firstRange: number, origin: Origin): void {
+    if (this.#channels !== undefined) for (const each of channelsOfReads({ keys, ranges })) this.#channels.add(each)
     for (let i = 0; i < keys.length; i++) this.cells.set(keys[i]!, { cell: reply.cells[firstCell + i], origin })
     for (let i = 0; i < ranges.length; i++) {
       const range = ranges[i]!
@@ -78,6 +81,11 @@ export class Fetched {
       keys: [...this.cells.keys(), ...keys],
       ranges: [...Array.from(this.ranges.values(), ({ range }) => range), ...ranges]
     }
+  }
+
+  /** Channels that together have all that was fetched. As in `Journal.readChannels`, only the first use looks at all. */
+  get channels(): ReadonlySet<Channel> {
+    return (this.#channels ??= new Set(channelsOfReads(this.all)))
   }
 
   /** Returns the fetched keys and ranges that contain one of the `changed` keys. */

@@ -205,8 +205,8 @@ export class Fetcher {
   private changedSince(attempt: AttemptState, request: Reads, reply: ReadReply): ReadonlyArray<Key> | "unknown" {
     if (typeof reply.changed === "object") return reply.changed
     const { fetched, version } = attempt.snapshot
-    const channels = channelsOfReads(concat(concat(readSetOf(attempt), fetched.all), request))
-    const commits = this.recentKeys(version, reply.version, channels)
+    const channels = new Set([...attempt.journal.readChannels(), ...fetched.channels, ...channelsOfReads(request)])
+    const commits = this.recentKeys(version, reply.version, [...channels])
     return commits.length === 0 ? "unknown" : [...new Set(commits.flat())]
   }
 
@@ -341,14 +341,14 @@ export class Fetcher {
   checkCached(attempt: AttemptState): Effect.Effect<void, StoreError> {
     const { backend } = this.engine
     // The version alone would not tell whether the reads have changed.
-    if (backend.readCache?.willHear?.(channelsOfReads(readSetOf(attempt))) === false)
+    if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false)
       return Effect.asVoid(this.check(attempt))
     return Effect.flatMap(backend.read(noReads), ({ version }) => {
       const before = attempt.version
       if (version !== before) {
         // In a busy store the version has nearly always moved. If this process knows the keys of the commits in
         // between, it compares them with the read set. Otherwise it needs a second round trip to read everything again.
-        const commits = this.recentKeys(before, version, channelsOfReads(readSetOf(attempt)))
+        const commits = this.recentKeys(before, version, [...attempt.journal.readChannels()])
         if (commits.length === 0) return Effect.asVoid(this.check(attempt))
         this.groupCommit.noticeVersion(version)
         const read = attempt.readsAmong(commits.flat())
