@@ -1,6 +1,6 @@
 /** What Redis pushes to whom. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Queue, Schema, Stream } from "effect"
+import { Effect, Fiber, Layer, Queue, Schema, Stream } from "effect"
 import { createClient } from "redis"
 import { DJobs, Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
@@ -80,21 +80,50 @@ it.live(
 
 const mails = encode(["mails"])
 
-/** Follows the mails, and waits until the stream gets pushes. The result waits for the keys of the next commit. */
-const following = Effect.fnUntraced(function* (reader: Client, writer: Client) {
-  const ranges = [{ start: mails, end: prefixEnd(mails) }]
-  const commits = yield* reader.store.changes({ from: yield* reader.version, ranges, values: false }).pipe(
+const changesOf = ({ store }: Client, start: string, from: number) =>
+  store.changes({ from, ranges: [{ start, end: prefixEnd(start) }], values: false })
+
+/** Follows a collection. The result waits for the keys of the next commit. */
+const keysFrom = Effect.fnUntraced(function* (reader: Client, start: string, from: number) {
+  const commits = yield* changesOf(reader, start, from).pipe(
     Stream.filter((change) => change._tag !== "Progress"),
     Stream.toQueue({ capacity: "unbounded" })
   )
-  const next = Effect.map(
-    Queue.take(commits),
-    (change) => change._tag === "Commit" && change.changes.map(({ key }) => key)
-  )
+  return Effect.map(Queue.take(commits), (change) => change._tag === "Commit" && change.changes.map(({ key }) => key))
+})
+
+/** Follows the mails, and waits until the stream gets pushes. */
+const following = Effect.fnUntraced(function* (reader: Client, writer: Client) {
+  const next = yield* keysFrom(reader, mails, yield* reader.version)
   yield* writer.set(mails, "")
   assert.deepStrictEqual(yield* next, [mails])
   return next
 })
+
+it.live("a subscription that was given up before its confirmation does not hide the next one", () =>
+  Effect.gen(function* () {
+    const server = yield* serverOf()
+    const users = encode(["users"])
+    const options = { url: server.url, replyMillis: 120_000 }
+    const [reader, writer] = [yield* openClient(options), yield* openClient(options)]
+    yield* following(reader, writer)
+    const from = yield* reader.version
+    yield* Effect.promise(() => server.pause())
+    const givenUp = yield* Effect.forkChild(Stream.runDrain(changesOf(reader, users, from)))
+    yield* Effect.andThen(Effect.sleep(10), Fiber.interrupt(givenUp))
+    // A subscription outlasts its last stream by a second.
+    yield* Effect.sleep(1100)
+    const next = yield* keysFrom(reader, users, from)
+    yield* Effect.sleep(10)
+    server.resume()
+    yield* writer.set(`${users}1`, "")
+    assert.deepStrictEqual(yield* next, [`${users}1`])
+    // This commit comes in two messages, and that of the users is the second.
+    yield* writer.commit(...[mails, `${users}2`].map((key) => ({ _tag: "Add" as const, key: `${key}n`, delta: 1 })))
+    yield* writer.set(`${users}3`, "")
+    assert.deepStrictEqual(yield* next, [`${users}2n`])
+  })
+)
 
 it.live("a store hears nothing of one with the same name in another database", () =>
   Effect.gen(function* () {

@@ -52,8 +52,11 @@ export class Pushes {
   private readonly connection: Connection
   private readonly server: Pick<Server, "history">
   private readonly listener: Listener
-  /** The ends of the names of the channels whose subscription the server has confirmed. */
-  private readonly names = new Set<string>()
+  /**
+   * The ends of the names of the channels whose subscription the server has confirmed, and how many subscriptions each has.
+   * One that was given up before its confirmation ends only then, when the next one may have begun.
+   */
+  private readonly names = new Map<string, number>()
   private leaveCommon: Promise<() => void> | undefined
   /** The batch of which further messages will come. */
   private open: { readonly version: Version; readonly parts: Array<ReadonlyArray<CommitRecord>> } | undefined
@@ -96,9 +99,12 @@ export class Pushes {
     const leave = await this.connection
       .subscribe(name, this.onMessage, () => this.listener.lose())
       .catch(this.onFailure)
-    this.names.add(name)
+    const { names } = this
+    names.set(name, (names.get(name) ?? 0) + 1)
     return () => {
-      this.names.delete(name)
+      const others = names.get(name)! - 1
+      if (others > 0) names.set(name, others)
+      else names.delete(name)
       leave()
       // The rest of the batch may have been on this channel.
       this.miss(this.open?.version)
