@@ -8,18 +8,19 @@ import { RateLimiterStore } from "effect/persistence/RateLimiter"
 import { expect, it } from "vitest"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encodePart } from "../../src/core/keys/KeyCodec.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { farStore } from "../transaction/verify/support/farStore.ts"
 
-/** Returns a function that takes one token from a window of a minute, and returns the count. */
-const limiterOf = Effect.fnUntraced(function* (store: Store["Service"], limit: number) {
+/** Returns a function that takes tokens from a window of a minute, and returns the count. */
+const limiterOf = Effect.fnUntraced(function* (store: Store["Service"], limit: number, tokens = 1) {
   const layer = Layer.provide(WeftRateLimiter.layerStore({ name: "limits" }), Layer.succeed(Store, store))
   const { fixedWindow } = Context.get(yield* Layer.build(layer), RateLimiterStore)
   const refillRate = Duration.millis(60_000 / limit)
-  return Effect.map(fixedWindow({ key: "api", tokens: 1, limit, refillRate }), ([count]) => count)
+  return Effect.map(fixedWindow({ key: "api", tokens, limit, refillRate }), ([count]) => count)
 })
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i + 1)
@@ -58,4 +59,17 @@ it("lost replies let no more tokens pass than the limit", () =>
       concurrency: "unbounded"
     })
     expect(counts.flat().filter((count) => count <= 40)).toHaveLength(40)
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
+it("a token whose reply lacks the sum counts the tokens that another process has moved into the window", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const takeSeven = yield* limiterOf((yield* FarStore.openProcess(FarStore.remote(server))).store, 10, 7)
+    const commit: typeof server.commit = Effect.fnUntraced(function* (requests) {
+      const replies = yield* server.commit(requests)
+      if (replies.some((reply) => "taken" in reply)) yield* Effect.orDie(takeSeven)
+      return replies.map((reply) => ("taken" in reply ? { ...reply, taken: undefined } : reply))
+    })
+    const take = yield* limiterOf((yield* FarStore.openProcess(FarStore.remote({ ...server, commit }))).store, 10)
+    expect([yield* take, yield* take]).toEqual([1, 9])
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))

@@ -62,21 +62,25 @@ export class FixedWindows {
       if (!("window" in value)) return Effect.succeed(value)
       const counter = this.#counterOf(at())
       const { nowMillis, window } = value
-      const isSame = (tx: TxView) =>
-        Option.exists(base.read(tx, at()), ({ endMillis }) => endMillis === window.endMillis)
+      const sameWindow = (tx: TxView) =>
+        Option.getOrUndefined(Option.filter(base.read(tx, at()), ({ endMillis }) => endMillis === window.endMillis))
       const reported = taken?.[0]?.[0]?.cell.value
-      // The reply to a commit that was sent twice lacks the sum. The present sum is no lower, so it admits no more.
+      // The reply to a commit that was sent twice lacks the sum. The present sum is no lower, so it admits no more. Another
+      // request may have moved the counter into the window since, so the window is read again, too.
       const sum =
         reported === undefined
-          ? base.operation("count", (tx) => (isSame(tx) ? tx.counter(counter) : undefined))
-          : Effect.succeed(toCounter(reported))
-      return Effect.flatMap(sum, (count) => {
-        if (count === undefined) return this.take(name, request)
-        const { answer, next } = takeFromWindow({ ...window, tokens: window.tokens + count - 1 }, nowMillis, request)
+          ? base.operation("count", (tx) => {
+              const present = sameWindow(tx)
+              return present && present.tokens + tx.counter(counter)
+            })
+          : Effect.succeed(window.tokens + toCounter(reported)!)
+      return Effect.flatMap(sum, (tokens) => {
+        if (tokens === undefined) return this.take(name, request)
+        const { answer, next } = takeFromWindow({ ...window, tokens: tokens - 1 }, nowMillis, request)
         if (next !== undefined) return Effect.succeed(answer)
         this.#markFull(at(), window)
         return Effect.as(
-          base.operation("refund", (tx) => void (isSame(tx) && tx.add(counter, -1))),
+          base.operation("refund", (tx) => void (sameWindow(tx) && tx.add(counter, -1))),
           answer
         )
       })
