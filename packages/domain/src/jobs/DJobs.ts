@@ -80,7 +80,10 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown> {
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
-  /** Starts at most `max` jobs within any time of this length, over all processes. Default: unlimited. */
+  /**
+   * Starts at most `max` jobs within any time of this length, over all processes. A start counts from its take, and the
+   * handler begins a few round trips later. Default: unlimited.
+   */
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
   /** How long completed jobs are kept. Default: forever with `maxCompleted`, else one day with `result`, else 0. */
   readonly keepCompleted?: Duration.Input | undefined
