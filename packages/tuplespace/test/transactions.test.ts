@@ -77,20 +77,18 @@ for (const [name, backend] of [
     )
 
     test(
-      "a tuple of a newer version of the application holds up no others, and stays for a program that can read it",
+      "a tuple of a newer version of the application fails a take that it may match, and stays for a program that can read it",
       Effect.gen(function* () {
         const Id = { id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) }
         const older = StoreTupleSpace.make("mixed", { tuple: Schema.Tuple([Schema.String, Schema.Struct(Id)]) })
         const Newer = Schema.Struct({ ...Id, note: Schema.optional(Schema.String) })
         const newer = StoreTupleSpace.make("mixed", { tuple: Schema.Tuple([Schema.String, Newer]) })
         yield* newer.out(["job", { id: 1, note: "new" }])
-        const waiting = yield* Effect.forkChild(older.take(["job", any]))
-        while ((yield* older.interests).length === 0) yield* Effect.yieldNow
         yield* older.out(["job", { id: 2 }])
-        assert.deepStrictEqual(yield* Fiber.join(waiting), ["job", { id: 2 }])
-        yield* older.out(["job", { id: 3 }])
-        assert.deepStrictEqual(yield* older.takeAll(["job", any]), [["job", { id: 3 }]])
+        for (const take of [older.take(["job", any]), older.takeAll(["job", any])])
+          assert.include(String(yield* Effect.flip<unknown, unknown, Store>(take)), "Undecodable")
         assert.deepStrictEqual(yield* newer.take(["job", any]), ["job", { id: 1, note: "new" }])
+        assert.deepStrictEqual(yield* older.takeAll(["job", any]), [["job", { id: 2 }]])
       })
     )
 

@@ -4,6 +4,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Layer, Schema } from "effect"
 import * as DRef from "@weft/domain/DRef"
 import { Store } from "@weft/domain/Store"
+import { until } from "@weft/domain/testing/until"
 import * as Tx from "@weft/domain/Tx"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { memoryDirectory } from "./support.ts"
@@ -20,20 +21,25 @@ const increment = (i: number) => {
   return Tx.transact(Effect.flatMap(cell.get, (value) => cell.set(value + 1)))
 }
 
-const long = Tx.transact(
-  Effect.gen(function* () {
-    const { number } = yield* Tx.attempt
-    // It starves. Fail instead of running forever.
-    if (number > 4 * maxAttempts) return number
-    let total = 0
-    for (const cell of cells) {
-      total += yield* cell.get
-      yield* Effect.sleep(restMillis)
-    }
-    yield* sum.set(total)
-    return number
-  })
-)
+/** `countCommits` returns how often the other store has committed. */
+const long = (countCommits: () => number) =>
+  Tx.transact(
+    Effect.gen(function* () {
+      const { number } = yield* Tx.attempt
+      // It starves. Fail instead of running forever.
+      if (number > 4 * maxAttempts) return number
+      let total = 0
+      for (const cell of cells) {
+        total += yield* cell.get
+        yield* Effect.sleep(restMillis)
+      }
+      // However slow the machine is, the first attempt loses. Otherwise the test would prove nothing.
+      const before = countCommits()
+      if (number === 1) yield* until(() => countCommits() > before + cells.length)
+      yield* sum.set(total)
+      return number
+    })
+  )
 
 describe("transactions of two stores on one file", () => {
   it.live("a body longer than a time slice commits, although the other store writes all the time", () =>
@@ -52,10 +58,9 @@ describe("transactions of two stores on one file", () => {
         const crowd = Effect.forever(
           Effect.suspend(() => second(increment(commits))).pipe(Effect.tap(() => Effect.sync(() => commits++)))
         )
-        const attempts = yield* Effect.raceFirst(first(long), crowd)
+        const attempts = yield* Effect.raceFirst(first(long(() => commits)), crowd)
         assert.isAtMost(attempts, maxAttempts, `${commits} commits meanwhile`)
-        // Without other commits this would prove nothing.
-        assert.isAbove(commits, 10)
+        assert.isAbove(attempts, 1)
       })
     )
   )

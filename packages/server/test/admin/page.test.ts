@@ -26,7 +26,8 @@ import { ask, client, served, socketClient } from "./servedPage.ts"
 /** A store in which single cells of the queue `inbox` are corrupted. */
 const corrupted = Layer.sync(Backend, () => {
   const { capabilities, changes, commit, outcome, read } = MemoryBackend.make()
-  const isCorrupted = (key: string) => key.startsWith(encode(["inbox"]))
+  // The first cell is the generation. Without it, the test could not even offer an item.
+  const isCorrupted = (key: string) => key.startsWith(encode(["inbox"])) && key !== encode(["inbox"])
   return Backend.of({
     capabilities,
     changes,
