@@ -1,12 +1,11 @@
 /**
  * Waits for the result of a job. The caller means the newest job that has the id now, and gets the outcome of that job
- * or of a newer one (`outcomes.ts`). The wait reads only cells of this id, so other jobs don't wake it.
+ * or of the one that replaces it (`outcomes.ts`). The wait reads only cells of this id, so other jobs don't wake it.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { isDone } from "../stored/JobCells.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
@@ -36,12 +35,12 @@ const look = (queue: JobQueue<any>, tx: TxView, id: string): Outcomes.Outcome | 
   )
 }
 
-/** Waits for the outcome of the job with this serial, or of a newer one. */
-const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Outcomes.Outcome => {
+/** Waits for the outcome of the job with this serial, or of the one that replaces it. */
+const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Outcomes.Outcome | "late" => {
   const { cells } = queue
-  cells.prefetchId(tx, id, [cells.outcomes + encodePart(id)])
-  const kept = Outcomes.get(tx, cells, id)
-  if (kept !== undefined && kept.serial >= serial) return kept
+  cells.prefetchId(tx, id, [Outcomes.rangeFrom(cells, id, serial)])
+  const kept = Outcomes.get(tx, cells, id, serial)
+  if (kept !== undefined) return kept
   // A take does not change a locator. So if the job has one, it is read alone, and the take does not wake the caller.
   const state = cells.locatedState(tx, id)
   const found = state === undefined || isDone({ state }) ? look(queue, tx, id) : serial
@@ -51,6 +50,7 @@ const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Out
 
 const reasons = {
   gone: "does not exist. It may have been removed, or have completed. To keep results, give `add` the option `keepResult`, or the queue `keepCompleted`",
+  late: `has ended, and so have ${Outcomes.maxOutcomes} newer jobs with its id before this caller looked. Its outcome is no longer kept. Call \`awaitResult\` again for the newest job`,
   cancelled: "was cancelled",
   dead: "is dead. `retry` starts it again."
 }
@@ -60,7 +60,9 @@ export const awaitResult = <A, B>(
   codec: ResultCodec<B> | undefined,
   id: string
 ): Effect.Effect<B, NoJobResult | StoreError, any> => {
-  const resultOf = (outcome: Outcomes.Outcome): Effect.Effect<B, NoJobResult> => {
+  const resultOf = (outcome: Outcomes.Outcome | "late"): Effect.Effect<B, NoJobResult> => {
+    if (outcome === "late")
+      return Effect.fail(new NoJobResult({ id, state: "gone", message: `${nameOf(queue, id)} ${reasons.late}` }))
     const { failure, result, state } = outcome
     if (state !== "completed") {
       const message = `${nameOf(queue, id)} ${reasons[state]}${state === "dead" ? ` ${failure}` : ""}`

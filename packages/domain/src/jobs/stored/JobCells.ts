@@ -150,12 +150,12 @@ export class JobCells extends JobKeys {
     return active && this.jobAt(active)
   }
 
-  /** Fetches `keys`, the locator of an id, and the entry at its first position. */
-  prefetchId(tx: TxView, id: string, keys: ReadonlyArray<Key>): void {
+  /** Fetches `ranges`, the locator of an id, and the entry at its first position. */
+  prefetchId(tx: TxView, id: string, ranges: ReadonlyArray<Range>): void {
     const first = this.#firstKey(id)
-    const all = [...keys, this.jobs + encodePart(id)]
-    if (first === undefined) tx.prefetch(all, [])
-    else tx.prefetch([...all, first], [this.runsOf(first)])
+    const locator = this.jobs + encodePart(id)
+    if (first === undefined) tx.prefetch([locator], ranges)
+    else tx.prefetch([locator, first], [...ranges, this.runsOf(first)])
   }
 
   /** Returns the next job with this job's id, if there is any. */

@@ -93,7 +93,7 @@ export class JobKeys {
   readonly next: Key
   /** `(name, null, "value", id, serial)`: the values that are too large for their entries. */
   readonly values: Key
-  /** `(name, null, "outcome", id)`: how the last job has ended whose id a newer job has now (`outcomes.ts`). */
+  /** `(name, null, "outcome", id, serial)`: how a job has ended whose id a newer job has now (`outcomes.ts`). */
   readonly outcomes: Key
   /**
    * Key of the cell that names the scheduler: `(name, null, "scheduler", signal)`. The scheduler is the one worker that

@@ -58,6 +58,16 @@ const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRec
   keepResult
 })
 
+/** Returns what stays of a job that is done and deleted, if the job has `uniqueFor` or `keepResult`. */
+const usedRecordOf = (ended: JobRecord): JobRecord | undefined => {
+  const { added, finished, keepResult, priority, ready, result, resultShape, state, uniqueUntil } = ended
+  if ((uniqueUntil ?? keepResult) === undefined) return undefined
+  if (state !== "completed" && state !== "dead" && state !== "cancelled") return undefined
+  const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result, resultShape }
+  const lastSerial = Outcomes.lastSerialOf(ended) || undefined
+  return { state: "used", ended: state, lastSerial, priority, added, ready, uniqueUntil, ...kept }
+}
+
 /**
  * An active job whose handler has succeeded. `result` has the record's fields for the result, if the queue has a Schema
  * for results.
@@ -120,8 +130,8 @@ export class JobStates extends JobCells {
 
   /** Deletes a schedule or a job that is done, because a new job takes its id. Returns the serial of the new job. */
   #succeed(tx: TxView, before: StoredJob): number | undefined {
-    this.delete(tx, before)
-    if (!isDone(before.record)) return undefined
+    if (!isDone(before.record)) return void this.delete(tx, before)
+    this.#drop(tx, before)
     Outcomes.keep(tx, this, before.id, Outcomes.outcomeOf(before.record))
     return Outcomes.lastSerialOf(before.record) + 1
   }
@@ -174,12 +184,18 @@ export class JobStates extends JobCells {
       Outcomes.keep(tx, this, job.id, cancel === "removed" ? { serial: outcome.serial, state: "gone" } : outcome)
       // A dead job that is gone can't be retried. So the parents that would wait for that wait for the next job.
       this.#startNext(tx, job, { parents })
-    } else if (!isKept) this.#keepId(tx, job.id, record)
+    } else if (!isKept) this.#keepId(tx, { ...job, record })
     return settled
   }
 
   /** Deletes a job, and the next job with its id. Tells their groups and their parents. */
   delete(tx: TxView, job: StoredJob): void {
+    this.#drop(tx, job)
+    Outcomes.forget(tx, this, job)
+  }
+
+  /** Like `delete`, but leaves the outcomes of earlier jobs with the id. */
+  #drop(tx: TxView, job: StoredJob): void {
     this.#dropNext(tx, job, removed)
     const { settled } = Flows.settle(tx, this, job, removed, false)
     Groups.leave(tx, this, job, (leaving) => this.#discard(tx, leaving))
@@ -188,19 +204,14 @@ export class JobStates extends JobCells {
 
   #discard(tx: TxView, job: StoredJob): void {
     this.erase(tx, job)
-    Outcomes.forget(tx, this, job)
     if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
   }
 
   /** Called when a job was deleted. Leaves a `used` record if the id must stay taken, or the result readable. */
-  #keepId(tx: TxView, id: string, ended: JobRecord): void {
-    const { added, finished, keepResult, priority, ready, result, resultShape, state, uniqueUntil } = ended
-    if ((uniqueUntil ?? keepResult) === undefined) return
-    if (state !== "completed" && state !== "dead" && state !== "cancelled") return
-    const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result, resultShape }
-    const lastSerial = Outcomes.lastSerialOf(ended) || undefined
-    const record: JobRecord = { state: "used", ended: state, lastSerial, priority, added, ready, uniqueUntil, ...kept }
-    if (usedUntil(record) > tx.nowMillis()) this.replace(tx, undefined, { id, value: undefined, record })
+  #keepId(tx: TxView, job: StoredJob): void {
+    const record = usedRecordOf(job.record)
+    if (record === undefined || usedUntil(record) <= tx.nowMillis()) Outcomes.forget(tx, this, job)
+    else this.replace(tx, undefined, { id: job.id, value: undefined, record })
   }
 
   /**
@@ -234,8 +245,8 @@ export class JobStates extends JobCells {
 
   /** Deletes a job that is done, because it was kept long enough. */
   removeFinished(tx: TxView, job: StoredJob): void {
-    this.delete(tx, job)
-    this.#keepId(tx, job.id, job.record)
+    this.#drop(tx, job)
+    this.#keepId(tx, job)
   }
 
   /** Fetches what the ends of these jobs read of their groups and parents in one round trip, and next jobs in one more. */
