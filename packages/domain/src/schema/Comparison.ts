@@ -431,14 +431,14 @@ const isSuccessor = (own: Description, stored: Description): boolean =>
 const newerValue = (key: Key, number: number, why: ReadonlyArray<string>): StoreError =>
   undecodable(
     `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
-      "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema. You can still overwrite or remove it",
+      "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema. You can still overwrite it, or delete it with removeMany or Migrations.removeUnreadable",
     { key: format(key), newerSchema: number }
   )
 
 const leftBehind = (key: Key, number: number, why: ReadonlyArray<string>, details: string): StoreError =>
   undecodable(
     `An old process wrote the value of ${format(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
-      "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite or remove the value",
+      "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite the value, or delete it with Migrations.removeUnreadable",
     { key: format(key) }
   )
 
@@ -448,7 +448,7 @@ const droppedReading: Reading = {
   error: (key) =>
     undecodable(
       `The value of ${format(key)} belongs to a dropped collection of the same name. ` +
-        "It is unchanged. Overwrite or remove the value, or add a migration from its Schema",
+        "It is unchanged. Overwrite the value, delete it with Migrations.removeUnreadable, or add a migration from its Schema",
       { key: format(key) }
     )
 }

@@ -72,6 +72,6 @@ export const wasDropped = (name: string): StoreError =>
 export const wasMigrated = (name: string): StoreError =>
   mismatchOf(
     name,
-    `Migrations.migrate has converted ${JSON.stringify(name)} from this process's Schema to another one, so this process must not write to it. ` +
+    `Migrations.migrate has converted ${JSON.stringify(name)} from this process's Schema to another one, so this process must not write to it, or build one of its indexes. ` +
       "Nothing was written. Deploy the release with the new Schema. To go back, run migrate with a migrationBack, and then start this process again"
   )

@@ -132,7 +132,7 @@ export class IndexUpkeep {
         if (state !== "ready" && size > 0) {
           add(
             "unbuilt",
-            `The index ${JSON.stringify(name)} of map ${JSON.stringify(indexes.base.name)} is new or has changed. Its first use must index ${size} entries. Migrations.migrate does that ahead of it`
+            `The index ${JSON.stringify(name)} of map ${JSON.stringify(indexes.base.name)} is new or has changed. Its first use must index ${size} entries. To do that ahead, read the index once from a script with this release. Migrations.migrate does it, too, but fences off the processes whose values it converts`
           )
         }
         if (index === undefined) continue
