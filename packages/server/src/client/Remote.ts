@@ -18,7 +18,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
-import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
+import { commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
@@ -164,15 +164,31 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions) => {
 
   return (tag: string, payload: unknown, mode: Mode, fiber: Fiber.Fiber<unknown, unknown>) => {
     const id = ids.next()
-    const lost = (loss: string) => unknownOutcome(tag, id, loss)
+    let misunderstanding: string | undefined
+    let isRequeued = false
+    const lost = (loss: string, isMisunderstood?: true) => {
+      if (isMisunderstood) misunderstanding = loss
+      return unknownOutcome(tag, id, loss)
+    }
     const sent = withSessionHeaders(fiber, connection, toHeaders(id), (headers) => ask(tag, payload, headers, lost))
     const asked = Effect.onExitPrimitive(sent, (exit) => {
-      if (mode !== "write" && (Exit.hasInterrupts(exit) || Option.exists(Exit.findErrorOption(exit), isTooLong)))
-        return requeue(tag, id, lost)
+      const isUndelivered =
+        Exit.hasInterrupts(exit) ||
+        misunderstanding !== undefined ||
+        Option.exists(Exit.findErrorOption(exit), isTooLong)
+      if (mode !== "write" && isUndelivered)
+        return Effect.tap(
+          requeue(tag, id, lost),
+          Effect.sync(() => (isRequeued = true))
+        )
       ids.release(id)
       return undefined
     })
-    return mode === "write" ? Effect.uninterruptible(asked) : asked
+    if (mode === "write") return Effect.uninterruptible(asked)
+    // The server may have taken an item that this process can't read. That item is back in its place by now.
+    return Effect.mapError(asked, (error) =>
+      isRequeued && misunderstanding !== undefined ? denied(`${misunderstanding}. Nothing was taken`) : error
+    )
   }
 }
 

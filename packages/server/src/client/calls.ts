@@ -43,8 +43,8 @@ export interface Client {
   ) => Stream.Stream<unknown, StoreError>
 }
 
-/** Makes the error of a call without a response. */
-type Lost = (loss: string) => StoreError
+/** Makes the error of a call without a response. `isMisunderstood`: one side could not read the message of the other. */
+type Lost = (loss: string, isMisunderstood?: true) => StoreError
 
 export interface Options {
   readonly group: RpcGroup.RpcGroup<any>
@@ -109,7 +109,7 @@ export const make = ({
             if (StoreError.is(defect)) return Effect.fail(defect)
             const error = unencodable(tag, payload) ?? protocolError(tag, defect)
             const mayHaveWritten = hasCallId(headers) && error.reason._tag === "Denied" && !isUnknownCall(defect)
-            return Effect.fail(mayHaveWritten ? lost(misunderstanding(tag, defect)) : error)
+            return Effect.fail(mayHaveWritten ? lost(misunderstanding(tag, defect), true) : error)
           })
         })
       },

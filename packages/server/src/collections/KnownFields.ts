@@ -1,79 +1,141 @@
 /**
  * Keeps an older client from losing fields that only the server knows. The client reads a value without them, so its
- * update would remove them. So each update names the fields of the client's Schema. The server refuses the update if the
- * stored value has another one.
+ * update would remove them. So each update describes the client's Schema. The server refuses the update if the
+ * stored value has a field that the description lacks at that place.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
-import * as SchemaAST from "effect/SchemaAST"
+import type { AST } from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
 import { undecodable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
-/** The field of a payload. It has the `paths` of the client. A client without it says that it knows all fields. */
-export const knownField = { known: Schema.optionalKey(Schema.Array(Schema.String)) }
+/** An object or an array that a Schema accepts. A number is the index of an entry of `Known`. */
+const Form = Schema.Struct({
+  /** The keys of an array are its indexes. */
+  fields: Schema.Array(Schema.Tuple([Schema.String, Schema.Int])),
+  /** The fields that have only one possible value, with its JSON. They tell the members of a union apart. */
+  tags: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String]))),
+  /** For all other keys, as in a record. */
+  rest: Schema.optionalKey(Schema.Int)
+})
+type Form = typeof Form.Type
 
-/** Lists the paths of all fields, such as `.address.city`. Arrays, records and other containers add nothing to a path. */
-const pathsOf = (ast: SchemaAST.AST, path: string, above: ReadonlyArray<SchemaAST.AST>): ReadonlyArray<string> => {
-  if (above.includes(ast)) return []
-  const inner = (part: SchemaAST.AST, at = path) => pathsOf(part, at, [...above, ast])
-  if (ast.encoding !== undefined) return inner(ast.encoding.at(-1)!.to)
-  switch (ast._tag) {
-    case "Objects":
-      return [
-        ...ast.propertySignatures.flatMap(({ name, type }) => {
-          const at = `${path}.${String(name)}`
-          return [at, ...inner(type, at)]
-        }),
-        ...ast.indexSignatures.flatMap(({ type }) => inner(type))
-      ]
-    case "Arrays":
-      return [...ast.elements, ...ast.rest].flatMap((part) => inner(part))
-    case "Union":
-      return ast.types.flatMap((part) => inner(part))
-    case "Declaration":
-      return ast.typeParameters.flatMap((part) => inner(part))
-    case "Suspend":
-      return above.filter(SchemaAST.isSuspend).length < maxRecursion ? inner(ast.thunk()) : []
-    default:
-      return []
-  }
+/**
+ * Describes the JSON of a Schema. The first entry has the forms of the whole value, and the others those of its parts. A
+ * part without forms has no fields, or keeps any.
+ */
+const Known = Schema.Array(Schema.Array(Form))
+export type Known = typeof Known.Type
+
+/** The field of a payload. A client without it says that it knows all fields. */
+export const knownField = { known: Schema.optionalKey(Known) }
+
+/** Returns a node and its encodings, in the order in which a value passes them. */
+const stagesOf = (ast: AST): ReadonlyArray<AST> => [ast, ...(ast.encoding ?? []).flatMap(({ to }) => stagesOf(to))]
+
+/** Returns the nodes that describe the JSON of a node, one for each member of a union. */
+const membersOf = (ast: AST, seen = new Set<AST>()): ReadonlyArray<AST> => {
+  if (seen.has(ast)) return []
+  seen.add(ast)
+  const stages = stagesOf(ast)
+  // `JsonCodec` hides some unions behind a last stage that says no more than "any JSON".
+  const last = stages.findLast(({ _tag }) => _tag !== "Declaration")
+  const json = last?._tag === "Union" ? last : stages.at(-1)!
+  if (json._tag === "Suspend") return membersOf(json.thunk(), seen)
+  return json._tag === "Union" ? json.types.flatMap((member) => membersOf(member, seen)) : [json]
 }
 
-/** A recursive Schema may make a new node at each level, so the walk needs an end of its own. */
-const maxRecursion = 3
+const describe = (root: AST): Known => {
+  const entries: Array<ReadonlyArray<Form>> = []
+  const indexes = new Map<object, number>()
+  /** `parts` are alternatives. A recursive Schema comes back to the same `id`. */
+  const indexOf = (id: object, parts: ReadonlyArray<AST>): number => {
+    if (indexes.has(id)) return indexes.get(id)!
+    const index = entries.push([]) - 1
+    indexes.set(id, index)
+    const members = parts.flatMap((part) => membersOf(part))
+    if (!members.some(({ _tag }) => _tag === "Declaration")) entries[index] = members.flatMap(formsOf)
+    return index
+  }
+  const restOf = (id: object, parts: ReadonlyArray<AST>) => (parts.length === 0 ? {} : { rest: indexOf(id, parts) })
+  const formsOf = (ast: AST): ReadonlyArray<Form> => {
+    if (ast._tag === "Arrays")
+      return [{ fields: ast.elements.map((part, i) => [`${i}`, indexOf(part, [part])]), ...restOf(ast.rest, ast.rest) }]
+    if (ast._tag !== "Objects") return []
+    const tags = ast.propertySignatures.flatMap(({ name, type }) => {
+      const [only, ...others] = membersOf(type)
+      const isTag = only?._tag === "Literal" && others.length === 0
+      return isTag ? [[String(name), JSON.stringify(only.literal)] as const] : []
+    })
+    const fields = ast.propertySignatures.map(({ name, type }) => [String(name), indexOf(type, [type])] as const)
+    const entryTypes = ast.indexSignatures.map(({ type }) => type)
+    return [{ fields, ...(tags.length > 0 && { tags }), ...restOf(ast.indexSignatures, entryTypes) }]
+  }
+  indexOf(root, [root])
+  return entries
+}
+
+/** Returns the path of a part of `whole` that a Schema with this description would drop. */
+const firstUnknown = (whole: unknown, known: Known): string | undefined => {
+  // Several forms of a union may lead to the same part, and each level would multiply the work.
+  const results = known.map(() => new Map<object, string | undefined>())
+  const inPart = (json: unknown, index: number): string | undefined => {
+    const forms = known[index] ?? []
+    if (!Predicate.isObjectOrArray(json) || forms.length === 0) return undefined
+    if (results[index]!.has(json)) return results[index]!.get(json)
+    const parts = new Map(Object.entries(json))
+    const otherTag = ({ tags }: Form) =>
+      tags?.find(([name, tag]) => parts.has(name) && JSON.stringify(parts.get(name)) !== tag)
+    const found = forms.filter((form) => otherTag(form) === undefined).map((form) => inForm(parts, form))
+    const result = found.includes(undefined) ? undefined : (found[0] ?? `.${otherTag(forms[0]!)![0]}`)
+    results[index]!.set(json, result)
+    return result
+  }
+  const inForm = (parts: ReadonlyMap<string, unknown>, { fields, rest }: Form): string | undefined => {
+    const indexes = new Map(fields)
+    for (const [key, part] of parts) {
+      const index = indexes.get(key) ?? rest
+      const below = index === undefined ? "" : inPart(part, index)
+      if (below !== undefined) return `.${key}${below}`
+    }
+    return undefined
+  }
+  return inPart(whole, 0)
+}
 
 export class KnownFields {
   readonly #schema: Schema.Constraint
-  #paths: ReadonlyArray<string> | undefined
+  #known: Known | undefined
+  #text: string | undefined
 
   constructor(schema: Schema.Constraint) {
     this.#schema = schema
   }
 
-  get paths(): ReadonlyArray<string> {
-    return (this.#paths ??= [...new Set(pathsOf(this.#schema.ast, "", []))])
+  get known(): Known {
+    return (this.#known ??= describe(JsonCodec.of(this.#schema).ast))
   }
 
   /**
    * Runs an update of a client, unless the value that it replaces has a field that the client does not know. Runs `read`
-   * only if the client lacks a field of the Schema. Both must be in one transaction.
+   * only if the client has another Schema. Both must be in one transaction.
    */
   guard<A>(
     name: string,
-    { known }: { readonly known?: ReadonlyArray<string> },
+    { known }: { readonly known?: Known },
     read: () => Effect.Effect<Option.Option<unknown>, StoreError, any>,
     update: Effect.Effect<A, StoreError, any>
   ): Effect.Effect<A, StoreError, any> {
-    const ofClient = new Set(known ?? this.paths)
-    if (this.paths.every((path) => ofClient.has(path))) return update
+    if (known === undefined || JSON.stringify(known) === (this.#text ??= JSON.stringify(this.known))) return update
     return Effect.gen({ self: this }, function* () {
       const current = yield* read()
       if (Option.isNone(current)) return yield* update
       // The value was just decoded with this Schema.
       const json = yield* Effect.orDie(Schema.encodeUnknownEffect(JsonCodec.of(this.#schema))(current.value))
-      const unknown = this.#firstUnknown(json, "", ofClient)
+      const unknown = firstUnknown(json, known)
       if (unknown === undefined) return yield* update
       return yield* undecodable(
         `A value of ${JSON.stringify(name)} has the field ${unknown.slice(1)}, which this client does not know and its update would lose. ` +
@@ -81,17 +143,5 @@ export class KnownFields {
         { key: name }
       )
     })
-  }
-
-  /** A key of an object that is no field belongs to a record or another container, so it leaves the path as it is. */
-  #firstUnknown(json: unknown, path: string, ofClient: ReadonlySet<string>): string | undefined {
-    if (typeof json !== "object" || json === null) return undefined
-    for (const [key, part] of Object.entries(json)) {
-      const isField = !Array.isArray(json) && this.paths.includes(`${path}.${key}`)
-      const at = isField ? `${path}.${key}` : path
-      const found = isField && !ofClient.has(at) ? at : this.#firstUnknown(part, at, ofClient)
-      if (found !== undefined) return found
-    }
-    return undefined
   }
 }

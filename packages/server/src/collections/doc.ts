@@ -175,7 +175,7 @@ const docHandle = (caller: Caller<DocTable>, local: AnyDoc, parts: PartCodec): D
         Effect.gen(function* () {
           const before = yield* get
           const next = yield* sent(f(yield* parts.fromJson(keys, before)))
-          return yield* ifWritten(send("replace", { ...next, before, known: parts.fieldsOf(keys).paths }), undefined)
+          return yield* ifWritten(send("replace", { ...next, before, known: parts.fieldsOf(keys).known }), undefined)
         })
       ),
     changes: (options) =>

@@ -38,10 +38,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
 
 type ListTable<A> = ReturnType<typeof listTable<A>>
 
-const listHandle = <A>(
-  { listen, name, send }: Caller<ListTable<A>>,
-  { paths: known }: KnownFields
-): DList<A, Remote> => {
+const listHandle = <A>({ listen, name, send }: Caller<ListTable<A>>, { known }: KnownFields): DList<A, Remote> => {
   const appendAll = (values: Iterable<A>) => send("appendAll", { values: Array.from(values) })
   const prependAll = (values: Iterable<A>) => send("prependAll", { values: Array.from(values) })
   const remove = (index: number) => send("remove", { index })

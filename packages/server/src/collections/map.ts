@@ -20,7 +20,7 @@ import {
 import { changesFeed, withoutStart } from "./changes.ts"
 import * as Fields from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { KnownFields, knownField } from "./KnownFields.ts"
+import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 /** The Schemas of what a map or an index returns for a range. */
@@ -47,10 +47,8 @@ const pageOf = <K>({ cursor, range }: { readonly range?: Range<K>; readonly curs
 const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const update = { key: k, value: v, ...timeToLive, ...knownField }
   const fields = new KnownFields(v)
-  const guarded = <A>(
-    p: { readonly key: K; readonly known?: ReadonlyArray<string> },
-    write: Effect.Effect<A, StoreError, any>
-  ) => fields.guard(h.name, p, () => h.get(p.key), write)
+  const guarded = <A>(p: { readonly key: K; readonly known?: Known }, write: Effect.Effect<A, StoreError, any>) =>
+    fields.guard(h.name, p, () => h.get(p.key), write)
   const isAt = (key: K, version: number) =>
     Effect.map(
       h.getVersioned(key),
@@ -137,7 +135,7 @@ type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
 
 const mapHandle = <K, V>(
   { listen, name, send }: Caller<MapTable<K, V>>,
-  { paths: known }: KnownFields
+  { known }: KnownFields
 ): DMap<K, V, Remote> => {
   const getVersioned = (key: K) => send("getVersioned", { key })
   const entries = (range?: Range<K>) => send("entries", Fields.rangePayload(range))

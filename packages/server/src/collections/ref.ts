@@ -9,12 +9,12 @@ import { changeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { KnownFields, knownField } from "./KnownFields.ts"
+import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
   const fields = new KnownFields(value)
-  const guarded = <B>(p: { readonly known?: ReadonlyArray<string> }, write: Effect.Effect<B, StoreError, any>) =>
+  const guarded = <B>(p: { readonly known?: Known }, write: Effect.Effect<B, StoreError, any>) =>
     fields.guard(h.name, p, () => Effect.asSome(h.get), write)
   const isAt = (version: number) => Effect.map(h.getVersioned, (found) => found.version === version)
   return {
@@ -56,7 +56,7 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
 
 type RefTable<A> = ReturnType<typeof refTable<A>>
 
-const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>, { paths: known }: KnownFields): DRef<A, Remote> => {
+const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>, { known }: KnownFields): DRef<A, Remote> => {
   const update = <B>(f: (value: A) => readonly [B, A]) =>
     retryUntilWritten<B>(
       name,

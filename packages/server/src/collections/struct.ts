@@ -56,7 +56,7 @@ const structHandle = <A extends object>(
   schemas: Schema.Struct.Fields
 ): DStruct<A, Remote> => {
   const known = Object.keys(schemas)
-  const { paths } = new KnownFields(Schema.Struct(schemas))
+  const described = new KnownFields(Schema.Struct(schemas))
   const get = send("get", {})
   // The Schema of a call would drop an unknown field without an error.
   const ifKnown = <B, E>(
@@ -91,7 +91,7 @@ const structHandle = <A extends object>(
             send("patchIf", {
               expected: partWith<A>(field, value),
               fields: partWith<A>(field, f(value)),
-              known: paths
+              known: described.known
             }),
             value
           )

@@ -105,6 +105,54 @@ it("a client that lacks a field can't lose it by an update, and updates values w
   )
 })
 
+const nested = (part: Schema.Struct<any>) => {
+  const Tree: Schema.Codec<any> = Struct({ ...part.fields, next: optionalKey(Schema.suspend(() => Tree)) }) as any
+  const [card, bank] = [Schema.TaggedStruct("card", part.fields), Schema.TaggedStruct("bank", { note: String })]
+  const deep = (leaf: object, depth: number): object => (depth === 0 ? leaf : { value: 0, next: deep(leaf, depth - 1) })
+  return {
+    "a member of a union": [Union([bank, card]), (leaf) => ({ _tag: "card", ...leaf })],
+    "a union that JSON hides": [Union([part, Schema.Date]), (leaf) => leaf],
+    "an Option": [Schema.Option(part), Option.some],
+    "a record with the name of a field as its key": [Schema.Record(String, part), (leaf) => ({ value: leaf })],
+    "a tuple": [Schema.Tuple([Struct({ note: String }), part]), (leaf) => [{ note: "" }, leaf]],
+    "a Map": [Schema.ReadonlyMap(String, part), (leaf) => new Map([["a", leaf]])],
+    "a tree": [Tree, (leaf) => deep(leaf, 9)]
+  } satisfies Record<string, readonly [unknown, (leaf: object) => unknown]>
+}
+
+it("a client that lacks a field can't lose it, wherever the field is", () => {
+  const recordOf = (part: Schema.Struct<any>) =>
+    Object.fromEntries(
+      Object.entries(nested(part)).map(([name, [value]]) => [
+        name,
+        DMap.make(name, { key: String, value: value as Schema.Codec<any> })
+      ])
+    )
+  const [theirs, ours] = [recordOf(Struct({ value: Int, note: optionalKey(String) })), recordOf(Struct({ value: Int }))]
+  return run(
+    Effect.gen(function* () {
+      const served = Layer.provide(StoreServer.layerWith(theirs, { port: 0 }), MemoryBackend.layer())
+      const { address } = Context.get(yield* Layer.build(served), SocketServer)
+      const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
+      const asOlder = Effect.provideContext(yield* Layer.build(Client.layer(ours, url)))
+      const asNewer = Effect.provideContext(yield* Layer.build(Client.layer(theirs, url)))
+      const outcomes = []
+      for (const [name, [, around]] of Object.entries(nested(Struct({})))) {
+        const newer = Collections.remote(theirs)[name]!
+        yield* asNewer(
+          newer.setMany([
+            ["with", around({ value: 1, note: "n" })],
+            ["without", around({ value: 1 })]
+          ])
+        )
+        const update = (key: string) => Effect.isSuccess(Collections.remote(ours)[name]!.modify(key, (value) => value))
+        outcomes.push([name, yield* asOlder(update("with")), yield* asOlder(update("without"))])
+      }
+      expect(outcomes).toEqual(Object.keys(theirs).map((name) => [name, false, true]))
+    })
+  )
+})
+
 const withAddress = (address: Schema.Codec<any>) => {
   const value = Struct({ homes: Schema.Record(String, address) })
   const initial = { homes: {} }
@@ -154,6 +202,28 @@ it("a server that lacks a field refuses a write that has it", () =>
       for (const write of writesOf(ours, { city: "Oslo", zip: "1" }))
         expect((yield* inClient(Effect.flip(write))).message).toMatch(/^SchemaMismatch.*main\.zip, which the server/)
       yield* inClient(Effect.all(writesOf(ours, { city: "Oslo" })))
+    })
+  ))
+
+it("an item that a client takes and can't read goes back", () =>
+  run(
+    Effect.gen(function* () {
+      const theirs = withAddress(Struct({ city: Schema.Literals(["Oslo", "Rome"]) }))
+      const ours = withAddress(Struct({ city: Schema.Literals(["Oslo", "Bern"]) }))
+      const { inClient, inOther } = yield* connect(theirs, ours)
+      const value = { homes: { main: { city: "Rome" } } }
+      yield* inOther(Effect.andThen(theirs.queue.offer(value), theirs.map.set("k", value)))
+      const { map, queue } = Collections.remote(ours)
+      const takes: ReadonlyArray<Effect.Effect<unknown, StoreError, Remote>> = [
+        queue.take,
+        queue.poll,
+        map.remove("k"),
+        map.takeFirst()
+      ]
+      for (const take of takes) {
+        expect((yield* inClient(Effect.flip(take))).message).toMatch(/^Denied[^]*Nothing was taken/)
+        expect(yield* inOther(Effect.all([theirs.queue.values(), theirs.map.values()]))).toEqual([[value], [value]])
+      }
     })
   ))
 
