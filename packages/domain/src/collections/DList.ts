@@ -268,6 +268,11 @@ class Impl<A> implements DList<A, any> {
     return value === undefined ? undefined : { key, value }
   }
 
+  /** Items change their positions. So the transaction may have seen and copied this one under any other key. */
+  #noteRemoval(tx: TxView, key: Key): void {
+    if (newerReads.of(tx)?.has(key) === true) newerReads.noteRemovalBelow(tx, this.#base.items)
+  }
+
   #decode(tx: TxView, item: Item | undefined): Option.Option<A> {
     return item === undefined ? Option.none() : Option.some(this.#base.values.decode(tx, item.value, item.key))
   }
@@ -366,7 +371,7 @@ class Impl<A> implements DList<A, any> {
 
   #removePosition(tx: TxView, position: number): void {
     const [start, end] = this.#bounds(tx)
-    newerReads.noteRemoval(tx, this.#itemKey(position))
+    this.#noteRemoval(tx, this.#itemKey(position))
     if (position - start < end - position) {
       this.#move(tx, start, position, 1)
       tx.delete(this.#itemKey(start))
@@ -422,7 +427,7 @@ class Impl<A> implements DList<A, any> {
       const item = this.#itemAt(tx, index)
       const removed = this.#decode(tx, item)
       if (item !== undefined) {
-        newerReads.noteRemoval(tx, item.key)
+        this.#noteRemoval(tx, item.key)
         tx.delete(item.key)
         tx.add(index === 0 ? this.#startKey : this.#endKey, index === 0 ? 1 : -1)
       }

@@ -47,7 +47,7 @@ import type { AddOptions, NewJob } from "./types/AddTypes.ts"
 import { removeAll, retryAll } from "./operations/allFinished.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
-import { decodeValue, findJob, type JobQueue, shownValue } from "./operations/JobQueue.ts"
+import { decodeValue, findJob, type JobQueue, noteValueRemoval, shownValue } from "./operations/JobQueue.ts"
 import { listSchedules, setSchedule } from "./operations/repeat.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf } from "./stored/failureOf.ts"
@@ -606,6 +606,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
     this.#base.operation("remove", (tx) => {
       const job = findJob(this.#queue, tx, id)
       if (job === undefined) return false
+      noteValueRemoval(this.#queue, tx, id)
       this.#cells.remove(tx, job)
       return job.record.state !== "used"
     })

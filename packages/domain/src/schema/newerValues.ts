@@ -101,6 +101,7 @@ class NewerReads {
   /** Records that a transaction has seen a part of the value of a key. A later write of that key is an update. */
   note(tx: TxView, key: Key, seen: Omit<Sighting, "isCopied" | "isRemoved">): void {
     this.isAny = true
+    tx.root.hasPartialReads = true
     const sightings = this.#byAttempt.get(tx.root) ?? new Map<Key, Sighting>()
     this.#byAttempt.set(tx.root, sightings)
     // A transaction that reads a value again may have copied it already.

@@ -10,6 +10,7 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
@@ -20,7 +21,7 @@ import type { Key } from "../core/keys/Key.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Attempt } from "./run/Attempt.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
-import { type QueryResult, runQuery, untilOutdated } from "./run/liveQuery.ts"
+import { isCurrent, type QueryResult, runQuery, untilOutdated } from "./run/liveQuery.ts"
 import { attemptOf, transact, inAttempt } from "./run/runTransaction.ts"
 import type { StoreKey, StoreShape } from "./engine/StoreKey.ts"
 import { Store } from "./Store.ts"
@@ -78,8 +79,8 @@ export interface View<in out A, out R = Store> {
  * - Errors: the error of the view's effect, while that fails for a lasting reason, such as `Undecodable` or `Denied`.
  *   `Unavailable` if the store has not answered for `maxAge`, or the view can't keep up with its changes.
  * - Conflicts: none.
- * - Cost: no round trip. While the view is in use, it asks the store for a sign of life twice in `maxAge`, in the
- *   background. After a longer pause, the first reader waits for that.
+ * - Cost: no round trip. While the view is in use, it compares what it has read with the store twice in `maxAge`, in
+ *   the background. After a longer pause, the first reader waits for that.
  */
 export const current = <A>(view: View<A, unknown>): Effect.Effect<A, StoreError> => view["~current"]
 
@@ -114,19 +115,26 @@ export const make = <A, R, Id = Store>(
   return Effect.gen(function* () {
     const store = (options?.store ?? Store) as StoreKey<any>
     const { engine }: StoreShape = yield* store
-    const age = new CopyAge(engine, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
+    // Opens when the store has a change that its stream has not reported.
+    const missed = Latch.makeUnsafe()
+    const confirm: Effect.Effect<boolean, StoreError> = Effect.suspend(() => {
+      const asked = computed
+      return Effect.tap(isCurrent(asked), (isSame) => (isSame || asked !== computed ? Effect.void : missed.open))
+    })
+    const age = new CopyAge(confirm, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
     const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), computedOf))
-    let computed = yield* compute
+    let computed: ComputedView<A> = yield* compute
     let failure: StoreError | undefined
     const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
-    const refresh = Effect.flatMap(
-      Effect.suspend(() => Effect.andThen(failure === undefined ? untilOutdated(computed) : Effect.void, compute)),
-      (next) => {
-        computed = next
-        failure = undefined
-        return SubscriptionRef.set(ref, { value: next.value, version: next.version })
-      }
+    const untilChanged = Effect.suspend(() =>
+      failure === undefined ? Effect.raceFirst(untilOutdated(computed), missed.await) : Effect.void
     )
+    const refresh = Effect.flatMap(Effect.andThen(untilChanged, compute), (next) => {
+      computed = next
+      missed.closeUnsafe()
+      failure = undefined
+      return SubscriptionRef.set(ref, { value: next.value, version: next.version })
+    })
     const report = (cause: Cause.Cause<StoreError>) => {
       const [before, error] = [failure, (failure = errorOf(cause))]
       age.markOutdated()
@@ -177,12 +185,14 @@ const computedOf = <A>({ attempt, value, version }: QueryResult<A>): ComputedVie
  * - One of its fibers waits for the store.
  * - It is nested. Then it reads through the outer transaction.
  * - The store is in memory, where reading is just as fast.
+ * - The view sees only a part of a value. The attempt must read that value itself, so that it can't lose the rest.
  *
  * Returns whether the attempt uses the copy.
  */
 const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => {
   const { engine, journal, transaction } = attempt
   if (engine.groupCommit === undefined || attempt.parent !== undefined) return false
+  if (computed.attempt.hasPartialReads) return false
   if (transaction.number > 1 || journal.hasWrites || attempt.fetch !== undefined) return false
   const { speculativeReads } = engine.groupCommit
   if (attempt.version >= 0 && attempt.version !== computed.version) return false

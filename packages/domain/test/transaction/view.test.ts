@@ -170,6 +170,31 @@ describe("the age of a view", () => {
       expect(yield* Effect.delay(outcome, "1 second")).toBe("value")
     }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
+  it("a view whose stream of changes stays silent is no older than maxAge, and reads again only after a change", () =>
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const reader = yield* FarStore.openProcess({ ...FarStore.remote(server), changes: () => Stream.never })
+      const writer = yield* FarStore.openProcess(server)
+      let runs = 0
+      const view = yield* reader.run(
+        View.make(
+          Effect.tap(
+            raw.keys("a", "b"),
+            Effect.sync(() => runs++)
+          )
+        )
+      )
+      for (const [key, expected] of [
+        ["other", []],
+        ["a1", ["a1"]],
+        ["a2", ["a1", "a2"]]
+      ] as const) {
+        yield* writer.run(raw.set(key, 1))
+        expect(yield* Effect.delay(View.current(view), "11 seconds")).toEqual(expected)
+      }
+      expect(runs).toBe(3)
+    }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
   it("a view that reads for longer than maxAge fails its readers only while its data keeps changing", () =>
     Effect.gen(function* () {
       const { outcome, write } = yield* viewOf(12_000)

@@ -124,7 +124,7 @@ export const deliveryLaws: ReadonlyArray<Law> = [
       ensure((yield* older.process(Effect.succeed)).id === 5, "an acknowledged take was held up")
       const [dead] = yield* older.deadLetters()
       ensure(
-        dead?.value._tag === "None" && dead.failure?.includes("another schema") === true,
+        dead?.value._tag === "None" && [dead.failure, dead.unreadable].every((why) => why?.includes("another schema")),
         `dead: ${JSON.stringify(dead)}`
       )
       ensure(

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
-import { DDoc, DList, DMap, DQueue, DRef, DStruct, Migrations, Tx } from "../../src/index.ts"
+import { DDoc, DJobs, DList, DMap, DQueue, DRef, DStruct, Migrations, Tx, View } from "../../src/index.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { fails, gives } from "./migrationLaws.ts"
 
@@ -179,6 +179,41 @@ const moveLaws: ReadonlyArray<Law> = [
       const names = DList.make("law-move-names", { value: name })
       yield* Tx.transact(Effect.flatMap(queue.take, (user) => names.append(user.name)))
     })
+  },
+  {
+    name: "a transaction loses no part of a value that it has seen in a view, a list of dead letters or a job",
+    run: Effect.gen(function* () {
+      const map = DMap.make("law-move-viewed", { key, value: Old })
+      const list = DList.make("law-move-shifted", { value: Old })
+      const queue = DQueue.make("law-move-dead", { value: Old })
+      const jobs = DJobs.make("law-move-jobs", { value: Old })
+      const newQueue = DQueue.make(queue.name, { value: WithPhone, maxDeliveries: 1 })
+      const newJobs = DJobs.make(jobs.name, { value: WithPhone })
+      yield* DMap.make(map.name, { key, value: WithPhone }).set("a", withPhone)
+      yield* DList.make(list.name, { value: WithPhone }).appendAll([withPhone, ada, ada, ada, ada])
+      yield* newQueue.offer(withPhone)
+      yield* Effect.ignore(newQueue.process(() => Effect.fail("no")))
+      yield* newJobs.add(withPhone, { id: "job" })
+      yield* newJobs.repeat("schedule", "1 hour", withPhone)
+      const view = yield* View.make(map.get("a"))
+      for (const steps of [
+        [view.get, map.set("a", eve)],
+        [list.get(0), list.insert(2, eve), list.remove(0)],
+        [list.get(0), list.insert(2, eve), list.removeFirst],
+        [queue.deadLetters(), queue.removeDeadLetters(), queue.offer(eve)],
+        [jobs.get("job"), jobs.remove("job"), jobs.add(eve)],
+        [jobs.get("job"), jobs.add(eve, { id: "job", onDuplicate: "replace" })],
+        [jobs.schedules(), jobs.repeat("schedule", "1 hour", eve)]
+      ]) {
+        yield* fails(Tx.transact(Effect.all(steps)), "Undecodable", wouldLose)
+      }
+      const valueOf = ({ value }: { readonly value: Option.Option<typeof Old.Type> }) => Option.getOrThrow(value)
+      yield* Tx.transact(Effect.flatMap(jobs.schedules(), ([old]) => jobs.repeat("schedule", "2 hours", valueOf(old!))))
+      yield* gives(
+        Effect.map(newJobs.schedules(), (all) => all.map(valueOf)),
+        [withPhone]
+      )
+    }).pipe(Effect.scoped)
   },
   {
     name: "a document does not move an entry of which it sees only a part",

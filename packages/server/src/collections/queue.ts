@@ -63,6 +63,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     Schema.Struct({
       stamp: StampWire,
       value: Schema.Option(value),
+      unreadable: Schema.optional(Schema.String),
       deliveries: Schema.Int,
       failure: Schema.UndefinedOr(Schema.String),
       dueMillis: Schema.UndefinedOr(Schema.Number),

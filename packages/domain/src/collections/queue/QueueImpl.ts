@@ -155,9 +155,14 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       else if (isShared && i > 0) break
       else throw this.#blockedBy(read.failure)
     }
+    this.#track(tx, found)
+    return found
+  }
+
+  /** Records that the caller gets these items, so that its transaction can't lose a part of them by a move. */
+  #track(tx: TxView, found: ReadonlyArray<{ readonly item: Item }>): void {
     if (newerReads.isAny)
       this.base.values.convertAll(found, ({ item }) => this.base.values.track(tx, item.value, item.key))
-    return found
   }
 
   #blockedBy({ reason }: StoreError): StoreError {
@@ -319,6 +324,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       ranges,
       remove: (tx, item) => cells.remove(tx, item),
       clearAll: (tx) => {
+        newerReads.noteRemovalBelow(tx, cells.delayed)
         cells.capacity.reset(tx, tx.counter(cells.taken))
         for (const { end, start } of ranges) tx.deleteRange(start, end)
       }
@@ -375,11 +381,17 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   #toUndelivered(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Undelivered<A>> {
     const { cells } = this
     const read = this.#decode(tx, items)
+    this.#track(
+      tx,
+      items.flatMap((item, i) => (Result.isSuccess(read[i]!) ? [{ item }] : []))
+    )
     return items.map(({ key, value }, i) => {
       const bytes = ValueMetadata.withoutMetadata(value.bytes)
+      const result = read[i]!
       return {
         stamp: cells.stampOf(key),
-        value: Result.getSuccess(read[i]!),
+        value: Result.getSuccess(result),
+        ...(Result.isFailure(result) && { unreadable: result.failure.message }),
         deliveries: ValueMetadata.deliveriesOf(value),
         failure: ValueMetadata.failureOf(value),
         dueMillis: key.startsWith(cells.delayed) ? cells.dueMillis(key) : undefined,
@@ -437,7 +449,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly removeDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
     this.base.operation("removeDeadLetters", (tx) => {
       const items = this.#selectDeadLetters(tx, which)
-      for (const { key } of items) this.cells.removeTaken(tx, key)
+      for (const { key } of items) {
+        newerReads.noteRemoval(tx, key)
+        this.cells.removeTaken(tx, key)
+      }
       return items.length
     })
 }

@@ -74,8 +74,10 @@ export interface Delivery<out A> {
 /** A dead letter, or an item that waits for its next delivery. */
 export interface Undelivered<out A> {
   readonly stamp: Stamp
-  /** The item, or `None` if this process cannot read it. */
+  /** The item. `None` only together with `unreadable`. */
   readonly value: Option.Option<A>
+  /** Present if this process cannot read the item. It says why, and what to do. */
+  readonly unreadable?: string | undefined
   /** The number of deliveries so far. */
   readonly deliveries: number
   /** The error of the last delivery, cut to 500 characters. */

@@ -4,6 +4,7 @@ import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { newerReads } from "../../schema/newerValues.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { KeyOf } from "../../schema/Key.ts"
@@ -25,6 +26,16 @@ export const findJob = <A>({ cells, ids }: JobQueue<A>, tx: TxView, id: string):
   return cells.getJob(tx, id)
 }
 
+/** The key under which a transaction remembers that it has seen the value of a job, wherever that is stored. */
+const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)
+
+/**
+ * Call this when the user removes or replaces the value of a job. Throws `StoreError` (`Undecodable`) if the transaction has
+ * seen only a part of that value, and has written a changed copy.
+ */
+export const noteValueRemoval = <A>({ cells }: JobQueue<A>, tx: TxView, id: string): void =>
+  newerReads.noteRemoval(tx, sightingKey(cells, id))
+
 /** Decodes the value of a job. Reads it first if it has a cell of its own. */
 export const decodeValue = <A>(
   { base, cells }: JobQueue<A>,
@@ -32,7 +43,7 @@ export const decodeValue = <A>(
   job: StoredJob
 ): Result.Result<A, StoreError> => {
   const value = cells.getValue(tx, job)
-  if (value !== undefined) return base.values.decodeOrError(tx, value, cells.jobs + encodePart(job.id))
+  if (value !== undefined) return base.values.decodeOrError(tx, value, sightingKey(cells, job.id))
   const message = `The job ${JSON.stringify(job.id)} of ${JSON.stringify(cells.name)} has no value. An import may have lacked its line. Remove the job`
   return Result.fail(undecodable(message, { key: job.id }))
 }
@@ -40,6 +51,10 @@ export const decodeValue = <A>(
 /** Returns the fields in which a list shows the value of a job. One value that can't be read must not fail the list. */
 export const shownValue = <A>(queue: JobQueue<A>, tx: TxView, job: StoredJob) =>
   Result.match(decodeValue(queue, tx, job), {
-    onSuccess: (value) => ({ value: Option.some(value) }),
+    onSuccess: (value) => {
+      if (newerReads.isAny)
+        queue.base.values.track(tx, queue.cells.getValue(tx, job)!, sightingKey(queue.cells, job.id))
+      return { value: Option.some(value) }
+    },
     onFailure: ({ message }) => ({ value: Option.none<A>(), unreadable: message })
   })

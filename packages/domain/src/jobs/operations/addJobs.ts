@@ -5,7 +5,7 @@ import * as Flows from "../stored/flows.ts"
 import * as Groups from "../stored/groups.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import { findJob, type JobQueue } from "./JobQueue.ts"
+import { findJob, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Given, JobStates } from "../stored/JobStates.ts"
 import type { JobRef } from "../types/JobTypes.ts"
@@ -89,9 +89,11 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
     const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, onDuplicate, children)
     if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult)
       cells.replace(tx, last, { ...last, record: { ...last.record, keepResult } })
+    if (outcome !== "kept" && (outcome !== "next" || last !== before)) noteValueRemoval(queue, tx, id)
     return { id, outcome }
   }
   if (isTaken) return { id, outcome: "kept" }
+  if (before !== undefined) noteValueRemoval(queue, tx, id)
   cells.put(tx, before, { id, value, record }, children)
   return { id, outcome: "added" }
 }

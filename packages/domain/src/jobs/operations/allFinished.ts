@@ -5,7 +5,7 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
 import { keysAfter, type StoredJob } from "../stored/JobKeys.ts"
-import type { JobQueue } from "./JobQueue.ts"
+import { type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
 import { oneOf, startMillis } from "../stored/newJob.ts"
@@ -65,5 +65,8 @@ export const removeAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
     // Jobs that are done have left their groups already, so only the cells of their parents need a prefetch.
     const children = jobs.filter(({ record }) => record.parents !== undefined)
     queue.cells.prefetchEnds(tx, children)
-    for (const job of jobs) queue.cells.remove(tx, job)
+    for (const job of jobs) {
+      noteValueRemoval(queue, tx, job.id)
+      queue.cells.remove(tx, job)
+    }
   })

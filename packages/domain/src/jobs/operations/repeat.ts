@@ -11,7 +11,7 @@ import { millisOf } from "../../transaction/run/durations.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
-import { findJob, type JobQueue, shownValue } from "./JobQueue.ts"
+import { findJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 import { Overlap } from "../types/JobSchemas.ts"
 import { dateMillis, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
@@ -66,6 +66,7 @@ export const setSchedule = <A>(
     )
   }
   const encoded = base.values.encode(tx, value, cells.jobs)
+  noteValueRemoval(queue, tx, id)
   const time =
     old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.record.ready, schedule, next, now)
   const ready = StoredSchedule.unlessEnded(schedule, time)

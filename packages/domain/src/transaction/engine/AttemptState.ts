@@ -62,6 +62,8 @@ export abstract class AttemptState {
   awaitedCommits: Set<number> | undefined = undefined
   /** Whether the attempt's first read goes to the store even if this process has the data in memory. */
   distrustsCache = false
+  /** Whether the attempt has read a value of which this process sees only a part. */
+  hasPartialReads = false
   /** Whether the body ran to its end, so that all its reads are known. */
   hasBodyEnded = false
   active = true

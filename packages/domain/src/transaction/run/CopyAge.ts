@@ -1,8 +1,8 @@
 /**
  * Knows how long ago the copy of a view was current, and makes readers wait or fail if that is too long.
  *
- * A view that hears of no change can't tell a quiet store from one that it no longer reaches. So the store must give a
- * sign of life. A view that nobody reads asks for none, and so costs nothing while it is idle.
+ * A view that hears of no change can't tell a quiet store from a broken stream of changes. So the store must confirm that
+ * the copy is current. A view that nobody reads asks for no confirmation, and so costs nothing while it is idle.
  */
 import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -11,34 +11,28 @@ import * as Result from "effect/Result"
 import type * as Scope from "effect/Scope"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Engine } from "../engine/Engine.ts"
 
 /** The longest wait of a reader for a copy that is too old, in milliseconds. */
 const maxWaitMillis = 5_000
 
-/**
- * A change that came during a read reaches the view shortly after that read. Until then the view only seems to be
- * current, so a sign of life counts no sooner than this after a read, in milliseconds.
- */
-const settleMillis = 1_000
-
 export class CopyAge {
-  readonly #engine: Engine
+  /** Asks the store whether the copy is current. */
+  readonly #confirm: Effect.Effect<boolean, StoreError>
   readonly #maxMillis: number
   readonly #clock: Clock.Clock
   readonly #scope: Scope.Scope
   /** When the copy was last known to be current. This is a wall time, which goes on while the machine sleeps. */
   #currentMillis = -Infinity
-  /** When the last read ended. `undefined` while the view knows of a change that its copy lacks. */
-  #lastRead: { readonly endMillis: number } | undefined = undefined
+  /** Identifies the last read. `undefined` while the view knows of a change that its copy lacks. */
+  #lastRead: object | undefined = undefined
   #isAsking = false
   /** Set when a reader has failed. Later readers then fail without a wait, so that they don't pile up in an outage. */
   #error: StoreError | undefined = undefined
-  /** Released when a read or the wait for a sign of life has ended. */
+  /** Released when a read or the wait for a confirmation has ended. */
   readonly #news = Latch.makeUnsafe()
 
-  constructor(engine: Engine, maxMillis: number, clock: Clock.Clock, scope: Scope.Scope) {
-    this.#engine = engine
+  constructor(confirm: Effect.Effect<boolean, StoreError>, maxMillis: number, clock: Clock.Clock, scope: Scope.Scope) {
+    this.#confirm = confirm
     this.#maxMillis = maxMillis
     this.#clock = clock
     this.#scope = scope
@@ -54,7 +48,7 @@ export class CopyAge {
       this.markOutdated()
       const startMillis = this.#now()
       return Effect.tap(read, () => {
-        this.#lastRead = { endMillis: this.#now() }
+        this.#lastRead = {}
         this.#renew(startMillis)
         return this.#news.release
       })
@@ -67,7 +61,7 @@ export class CopyAge {
     if (Math.abs(startMillis - this.#currentMillis) <= this.#maxMillis / 2) return Effect.void
     // If the copy seems to be from the future, the clock was set back, and the age of the copy is unknown.
     const isRecent = () => this.#currentMillis >= startMillis - this.#maxMillis && this.#currentMillis <= this.#now()
-    const wait: Effect.Effect<void, StoreError> = Effect.flatMap(this.#askForSignOfLife, () => {
+    const wait: Effect.Effect<void, StoreError> = Effect.flatMap(this.#askStore, () => {
       if (isRecent()) return Effect.void
       return this.#error === undefined ? Effect.andThen(this.#news.await, wait) : Effect.fail(this.#error)
     })
@@ -76,18 +70,19 @@ export class CopyAge {
     return Effect.timeoutOrElse(wait, { duration: maxWaitMillis, orElse })
   })
 
-  readonly #askForSignOfLife: Effect.Effect<unknown> = Effect.suspend(() => {
+  readonly #askStore: Effect.Effect<unknown> = Effect.suspend(() => {
     const lastRead = this.#lastRead
     if (this.#isAsking || lastRead === undefined) return Effect.void
     this.#isAsking = true
     const asked = Effect.gen({ self: this }, function* () {
-      const leftMillis = Math.min(settleMillis, this.#maxMillis / 2) - Math.abs(this.#now() - lastRead.endMillis)
-      if (leftMillis > 0) yield* Effect.sleep(leftMillis)
       const startMillis = this.#now()
-      const answer = yield* Effect.result(this.#engine.backend.read({ keys: [], ranges: [] }))
+      const answer = yield* Effect.result(this.#confirm)
       this.#isAsking = false
       if (Result.isFailure(answer)) this.#error = answer.failure
-      else if (this.#lastRead === lastRead) this.#renew(startMillis)
+      else if (this.#lastRead === lastRead) {
+        if (answer.success) this.#renew(startMillis)
+        else this.markOutdated()
+      }
       yield* this.#news.release
     })
     return Effect.forkIn(asked, this.#scope, { startImmediately: true })

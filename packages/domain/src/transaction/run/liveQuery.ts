@@ -10,7 +10,10 @@ import * as Stream from "effect/Stream"
 import { invalidInput, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { AsyncReader } from "../engine/AsyncReader.ts"
+import { isBatchRefused } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
+import { SyncReader } from "../engine/SyncReader.ts"
 import type { Attempt } from "./Attempt.ts"
 import { attemptOf, transact } from "./runTransaction.ts"
 import type { TransactOptions } from "./RunningTransaction.ts"
@@ -86,6 +89,21 @@ export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<
     attempt.engine.stats.waits++
     return waitForChange(attempt.engine, attempt)
   })
+
+/**
+ * Asks the store whether a result is still current, without relying on the stream of changes. Returns `false` if the
+ * store refuses to compare so much at once.
+ */
+export const isCurrent = ({ attempt }: QueryResult<unknown>): Effect.Effect<boolean, StoreError> => {
+  const { backend, reader } = attempt.engine
+  // A quiet store answers with its version alone.
+  return Effect.flatMap(backend.read({ keys: [], ranges: [] }), ({ version }) => {
+    if (attempt.snapshot.state === "empty" || version === attempt.version) return Effect.succeed(true)
+    if (!AsyncReader.is(reader)) return Effect.succeed(SyncReader.is(reader) && !reader.isChanged(attempt))
+    const checked = Effect.map(reader.fetcher.check(attempt), (at) => at !== undefined)
+    return Effect.catchIf(checked, isBatchRefused, () => Effect.succeed(false))
+  })
+}
 
 /**
  * Refuses a result that is older than `minVersion`, if the store's reads may lag. A retry will see a newer state. Any
