@@ -109,6 +109,16 @@ it.live("a tuple that a process can't read fails the operations that it may matc
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
+it.live("a tuple that its migration can't convert can be removed, and the other old tuples stay", () =>
+  Effect.gen(function* () {
+    const { first, second } = spaces((kind) => kind.repeat(kind === "bad" ? -1 : 1))
+    yield* Effect.forEach(["bad", "mail"], (kind) => first.out([kind, 1]))
+    assert.equal(yield* Migrations.removeUnreadable(second), 1)
+    yield* Migrations.migrate(second)
+    assert.deepEqual(yield* second.takeAll([any, any]), [["mail", "#1"]])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
 it.live("takes, reads and listeners that wait hear of a new tuple that they can't read", () =>
   Effect.gen(function* () {
     const [older, newer] = [paying(["card"]), paying(["card", "voucher"])]

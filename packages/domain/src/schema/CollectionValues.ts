@@ -258,6 +258,16 @@ export class CollectionValues<A> {
     return tryRead(() => this.decodeUntracked(tx, value, key))
   }
 
+  /** Whether this process can read a value. That includes one which it can read only after `Migrations.migrate`. */
+  isReadable(tx: TxView, value: Value, key: Key): boolean {
+    const reading = this.#migrates === undefined ? undefined : this.readingOf(tx, schemaNumberOf(value.bytes))
+    const read = () =>
+      reading?.how === "migrate"
+        ? this.#decodeAndMigrate(reading.migrations[0]!, value, key)
+        : this.decodeUntracked(tx, value, key)
+    return Result.isSuccess(tryRead(read))
+  }
+
   /** Like `decodeOrError`, for a value that was read at `version`, outside this transaction. */
   decodePastOrError(tx: TxView, value: Value, key: Key, version: Version): Result.Result<A, StoreError> {
     return tryRead(() => {

@@ -19,6 +19,7 @@ import { equal, type Shape } from "../core/values/Shape.ts"
 import { describe } from "../core/values/ShapeDifference.ts"
 import type { Value } from "../core/values/Value.ts"
 import { maxSchemaNumber, schemaNumberOf } from "../core/values/ValueCodec.ts"
+import { hasSameContent } from "../core/values/ValueMetadata.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { WriteFence } from "../transaction/engine/writeFences.ts"
 import * as Operation from "../transaction/run/Operation.ts"
@@ -79,8 +80,11 @@ export interface Findings {
   readonly unrecorded: ReturnType<Comparison["unrecorded"]>
 }
 
-/** Who opens a collection: the application, `migrate` at its start, or `migrate` again in a new generation. */
-type Purpose = "use" | "migrate" | "go on migrating"
+/**
+ * Why a collection is opened. Only `migrate` at its start may lift a fence. `repair` also accepts old values: it is for
+ * `migrate` in a new generation, and for `removeUnreadable`.
+ */
+type Purpose = "use" | "migrate" | "repair"
 
 /** What an opening has read in one transaction. */
 interface Opened {
@@ -90,6 +94,7 @@ interface Opened {
   readonly generation: number
   /** The cell of the generation. */
   readonly cell: Cell | undefined
+  readonly firstSchema: WriteFence["firstSchema"]
 }
 
 /** The schemas of one collection. Reads them once per store. */
@@ -167,11 +172,11 @@ export class Registration {
   readonly fenceIn = (store: object): WriteFence => this.schemasIn(store).fence
 
   /**
-   * Makes the opening for `migrate`. It reads the stored schemas again, and accepts old values even if
+   * Makes the opening for `migrate` and its like. It reads the stored schemas again, and accepts old values even if
    * `mustMigrateFirst` is set.
    */
-  openingToMigrate(): Opening<any> {
-    return { name: this.name, open: this.#open("migrate"), fenceIn: this.fenceIn, openedIn: undefined }
+  openingTo(purpose: Exclude<Purpose, "use">): Opening<any> {
+    return { name: this.name, open: this.#open(purpose), fenceIn: this.fenceIn, openedIn: undefined }
   }
 
   /**
@@ -221,7 +226,8 @@ export class Registration {
       const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
       const value = tx.get(key)
       const cell = value && { value, version: tx.versionOf(key) }
-      return { store: tx.store, comparison, verdicts, generation: tx.counter(key), cell }
+      const firstSchema = this.#firstSchema(tx, comparison.stored)
+      return { store: tx.store, comparison, verdicts, generation: tx.counter(key), cell, firstSchema }
     })
     return Effect.flatMap(compared, (opened) => {
       const { comparison, verdicts } = opened
@@ -234,6 +240,14 @@ export class Registration {
         this.#findings({ ...opened, verdicts: all }, refused, purpose)
       )
     })
+  }
+
+  /** A new collection begins with its first schema. After a drop it may use an old one again, which the history shows. */
+  #firstSchema(tx: TxView, stored: Records.StoredSchemas): WriteFence["firstSchema"] {
+    if (isFreed(stored)) return { key: this.#historyKey, version: tx.versionOf(this.#historyKey), isOwn: () => false }
+    if (stored.records.length > 0) return undefined
+    const isOwn = (value: Value) => hasSameContent(value, Records.jsonValue(this.text))
+    return { key: Records.recordKey(this.name, 1), version: 0, isOwn }
   }
 
   #compare(tx: TxView): Comparison {
@@ -261,19 +275,20 @@ export class Registration {
   }
 
   /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
-  #rightToWrite({ cell, comparison, generation, store, verdicts }: Opened, purpose: Purpose) {
+  #rightToWrite({ cell, comparison, firstSchema, generation, store, verdicts }: Opened, purpose: Purpose) {
     const before = usedSince(store, this.name, this.#schemasByStore.get(store)?.since, generation)
     const mayLift = isSuccessor(comparison, verdicts, purpose === "migrate")
     const since = mayLift && purpose === "migrate" ? generation : before
     const found = comparison.fence
     const isRefused = found !== undefined && (found.generation > since || (found.isLifted !== true && !mayLift))
     const fence: WriteFence = {
+      firstSchema,
       key: generationKey(this.name),
       cell,
       refusal: isRefused ? wasMigrated(this.name) : undefined,
       // Many transactions may notice the new generation. Those that come late need not open the collection once more.
       renew: Effect.suspend(() =>
-        this.fenceIn(store) === fence ? this.#open(purpose === "use" ? "use" : "go on migrating") : Effect.void
+        this.fenceIn(store) === fence ? this.#open(purpose === "use" ? "use" : "repair") : Effect.void
       )
     }
     return { since, fence, isDropped: comparison.stored.history.droppedIn > before }
@@ -364,7 +379,7 @@ export class Registration {
     const number = comparison.own?.number ?? (records.at(-1)?.number ?? 0) + 1
     if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
     const next = this.#historyAfterWrite(history, number)
-    if (next !== history) Records.writeHistory(tx, this.name, next)
+    if (next !== history || isFreed(comparison.stored)) Records.writeHistory(tx, this.name, next)
     if (comparison.own === undefined) {
       const key = Records.recordKey(this.name, number)
       const value = Records.jsonValue(this.text)
@@ -373,6 +388,7 @@ export class Registration {
     } else if (this.#isCommitted(tx, comparison.own.key)) {
       schemas.number = number
       schemas.registered = undefined
+      schemas.fence.firstSchema = undefined
     }
     return number
   }
@@ -415,12 +431,21 @@ export class Registration {
     // This process's own schema has been dropped or retired since it was registered. Forgetting its number makes the
     // next write register it again.
     if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
-    const { mismatch, reading } = this.#verdictOn(comparison, record)
+    const verdict = this.#verdictOn(comparison, record)
+    const { mismatch, reading } = verdict
     if (mismatch !== undefined) throw mismatch
-    if (tx.versionOf(record.key) > 0 && !history.dropped.includes(number)) schemas.readings.set(number, reading)
+    if (tx.versionOf(record.key) === 0 || history.dropped.includes(number)) return reading
+    // These values need a migration that the store does not know yet, and only an opening records it.
+    if (comparison.unrecorded([verdict]).isInvisible && this.#options.mustMigrateFirst !== true)
+      tx.reopen(schemas.fence)
+    schemas.readings.set(number, reading)
     return reading
   }
 }
+
+/** Whether a collection was dropped, and has no successor yet. */
+const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>
+  records.length > 0 && records.length === history.dropped.length
 
 const beingDropped = (name: string): StoreError =>
   mismatchOf(

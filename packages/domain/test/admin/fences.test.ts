@@ -161,6 +161,57 @@ describe.each(["in memory", "far away"])("%s", (where) => {
   )
 
   simulate(
+    "a process that has opened a name while it was free does not take another collection for its own",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      // The name is new in the first round. Later the other collection has a dropped Schema, or a new one.
+      for (const value of [New, New, key] as const) {
+        const [writer, reader] = [DMap.make("name", older), DMap.make("name", older)]
+        const other = DQueue.make("name", { value: value as Schema.Codec<unknown> })
+        const item = value === key ? "a" : initial
+        yield* inOld(Effect.all([writer.size, reader.size]))
+        yield* inNew(other.offer(item))
+        yield* inOld(fails(writer.clear, "SchemaMismatch", /another kind/))
+        yield* inOld(fails(reader.isEmpty, "SchemaMismatch", /another kind/))
+        yield* inNew(gives(other.values(), [item]))
+        yield* inNew(Migrations.drop("name"))
+      }
+    })
+  )
+
+  simulate(
+    "a process that calls drop can use its handles, also if another one was faster",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const map = DMap.make("name", older)
+      yield* inOld(map.set("a", one))
+      yield* inNew(Migrations.drop("name"))
+      yield* inOld(Effect.andThen(Migrations.drop("name"), map.set("a", one)))
+    })
+  )
+
+  simulate(
+    "the successor of a collection evicts its items in a process that has used both",
+    Effect.fnUntraced(function* ({ inOld }) {
+      const next = DQueue.make("name", { value: New, timeToLive: "1 second" })
+      yield* inOld(DMap.make("name", { ...older, timeToLive: "1 hour" }).set("a", one))
+      yield* inOld(Effect.andThen(Migrations.drop("name"), next.offer(initial)))
+      yield* inOld(gives(Effect.delay(next.size, "1 minute"), 0))
+    })
+  )
+
+  simulate(
+    "a reader records its migration, also if the first old value is written after its start",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const value = Schema.Struct({ n: Schema.Int, unit: Schema.optionalKey(key) })
+      const toCents = Migrations.migration(Old, ({ n }) => ({ n: n * 100, unit: "cent" }))
+      const reader = DMap.make("name", { key, value, migrations: [toCents] })
+      yield* inNew(reader.get("a"))
+      yield* inOld(DMap.make("name", older).set("a", one))
+      yield* inNew(gives(reader.values(), [{ n: 100, unit: "cent" }]))
+      yield* inNew(fails(DMap.make("name", { key, value }).get("a"), "SchemaMismatch", /has a migration/))
+    })
+  )
+
+  simulate(
     "after drop, the streams of an old process fail before they show the successor",
     Effect.fnUntraced(function* ({ inNew, inOld }) {
       const old = DSet.make("name", { value: key })

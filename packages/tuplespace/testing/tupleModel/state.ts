@@ -176,7 +176,7 @@ const base = new Collection<Tuple>({
 })
 
 // The model's stores have no schemas. All values count as written by this process.
-const fence = { key: "", cell: undefined, refusal: undefined, renew: Effect.void }
+const fence = { key: "", cell: undefined, refusal: undefined, firstSchema: undefined, renew: Effect.void }
 const ownSchema = { number: 1, readings: new Map(), since: 0, fence }
 base.registration.schemasIn = () => ownSchema
 

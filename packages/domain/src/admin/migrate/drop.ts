@@ -27,17 +27,17 @@ export interface DropProgress {
 /** Most cells that one transaction removes. */
 const cellsPerStep = 512
 
-/** Marks the collection. Returns the generation of the drop, or `undefined` if there is nothing to drop. */
-const begin = (tx: TxView, name: string): number | undefined => {
+/** Marks the collection. Returns the generation of the drop, which is an earlier one if there is nothing to drop. */
+const begin = (tx: TxView, name: string): { readonly existed: boolean; readonly droppedIn: number } => {
   const { history, records } = readStored(tx, name)
-  if (history.isDropping) return history.droppedIn
+  if (history.isDropping) return { existed: true, droppedIn: history.droppedIn }
   const isEmpty = records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0
-  if (isEmpty) return undefined
+  if (isEmpty) return { existed: false, droppedIn: history.droppedIn }
   const droppedIn = raiseGeneration(tx, name)
   writeHistory(tx, name, { ...history, isDropping: true, droppedIn })
   // Index cells go before their entries. A process that has the map open must not trust what is left of them.
   tx.delete(generationsKey(encode([name, null])))
-  return droppedIn
+  return { existed: true, droppedIn }
 }
 
 /** Removes cells from `start` on. `next`: where to go on, or `undefined` if the drop has ended. */
@@ -63,11 +63,10 @@ export const dropInSteps = <E, R>(
   Effect.gen(function* () {
     const { engine }: StoreShape = yield* store
     const operation = <A>(run: (tx: TxView) => A) => Operation.make(store, `${name}.drop`, run)
-    const generation = yield* operation((tx) => begin(tx, name))
-    const existed = generation !== undefined
-    if (existed) {
+    const { droppedIn, existed } = yield* operation((tx) => begin(tx, name))
+    if (droppedIn > 0) {
       // The handles of this process open the collection again, which fails until the drop has ended.
-      noteOwnDrop(engine, name, generation)
+      noteOwnDrop(engine, name, droppedIn)
       engine.forgetOpened()
     }
     let removed = 0

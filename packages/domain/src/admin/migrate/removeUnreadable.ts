@@ -16,20 +16,26 @@ export const removeUnreadableInSteps = Effect.fnUntraced(function* (
   base: Collection<any>,
   { checkKey, prefixes, remove }: Removal
 ): Effect.fn.Return<number, StoreError, any> {
+  // A tuple space with old tuples opens only after `migrate`, which can't finish beside an unreadable one.
+  const opening = base.opening === base.registration ? base.registration.openingTo("repair") : base.opening
   const isUnreadable = (tx: TxView, { key, value }: Item) =>
-    Result.isFailure(base.values.decodeOrError(tx, value, key)) || Result.isFailure(tryRead(() => checkKey?.(key)))
+    !base.values.isReadable(tx, value, key) || Result.isFailure(tryRead(() => checkKey?.(key)))
   const step = (start: Key, end: Key) =>
     inSmallSteps(itemsPerStep, (limit) =>
-      base.operation("removeUnreadable", (tx) => {
-        const items = tx.range({ start, end, limit: limit() })
-        const flags = base.values.convertAll(items, (item) => isUnreadable(tx, item))
-        const unreadable = items.filter((_, i) => flags[i])
-        if (unreadable.length === 0)
-          return { count: 0, next: items.length < limit() ? undefined : successor(items.at(-1)!.key) }
-        remove(tx, unreadable)
-        // The later items of a list move into the free positions, so the next step reads these again.
-        return { count: unreadable.length, next: unreadable[0]!.key }
-      })
+      base.operation(
+        "removeUnreadable",
+        (tx) => {
+          const items = tx.range({ start, end, limit: limit() })
+          const flags = base.values.convertAll(items, (item) => isUnreadable(tx, item))
+          const unreadable = items.filter((_, i) => flags[i])
+          if (unreadable.length === 0)
+            return { count: 0, next: items.length < limit() ? undefined : successor(items.at(-1)!.key) }
+          remove(tx, unreadable)
+          // The later items of a list move into the free positions, so the next step reads these again.
+          return { count: unreadable.length, next: unreadable[0]!.key }
+        },
+        opening
+      )
     )
   let removed = 0
   for (const prefix of prefixes) {

@@ -83,7 +83,7 @@ export class Rewriter<E, R> {
     onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
   ) {
     this.#base = base
-    this.#opening = base.registration.openingToMigrate()
+    this.#opening = base.registration.openingTo("migrate")
     this.#valuesPerStep = valuesPerStep
     this.#onProgress = onProgress
   }

@@ -50,6 +50,8 @@ const foreignDelayMillis = 50
 const retryMillis = 1_000
 
 interface WatchedCollection {
+  /** The handle that was used last. After a drop or a `migrate`, an earlier one may no longer write. */
+  expiring: ExpiringCollection
   /** The next known expiry time. */
   dueMillis: number
   delayMillis: number
@@ -74,28 +76,29 @@ export class Evictor {
     const known = this.#watched.get(expiring.key)
     if (known === undefined) {
       const watched = {
+        expiring,
         dueMillis,
         delayMillis: cause === "ownWrite" ? 0 : foreignDelayMillis,
         earlier: Latch.makeUnsafe()
       }
       this.#watched.set(expiring.key, watched)
-      this.#engine.fork(Effect.provideService(inBackground(this.#watch(expiring, watched)), Clock.Clock, clock))
+      this.#engine.fork(Effect.provideService(inBackground(this.#watch(watched)), Clock.Clock, clock))
       return
     }
+    known.expiring = expiring
     if (cause === "ownWrite") known.delayMillis = 0
     if (dueMillis >= known.dueMillis) return
     known.dueMillis = dueMillis
     known.earlier.openUnsafe()
   }
 
-  #watch(expiring: ExpiringCollection, watched: WatchedCollection): Effect.Effect<void> {
+  #watch(watched: WatchedCollection): Effect.Effect<void> {
     const { capabilities } = this.#engine.backend
     const shape = { capabilities, engine: this.#engine }
     // The cast is right: an eviction decodes no value, so it needs no service but the store.
-    const evict = Effect.provideService(expiring.evict, expiring.store, shape) as Effect.Effect<
-      number | undefined,
-      StoreError
-    >
+    const evict = Effect.suspend(() =>
+      Effect.provideService(watched.expiring.evict, watched.expiring.store, shape)
+    ) as Effect.Effect<number | undefined, StoreError>
     const due = Effect.suspend(() => {
       watched.earlier.closeUnsafe()
       return Effect.raceFirst(sleepUntil(watched.dueMillis + watched.delayMillis), watched.earlier.await)
@@ -121,7 +124,7 @@ export class Evictor {
         // Yields even if more has expired. On a store in memory, the evictions would otherwise block all other fibers.
         yield* (yield* visit) ? Effect.sleep(intervalMillis) : Effect.yieldNow
       }
-      this.#watched.delete(expiring.key)
+      this.#watched.delete(watched.expiring.key)
     })
   }
 }

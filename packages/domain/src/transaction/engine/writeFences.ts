@@ -12,7 +12,9 @@ import type { SyncLane } from "../../backend/Backend.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
+import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import type { Value } from "../../core/values/Value.ts"
 import type { Stale } from "./PendingCommit.ts"
 
 /** What a process knows of its right to write to one collection. */
@@ -22,6 +24,12 @@ export interface WriteFence {
   readonly cell: Cell | undefined
   /** Why the process must not write. */
   readonly refusal: StoreError | undefined
+  /**
+   * Set while the process knows of no Schema in the collection. Another process may then create it with any kind or Schema,
+   * which begins no generation. `key` is a cell that this would change, and `version` its version at the opening. `isOwn`
+   * says whether a value of the cell is this process's Schema.
+   */
+  firstSchema: { readonly key: Key; readonly version: Version; readonly isOwn: (value: Value) => boolean } | undefined
   /** Opens the collection again, after the cell has changed. Later operations then get a new fence. */
   readonly renew: Effect.Effect<void, StoreError, any>
 }

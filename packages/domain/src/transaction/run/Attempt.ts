@@ -433,13 +433,30 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     const { root } = this
     if (this.engine.sync === undefined) {
       const { fetched } = root.snapshot
-      if (!fetched.expected.keys.includes(key)) fetched.expected = concat(fetched.expected, { keys: [key], ranges: [] })
+      const wanted = fence.firstSchema === undefined ? [key] : [key, fence.firstSchema.key]
+      const keys = wanted.filter((each) => !fetched.expected.keys.includes(each))
+      if (keys.length > 0) fetched.expected = concat(fetched.expected, { keys, ranges: [] })
     }
     const result = read(this)
-    const [expected, actual] = [fence.cell?.version ?? 0, this.versionOf(key)]
-    if (actual === expected) return result
+    if (this.versionOf(key) !== (fence.cell?.version ?? 0)) this.reopen(fence)
+    this.checkFirstSchema(fence)
+    return result
+  }
+
+  reopen(fence: WriteFence): never {
     this.addCheck(fence)
-    return root.abandon({ keys: [{ key, expected, actual }], ranges: [], local: false })
+    const changed = { key: fence.key, expected: fence.cell?.version ?? 0, actual: undefined }
+    return this.root.abandon({ keys: [changed], ranges: [], local: false })
+  }
+
+  /** Opens a collection again if it had no Schema so far, and another one has been stored since. */
+  private checkFirstSchema(fence: WriteFence): void {
+    const { firstSchema } = fence
+    if (firstSchema === undefined || this.determines(firstSchema.key)) return
+    const stored = this.get(firstSchema.key)
+    if (stored === undefined || this.versionOf(firstSchema.key) === firstSchema.version) return
+    if (!firstSchema.isOwn(stored)) this.reopen(fence)
+    fence.firstSchema = undefined
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------
@@ -449,6 +466,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     const fence = fenceIn(this.engine)
     if (fence.refusal !== undefined && Context.get(this.transaction.context, IsReleasing)) this.addCheck(fence)
     else this.addWriteFence(fence)
+    this.checkFirstSchema(fence)
   }
 
   addWriteFence(fence: WriteFence): void {

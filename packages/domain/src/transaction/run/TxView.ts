@@ -73,6 +73,8 @@ export interface TxView {
    * collection again, and starts over.
    */
   readonly readWithFence: <A>(fence: WriteFence, read: (tx: TxView) => A) => A
+  /** Ends the attempt. The transaction opens the collection of the fence again, and starts over. */
+  readonly reopen: (fence: WriteFence) => never
   readonly set: (key: Key, value: Value) => void
   /**
    * Sets a key, and adds 1 to `counter` if the key was absent. On a store in memory it reads the key. On other stores
@@ -147,7 +149,7 @@ export interface TxView {
   /** Identifies the engine, one per opened store. Collections use it as a key for what they remember per store. */
   readonly store: object
   /** Identifies the attempt, and is the same in all its branches. A key for what a collection remembers per attempt. */
-  readonly root: object
+  readonly root: { hasPartialReads: boolean }
 }
 
 /** Thrown by an operation to wait until something that it read changes, like `Tx.retry`. */
