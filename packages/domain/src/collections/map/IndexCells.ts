@@ -281,6 +281,10 @@ export class IndexCells<K, V> {
    * lacks an index cell and has no note. By the invariant, a different `of` must have indexed that entry.
    */
   compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
+    tx.prefetch(
+      entrySuffixes.map((entrySuffix) => this.base.items + entrySuffix),
+      []
+    )
     const expected = entrySuffixes.flatMap((entrySuffix) => {
       const cellKey = this.base.items + entrySuffix
       const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, tx.get(cellKey)), () => noCells)
