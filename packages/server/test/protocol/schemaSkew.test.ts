@@ -106,6 +106,7 @@ it("a client that lacks a field can't lose it by an update, and updates values w
 })
 
 const nested = (part: Schema.Struct<any>) => {
+  // The cast is right: the fields of `part` need no services.
   const Tree: Schema.Codec<any> = Struct({ ...part.fields, next: optionalKey(Schema.suspend(() => Tree)) }) as any
   const [card, bank] = [Schema.TaggedStruct("card", part.fields), Schema.TaggedStruct("bank", { note: String })]
   const deep = (leaf: object, depth: number): object => (depth === 0 ? leaf : { value: 0, next: deep(leaf, depth - 1) })
