@@ -49,8 +49,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
       const views = DCounter.make("views")
       const names = DMap.make("names", { key: Schema.Int, value: Schema.String })
       const times = 20
-      const costOf = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown, Store>) {
-        yield* Effect.repeat(call, { times: 2 })
+      const measure = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown, Store>) {
         yield* ask(server, "CONFIG", "RESETSTAT")
         yield* Effect.repeat(call, { times: times - 1 })
         const info = yield* ask(server, "INFO", "stats", "commandstats")
@@ -63,6 +62,11 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
         const calls = Math.round(Number(/cmdstat_evalsha:calls=(\d+)/.exec(info)![1]) / times)
         return { commands: commands.sort().join(", "), calls, bytes: bytesOf("input"), received: bytesOf("output") }
       })
+      // The first round opens the collection, and a round in which the machine stalls has heartbeats. Both only add.
+      const costOf = (call: Effect.Effect<unknown, unknown, Store>) =>
+        Effect.map(Effect.replicateEffect(measure(call), 4), (rounds) =>
+          rounds.reduce((a, b) => (a.bytes + a.received <= b.bytes + b.received ? a : b))
+        )
       yield* Effect.gen(function* () {
         const add = yield* costOf(views.increment)
         assert.strictEqual(
