@@ -1,9 +1,11 @@
 /**
- * `npm run check`: runs all checks one after the other. Each is also a script (`npm run check:types`). Writes only to
+ * `npm run check`: runs all checks. Each is also a script (`npm run check:types`). Writes only to
  * temporary folders. Continues after a failure, and ends with one line per check. The exit code is 1 if any failed.
  * `--fast` skips the checks that build packages.
  */
-import { spawnSync } from "node:child_process"
+import { spawn } from "node:child_process"
+import { once } from "node:events"
+import { text } from "node:stream/consumers"
 import { root } from "./files.ts"
 
 interface Check {
@@ -26,19 +28,27 @@ const checks: ReadonlyArray<Check> = [
 
 const slow = new Set(["publish"])
 
-const run = (check: Check): readonly [boolean, number] => {
-  console.log(`\n── ${check.name}: ${check.hint}`)
+/** Prints the output of a check at its end, so that it does not mix with that of another. */
+const run = async (check: Check): Promise<readonly [boolean, number]> => {
   const started = performance.now()
-  const { status } = spawnSync("npm", ["run", "--silent", `check:${check.name}`], {
+  const child = spawn("npm", ["run", "--silent", `check:${check.name}`], {
     cwd: root,
-    stdio: "inherit",
     shell: process.platform === "win32"
   })
+  const [out, errors, [status]] = await Promise.all([text(child.stdout), text(child.stderr), once(child, "close")])
+  console.log(`\n── ${check.name}: ${check.hint}\n${out}${errors}`.trimEnd())
   return [status === 0, (performance.now() - started) / 1000]
 }
 
-const chosen = process.argv.includes("--fast") ? checks.filter((check) => !slow.has(check.name)) : checks
-const results = chosen.map((check) => ({ check, result: run(check) }))
+const runInTurn = async (some: ReadonlyArray<Check>) => {
+  const results = []
+  for (const check of some) results.push({ check, result: await run(check) })
+  return results
+}
+
+// The slow checks mostly use one core, so the others run beside them.
+const slowChecks = process.argv.includes("--fast") ? [] : checks.filter(({ name }) => slow.has(name))
+const results = (await Promise.all([checks.filter(({ name }) => !slow.has(name)), slowChecks].map(runInTurn))).flat()
 
 console.log("")
 for (const { check, result } of results) {

@@ -106,7 +106,7 @@ it.live("a subscription that was given up before its confirmation does not hide 
     const users = encode(["users"])
     const options = { url: server.url, replyMillis: 120_000 }
     const [reader, writer] = [yield* openClient(options), yield* openClient(options)]
-    yield* following(reader, writer)
+    yield* Effect.asVoid(following(reader, writer))
     const from = yield* reader.version
     yield* Effect.promise(() => server.pause())
     const givenUp = yield* Effect.forkChild(Stream.runDrain(changesOf(reader, users, from)))

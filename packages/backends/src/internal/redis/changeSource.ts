@@ -33,10 +33,10 @@ export const changeSource = (connection: Connection, server: Server, storeLabel:
       // The scope may close before the server has confirmed the subscription.
       return (interest) =>
         Effect.acquireRelease(
-          Effect.sync(() => pushes.subscribe(interest)),
-          (confirmed) => Effect.sync(() => void confirmed.then((leave) => leave()))
+          Effect.sync(() => ({ confirmed: pushes.subscribe(interest) })),
+          ({ confirmed }) => Effect.sync(() => void confirmed.then((leave) => leave()))
         ).pipe(
-          Effect.flatMap((confirmed) => Effect.promise(() => confirmed)),
+          Effect.flatMap(({ confirmed }) => Effect.promise(() => confirmed)),
           Effect.asVoid
         )
     }),
