@@ -27,6 +27,7 @@ import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import { endSessionWith } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as Prng from "@weft/domain/testing/Prng"
+import { until } from "@weft/domain/testing/until"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { rights } from "@weft/server/Rights"
@@ -134,7 +135,12 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   const { next, openSession, tags } = yield* makeRequests(world.served, prng, raw)
   const eve = new HostileClient(port, tokens.eve, prng)
   yield* Effect.addFinalizer(() => eve.close)
-  const workOfBoth = Effect.forEach([admin, bob], (context) => Effect.provideContext(work, context), { concurrency: 2 })
+  // `withLock` does not wait for its release, which would then change cells between two dumps.
+  const isBusyLock = ({ key }: Entry) => format(key).startsWith('(null, "lock", "default", " busy')
+  const workOfBoth = Effect.andThen(
+    Effect.forEach([admin, bob], (context) => Effect.provideContext(work, context), { concurrency: 2 }),
+    until(Effect.map(dump, ({ ranges }) => !ranges[0]!.some(isBusyLock)))
+  )
   yield* workOfBoth
   let state = yield* dump
   const before = ofVictims(state.ranges[0]!)
