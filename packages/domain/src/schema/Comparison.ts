@@ -214,6 +214,9 @@ export class Comparison {
 
   #whyNotMatching(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
     if (isBack === true && this.#fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
+    // The values of an earlier, narrower Schema also fit the later one, but the forward migration has never converted them.
+    if (isBack === true && stored.number < this.#ownNumber && !Lineage.fits(shape, stored.shape))
+      return ["value: it is no later form of the Schema of the migration back"]
     return Lineage.whyNotMatching(stored, this.#withNumber(shape), this.#lines)
   }
 

@@ -32,6 +32,17 @@ it.live("an old program that starts after migrate is fenced off, until migrate h
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
+it.live("a migration back does not convert the values of an earlier Schema that also fit its own", () =>
+  Effect.gen(function* () {
+    const Cents = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(Schema.String) })
+    const first = DMap.make("m", { key, value: Schema.Struct({ price: Schema.Int }) })
+    const back = Migrations.migrationBack(Cents, ({ price }) => ({ price: String(price / 100) }))
+    const second = DMap.make("m", { key, value: Schema.Struct({ price: Schema.String }), migrations: [back] })
+    yield* first.set("tea", { price: 3 })
+    yield* fails(second.get("tea"), "SchemaMismatch")
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
 class Suffix extends Context.Service<Suffix, string>()("Suffix") {}
 
 it.live("migrations run between Schemas that need services", () =>

@@ -151,7 +151,8 @@ const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View 
     batch.some(({ writes }) =>
       writes.some((write) => write._tag === "Append" && key.startsWith(write.prefix) && key.endsWith(write.suffix))
     )
-  const isNamed = (start: Key, end: Key): boolean => ranges.some((range) => range.start === start && range.end === end)
+  // A take goes on where the last one of its batch has stopped, so it may ask for only a part of its range.
+  const isNamed = (start: Key, end: Key): boolean => ranges.some((range) => range.start <= start && range.end === end)
   return {
     version: model.version,
     versionWatermark: model.versionWatermark,

@@ -1,6 +1,7 @@
 /** Gives a process a `View` and a `follow` of the collection, and compares these copies with the model. */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Result from "effect/Result"
 import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
@@ -57,19 +58,25 @@ class FollowedCopy {
 }
 
 interface Copies {
+  readonly scope: Scope.Closeable
   view?: View.View<ReadonlyArray<unknown>> | undefined
   followed?: FollowedCopy | undefined
 }
 
 const copiesByProcess = new WeakMap<Process, Copies>()
 
-/** Starts the copies that a process lacks. They run until the history ends. */
+export const stopCopies = (process: Process): Effect.Effect<void> => {
+  const scope = copiesByProcess.get(process)?.scope
+  return scope === undefined ? Effect.void : Scope.close(scope, Exit.void)
+}
+
+/** Starts the copies that a process lacks. They run until `stopCopies`, or the end of the history. */
 export const startCopies = Effect.fnUntraced(function* (world: World, process: Process) {
   const { context, handle, release } = process
-  const copies = copiesByProcess.get(process) ?? {}
+  const copies: Copies = copiesByProcess.get(process) ?? { scope: yield* Scope.fork(yield* Effect.scope) }
   copiesByProcess.set(process, copies)
   if (copies.view === undefined) {
-    const make = Effect.provideService(View.make(handle.values), Scope.Scope, yield* Effect.scope)
+    const make = Effect.provideService(View.make(handle.values), Scope.Scope, copies.scope)
     copies.view = Result.getOrUndefined(yield* world.attempt(process, "View", make, world.model.promises(release)))
   }
   if (copies.followed !== undefined || handle.follow === undefined) return
@@ -79,7 +86,7 @@ export const startCopies = Effect.fnUntraced(function* (world: World, process: P
   yield* Stream.runForEach(handle.follow, (element) => Effect.sync(() => copy.apply(element))).pipe(
     Effect.catchCause((cause) => Effect.sync(() => void (copy.end = cause))),
     Effect.provideContext(context),
-    Effect.forkScoped
+    Effect.forkIn(copies.scope)
   )
   yield* settle(Effect.sync(() => (copy.hasSnapshot || copy.end !== undefined ? undefined : "follow has no snapshot")))
 })

@@ -7,6 +7,7 @@ import * as Archive from "../../src/admin/archive/Archive.ts"
 import * as Catalog from "../../src/admin/Catalog.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as Migrations from "../../src/admin/migrate/Migrations.ts"
+import { stopCopies } from "./copySteps.ts"
 import { drawKind, mapKind } from "./kinds.ts"
 import { Model, readingOf } from "./Model.ts"
 import {
@@ -191,6 +192,8 @@ const drop = Effect.fnUntraced(function* (world: World, process: Process) {
   const other = random.pick(world.processes)
   const hasOpened =
     other !== process && Result.isSuccess(yield* world.attempt(other, "values", other.handle.values, false))
+  // The process that drops is not fenced off. Its copies would open the new collection, and record its migrations there.
+  yield* stopCopies(process)
   const { existed } = Result.getOrThrow(yield* world.attempt(process, "drop", Migrations.drop(name), true))
   if (!existed) throw new Error("drop has not found the collection")
   const isSame = random.chance(0.5)
