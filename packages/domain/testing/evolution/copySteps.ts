@@ -153,7 +153,7 @@ const problemOfView = (world: World, process: Process, current: Result.Result<Re
 
 /** Each copy of a process must become right, or fail by type. */
 export const compareCopies = Effect.fnUntraced(function* (world: World, process: Process) {
-  const copies = copiesByProcess.get(process) ?? {}
+  const copies: Partial<Copies> = copiesByProcess.get(process) ?? {}
   const { followed, view } = copies
   if (view !== undefined || followed !== undefined) world.log.push(`${process.label}: compare its copies`)
   if (view !== undefined) {
