@@ -51,7 +51,7 @@ export class FollowedCopy<K, V> {
     return this.#expiring.first("", "\xff")?.expiry
   }
 
-  /** Returns the first element. `rows` are in key order. */
+  /** Returns the first element, or the part of it with these rows. `rows` are in key order. */
   begin(rows: ReadonlyArray<Row<K, V>>, version: Version, nowMillis: number): Snapshot<K, V> {
     this.#position = { ...this.#position, version }
     const entries: Array<readonly [K, V]> = []

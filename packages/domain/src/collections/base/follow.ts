@@ -80,12 +80,19 @@ class Follower<K, V> {
       yield* this.#checkNotDropped()
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.#decode(written, version)
-      // Both lists are nearly or fully in order, which makes the sort fast.
-      const all = changed.size === 0 ? rows : [...rows.filter(({ at }) => !changed.has(at)), ...newRows].sort(byKey)
       const copy = new FollowedCopy<K, V>()
-      const snapshot = copy.begin(all, version, yield* Clock.currentTimeMillis)
+      const nowMillis = yield* Clock.currentTimeMillis
+      const snapshot = copy.begin([], version, nowMillis)
+      const parts: Array<typeof snapshot> = []
+      // In one piece, a million rows would block the process for seconds. A busy store forgets its commits in that time.
+      for (const part of mergedParts(rows, changed, newRows.toSorted(byKey))) {
+        parts.push(copy.begin(part, version, nowMillis))
+        if (rows.length > decodedAtOnce) yield* Effect.yieldNow
+      }
+      const entries = joined(parts.map((part) => part.entries))
+      const unreadable = joined(parts.map((part) => part.unreadable))
       const changes = Stream.fromPull(Effect.succeed(this.#next(queue, copy)))
-      return Stream.concat(Stream.succeed(snapshot), changes)
+      return Stream.concat(Stream.succeed({ ...snapshot, entries, unreadable }), changes)
     })
   )
 
@@ -178,6 +185,31 @@ class Follower<K, V> {
 }
 
 const byKey = (a: { readonly at: Key }, b: { readonly at: Key }): number => (a.at < b.at ? -1 : 1)
+
+/** Like `flat`, which takes several times as long. */
+const joined = <A>(parts: ReadonlyArray<ReadonlyArray<A>>): ReadonlyArray<A> => {
+  const all: Array<A> = []
+  for (const part of parts) for (const each of part) all.push(each)
+  return all
+}
+
+/** Yields `rows` without the `changed` keys, together with `newRows`, in parts. Both lists and the result are in key order. */
+function* mergedParts<R extends { readonly at: Key }>(
+  rows: ReadonlyArray<R>,
+  changed: ReadonlyMap<Key, unknown>,
+  newRows: ReadonlyArray<R>
+): Generator<ReadonlyArray<R>> {
+  let next = 0
+  for (let from = 0; from < rows.length; from += decodedAtOnce) {
+    const part: Array<R> = []
+    for (const row of rows.slice(from, from + decodedAtOnce)) {
+      while (next < newRows.length && newRows[next]!.at <= row.at) part.push(newRows[next++]!)
+      if (!changed.has(row.at)) part.push(row)
+    }
+    yield part
+  }
+  yield newRows.slice(next)
+}
 
 /**
  * Streams a snapshot of the items of a map or set within bounds, and then their changes. After a gap in the changes,
