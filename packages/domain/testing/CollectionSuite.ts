@@ -32,6 +32,8 @@ import { cancelLaws } from "./jobs/cancelLaws.ts"
 import { pauseLaws } from "./jobs/pauseLaws.ts"
 import { jobLaws } from "./jobs/jobLaws.ts"
 import { eventLaws } from "./jobs/eventLaws.ts"
+import { checkpointLaws } from "./jobs/checkpointLaws.ts"
+import { reportLaws } from "./jobs/reportLaws.ts"
 import { failureLaws } from "./jobs/failureLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
 import { finishedLaws } from "./jobs/finishedLaws.ts"
@@ -141,6 +143,8 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...finishedLaws,
       ...groupLaws,
       ...failureLaws,
+      ...reportLaws,
+      ...checkpointLaws,
       ...eventLaws,
       ...flowLaws
     ]) {

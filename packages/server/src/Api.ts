@@ -178,12 +178,18 @@ export const jobs = <
   const O extends OfValues & {
     readonly result?: Schema.Constraint | undefined
     readonly error?: Schema.Constraint | undefined
+    readonly checkpoint?: Schema.Constraint | undefined
   }
 >(
   name: string,
   options: O
-): Declaration<DJobs<Value<O>, TypeAt<O, "result", unknown>, any, TypeAt<O, "error", unknown>>, O> =>
-  collection(jobsKind, name, options, { value: options.value, result: options.result, error: options.error })
+): Declaration<
+  DJobs<Value<O>, TypeAt<O, "result", unknown>, any, TypeAt<O, "error", unknown>, TypeAt<O, "checkpoint", unknown>>,
+  O
+> => {
+  const { checkpoint, error, result, value } = options
+  return collection(jobsKind, name, options, { value, result, error, checkpoint })
+}
 
 export interface OfTuples extends InStore {
   readonly tuple: Schema.Constraint

@@ -15,7 +15,7 @@
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
-import type { DJobs, JobLost } from "@weft/domain/DJobs"
+import type { DJobs, JobLost, Run } from "@weft/domain/DJobs"
 import { ClientSessions, Description } from "@weft/domain/internal"
 import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
@@ -70,16 +70,28 @@ export const make = <
  */
 export const completeJob = <A, B, R>(
   jobs: DJobs<A, B, R>,
-  { id, job, session }: typeof JobLease.Type,
+  lease: typeof JobLease.Type,
   ...[result]: unknown extends B ? [] : [result: B]
-): Effect.Effect<void, JobLost | StoreError, R> =>
+): Effect.Effect<void, JobLost | StoreError, R> => withRun(jobs, lease, (run) => completeRun(run, result))
+
+/**
+ * Calls `step` with the `Run` of a job whose handler runs in the calling client. The handler sends its `run.lease`. So a
+ * function can save a checkpoint, or check the run, in the transaction that stores the work. Fails with `JobLost` if the
+ * job does not belong to that run any more.
+ *
+ * - Conflicts: as the methods of `Run`.
+ * - Cost: that of `step`, and the reads that find the run.
+ */
+export const withRun = <A, B, R, C, X>(
+  jobs: DJobs<A, B, R, unknown, C>,
+  { id, job, session }: typeof JobLease.Type,
+  step: (run: Run<B, R, C>) => Effect.Effect<X, JobLost | StoreError, NoInfer<R>>
+): Effect.Effect<X, JobLost | StoreError, R> =>
   Effect.flatMap(User, (user) =>
     // `DJobs.make` has made it.
-    (jobs as LocalJobs<A, B>).forClients
-      .use(id, (run) => completeRun(run, result))
-      .pipe(
-        Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, heldFor(user, session))),
-        Effect.catchIf(hasNoSession, () => Effect.succeed(false)),
-        Effect.flatMap((isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(jobs.name, job))))
-      )
+    (jobs as unknown as LocalJobs<A, B>).forClients.use(id, step).pipe(
+      Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, heldFor(user, session))),
+      Effect.catchIf(hasNoSession, () => Effect.succeedNone),
+      Effect.flatMap((done) => Effect.fromOption(done, () => jobLost(jobs.name, job)))
+    )
   )

@@ -37,7 +37,8 @@ import { JobsImpl } from "./JobsImpl.ts"
 import type { DJobs } from "./types/JobTypes.ts"
 import { Backoffs, defaultRetry } from "./worker/Backoffs.ts"
 import { finiteMillis } from "./stored/newJob.ts"
-import { resultCodec } from "./stored/reportCodec.ts"
+import type { ReportKind } from "./stored/ReportPlaces.ts"
+import { makeReports } from "./stored/Reports.ts"
 import { KeyOf } from "../schema/Key.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 
@@ -62,12 +63,14 @@ export type { Controls, Limits } from "./types/ControlTypes.ts"
 export { reportMetrics } from "./operations/reportMetrics.ts"
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
 
-export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown> {
+export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C = unknown> {
   readonly value: S
   /** Keeps the results of handlers in completed jobs. A result is stored as JSON. */
   readonly result?: Schema.Codec<B, unknown> | undefined
   /** Errors of handlers that fit it keep their type and their fields in `failures`. They are stored as JSON. */
   readonly error?: Schema.Codec<F, unknown> | undefined
+  /** What a handler saves with `run.saveCheckpoint`, so that the next attempt goes on there. It is stored as JSON. */
+  readonly checkpoint?: Schema.Codec<C, unknown> | undefined
   readonly store?: StoreKey<Id> | undefined
   /**
    * The backoff after failed attempts. The schedule's input is the error, and when the schedule ends, the job is dead.
@@ -101,6 +104,10 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown> {
   /** How long a handler may run. Then it is interrupted, and the attempt fails with `JobTimedOut`. Default: unlimited. */
   readonly timeout?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+  /** Convert the results, errors and checkpoints of earlier Schemas, as `migrations` does for values. */
+  readonly resultMigrations?: ReadonlyArray<Migration<any, NoInfer<B>>> | undefined
+  readonly errorMigrations?: ReadonlyArray<Migration<any, NoInfer<F>>> | undefined
+  readonly checkpointMigrations?: ReadonlyArray<Migration<any, NoInfer<C>>> | undefined
 }
 
 const keepCountOptions = [
@@ -133,16 +140,20 @@ const keepCountOptions = [
  * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
  * ```
  */
-export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = unknown>(
+export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = unknown, C = unknown>(
   name: string,
-  options: MakeOptions<S, B, Id, F>
-): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"], F> => {
+  options: MakeOptions<S, B, Id, F, C>
+): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"], F, C> => {
   const { keepCompleted, keepDead, maxActive, migrations, rateLimit, result, retry = defaultRetry, store } = options
   const label = `job queue ${JSON.stringify(name)}`
   const ids = new KeyOf<string>(Schema.String, label)
   const value = codecOf(options.value)
+  const reportsOf = (kind: ReportKind) =>
+    makeReports<any>(options[kind], { name, store, kind, migrations: options[`${kind}Migrations`] })
+  const reports = { result: reportsOf("result"), error: reportsOf("error"), checkpoint: reportsOf("checkpoint") }
+  const parts = Object.values(reports).flatMap((each) => each?.part ?? [])
   const base: Collection<S["Type"]> = new Collection(
-    { name, kind: "DJobs", key: ids, value, store, migrations },
+    { name, kind: "DJobs", key: ids, value, store, migrations, parts },
     { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items) }
   )
   const cells = new JobStates(name)
@@ -160,15 +171,15 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     backoffs: new Backoffs(retry),
-    error: options.error && resultCodec(options.error, label),
+    ...reports,
     keepMillis: {
       completed: millisOption(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
       dead: millisOption(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
       cancelled: millisOption(`keepCancelled of ${label}`, options.keepCancelled ?? "1 day")
     },
     keepCounts,
-    timeoutMillis: timeout && finiteMillis(timeout),
-    result: result && resultCodec(result, label)
+    timeoutMillis: timeout && finiteMillis(timeout)
   })
-  return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result, error: options.error })
+  const { checkpoint, error } = options
+  return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result, error, checkpoint })
 }

@@ -40,7 +40,9 @@ import type { Completion, JobStates } from "./stored/JobStates.ts"
 import type { JobLimits } from "./stored/JobLimits.ts"
 import * as JobTypes from "./types/JobTypes.ts"
 import type { JobRecord } from "./stored/JobValue.ts"
-import { decodeProgress, encodeProgress, type ResultCodec } from "./stored/reportCodec.ts"
+import { copy, decodeProgress, encodeProgress } from "./stored/reportCodec.ts"
+import { optionOf, reportOf, type Reports } from "./stored/Reports.ts"
+import { unreadableCheckpoint, withCheckpoint } from "./stored/checkpoints.ts"
 import { finiteMillis, invalidJobInput, startMillis } from "./stored/newJob.ts"
 import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
 import type { AddOptions, NewJob } from "./types/AddTypes.ts"
@@ -50,7 +52,7 @@ import type { KeepCounts } from "./worker/keepCounts.ts"
 import { decodeValue, findJob, type JobQueue, noteValueRemoval, shownValue } from "./operations/JobQueue.ts"
 import { listSchedules, setSchedule } from "./operations/repeat.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
-import { failureOf, reasonOf } from "./stored/failureOf.ts"
+import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { events } from "./operations/events.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
@@ -75,14 +77,15 @@ const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
 export interface Settings<B> {
   readonly backoffs: Backoffs
   /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
-  readonly error: ResultCodec<any> | undefined
+  readonly error: Reports<any> | undefined
   /** How long the jobs in each finished state are kept, in milliseconds. */
   readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
   /** How many finished jobs are kept, for each state that has such a limit. */
   readonly keepCounts: KeepCounts
   readonly timeoutMillis: number | undefined
   /** Converts results to JSON and back. `undefined`: results are not kept. */
-  readonly result: ResultCodec<B> | undefined
+  readonly result: Reports<B> | undefined
+  readonly checkpoint: Reports<any> | undefined
 }
 
 /** What a server does for the workers of its clients (`ClientLeases.ts`). */
@@ -95,11 +98,11 @@ export interface JobsForClients<A, B> {
     any
   >
   readonly end: ClientLeases<ActiveJob<A>, B>["end"]
-  /** Calls a method of `Run` for a client's handler. Returns `false` if the job no longer belongs to that run. */
-  readonly use: (
+  /** Calls a method of `Run` for a client's handler. Returns `None` if the job no longer belongs to that run. */
+  readonly use: <C>(
     id: RequestId,
-    step: (run: JobTypes.Run<B, any>) => Effect.Effect<void, JobTypes.JobLost | StoreError, any>
-  ) => Effect.Effect<boolean, StoreError, any>
+    step: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, JobTypes.JobLost | StoreError, any>
+  ) => Effect.Effect<Option.Option<C>, StoreError, any>
   /**
    * Waits until the signal for cancels of the client's session has another version than `seen`. Returns the session's
    * cancelled runs.
@@ -109,7 +112,7 @@ export interface JobsForClients<A, B> {
   readonly schedule: Effect.Effect<never, StoreError, any>
 }
 
-export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
+export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly name: string
   readonly #base: Collection<A>
   readonly #queue: JobQueue<A>
@@ -174,7 +177,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
         Effect.catchTag(
           leases.use(id, (job) => step(this.#runOf(job))),
           "JobLost",
-          () => Effect.succeed(false)
+          () => Effect.succeedNone
         ),
       cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
       schedule: Effect.suspend(() => {
@@ -217,9 +220,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
         .map((child) => ({
           id: child.id,
           state: child.state,
-          // The cast is right: a child's result is stored as in a job's record, and the JSON of its `resultShape` is a
-          // `Shape`.
-          result: this.#settings.result?.decode(child.id, child as Pick<JobRecord, "result">) ?? Option.none(),
+          result: optionOf(tx, this.#settings.result, child.id, child.result),
           failure: child.failure
         }))
     })
@@ -246,7 +247,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
     tx.prefetch(cells.valueKeys(jobs), [])
     // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
     // are decoded before any job is made active.
-    const values = this.#base.values.convertAll(jobs, (job) => decodeValue(this.#queue, tx, job))
+    const values = this.#base.values.convertAll(jobs, (job) => this.#valueToRun(tx, job))
     this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
     return jobs.map((job, i) => {
       const read = values[i]!
@@ -277,7 +278,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       const job = each.isKnown ? each.job : cells.jobWithKey(tx, each.key)
       return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
     })
-    const values = this.#base.values.convertAll(found, ({ job }) => decodeValue(this.#queue, tx, job))
+    const values = this.#base.values.convertAll(found, ({ job }) => this.#valueToRun(tx, job))
     const opened = found.map(({ cell, job, key }, i) => {
       const read = values[i]!
       if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
@@ -285,6 +286,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       return stored && this.#leaveUnreadable(tx, stored, read.failure)
     })
     return opened.filter((each) => each !== undefined)
+  }
+
+  #valueToRun(tx: TxView, job: StoredJob): Result.Result<A, StoreError> {
+    const error = unreadableCheckpoint(tx, this.#settings.checkpoint, job)
+    return error === undefined ? decodeValue(this.#queue, tx, job) : Result.fail(error)
   }
 
   #leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
@@ -346,13 +352,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
    */
   #completeIn(tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>): ReadonlyArray<Succeeded<A, B>> {
     const completions: Array<Completion> = []
+    const results = this.#settings.result
     const lost = succeeded.filter(({ job, result }) => {
-      const encoded = this.#settings.result?.encode(result)
       const stored = this.#cells.activeJobOf(tx, job)
       // If the store has begun a new epoch during the run, it may have lost what the handler has committed. The job
       // must then run again. The read above may be what reveals the new epoch, so the session is checked after it.
       if (stored === undefined || job.session.isOutdated()) return true
-      completions.push({ job: stored, result: encoded })
+      completions.push({ job: stored, result: results && reportOf(tx, results, job.id, result) })
       return false
     })
     this.#cells.complete(tx, completions, this.#settings.keepMillis.completed > 0)
@@ -376,12 +382,12 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       const isLast = failures + 1 >= (job.record.maxAttempts ?? Number.POSITIVE_INFINITY)
       const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
-      const reason = reasonOf(cause, this.#settings.error, yield* Sessions.Owner, now)
+      const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
       let isFailure = false
       const isOurs = yield* this.#base.operation("failed", (tx) =>
         this.#ifStillOurs(tx, job, (stored) => {
           isFailure = !isDecided(stored.record)
-          cells.endFailed(tx, stored, reason, backoff)
+          cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff)
         })
       )
       // `RunObserver` has logged ordinary failures already. It skips two cases, because only the stored job shows
@@ -399,7 +405,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
   }
 
   readonly process = <C extends B, E, R2>(
-    handler: (value: A, run: JobTypes.Run<B, any>) => Effect.Effect<C, E, R2>
+    handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>
   ) => {
     const run = this.#handlers.handle(
       (job) => this.#cancels.runOrFail(job, () => this.#handle(job, handler)),
@@ -408,7 +414,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
     return Effect.andThen(this.#maintenance.runAtTimes, run)
   }
 
-  #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any>) => Effect.Effect<C, E, R2>) {
+  #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {
     return this.#observer.observe(
       observedOf(job),
       () => withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis),
@@ -417,7 +423,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
   }
 
   readonly worker = <E, R2>(
-    handler: (value: A, run: JobTypes.Run<B, any>) => Effect.Effect<B, E, R2>,
+    handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<B, E, R2>,
     options?: SharingOptions
   ) =>
     runWorker({
@@ -458,25 +464,34 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
     return Effect.map(ended, (isOurs) => isOurs || job.isCompleted)
   }
 
-  #runOf(job: ActiveJob<A>): JobTypes.Run<B, any> {
+  #runOf(job: ActiveJob<A>): JobTypes.Run<B, any, any> {
     const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
       Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(this.#jobLost(job))))
-    const change = (label: string, fields: (tx: TxView) => Partial<JobRecord>) =>
-      failIfLost(
-        this.#base.operation(label, (tx) => {
+    const whileOurs = <C>(label: string, step: (tx: TxView, stored: StoredJob) => C) =>
+      Effect.flatten(
+        this.#base.operation(label, (tx): Effect.Effect<C, JobTypes.JobLost> => {
           const stored = this.#cells.jobWithKey(tx, job.key)
-          if (stored === undefined || stored.record.cancel !== undefined) return false
-          job.entry = undefined
-          this.#cells.move(tx, stored, { ...stored.record, ...fields(tx) })
-          return true
+          // In a new epoch the store may have lost earlier steps of the run, as `#completeIn` explains.
+          const isOurs = stored !== undefined && stored.record.cancel === undefined && !job.session.isOutdated()
+          return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(this.#jobLost(job))
         })
       )
+    const change = (label: string, fields: (tx: TxView, stored: StoredJob) => Partial<JobRecord>) =>
+      whileOurs(label, (tx, stored) => {
+        job.entry = undefined
+        this.#cells.move(tx, stored, { ...stored.record, ...fields(tx, stored) })
+      })
+    const checkpoints = this.#settings.checkpoint
     return {
       queue: this.name,
       id: job.id,
       attempts: attemptsOf(job.record),
       complete: (...[result]: ReadonlyArray<unknown>) =>
         failIfLost(Effect.map(this.#complete(job, result as B, true), (isOurs) => (job.isCompleted = isOurs))),
+      check: whileOurs("check", () => {}),
+      checkpoint: whileOurs("checkpoint", (tx, { id, record }) => optionOf(tx, checkpoints, id, record.checkpoint)),
+      saveCheckpoint: (given) =>
+        change("saveCheckpoint", (tx, stored) => withCheckpoint(tx, checkpoints, job.key, stored, given)),
       progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
       postpone: (delay) =>
         Effect.map(
@@ -513,11 +528,12 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
       // The cast is right, because callers never pass a `used` record.
       state: record.state as JobTypes.State,
       ...shownValue(this.#queue, tx, stored),
-      result: this.#settings.result?.decode(id, record) ?? Option.none(),
+      result: optionOf(tx, this.#settings.result, id, record.result),
       priority,
       attempts: attemptsOf(record),
       failure,
       progress: progress === undefined ? undefined : decodeProgress(id, progress),
+      ...(record.checkpoint && { checkpoint: copy(record.checkpoint.value) }),
       addedMillis: added,
       readyMillis: ready,
       startedMillis: started,
@@ -565,7 +581,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any> {
   readonly failures = (id: string) =>
     this.#base.operation("failures", (tx) => {
       this.#queue.ids.encode(this.#cells.jobs, id)
-      return this.#cells.failures.list(tx, id).map((stored) => failureOf(id, stored, this.#settings.error))
+      return this.#cells.failures.list(tx, id).map((stored) => failureOf(tx, id, stored, this.#settings.error))
     })
 
   readonly events = (options?: Changes.Options) => events(this.#base, this.#cells, options)

@@ -117,9 +117,9 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
    *
    * - Cost: a worker in each partition.
    */
-  readonly worker: <A, B, R2, X, R3>(
-    jobs: DJobs<A, B, R2>,
-    handler: (value: A, run: Run<B, R2>) => Effect.Effect<NoInfer<B>, X, R3>,
+  readonly worker: <A, B, R2, X, R3, C = unknown>(
+    jobs: DJobs<A, B, R2, unknown, C>,
+    handler: (value: A, run: Run<B, R2, C>) => Effect.Effect<NoInfer<B>, X, R3>,
     options?: WorkerOptions
   ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store>>
 }
@@ -145,7 +145,7 @@ const indexesOf = (count: number) => Array.from({ length: count }, (_, index) =>
 const runWorkers = Effect.fnUntraced(function* <A, B, E>(
   { relay, stores }: Partitions<E>,
   jobs: DJobs<A, B, any>,
-  handler: (value: A, run: Run<B, any>) => Effect.Effect<B, unknown, any>,
+  handler: (value: A, run: Run<B, any, any>) => Effect.Effect<B, unknown, any>,
   given: WorkerOptions | undefined
 ) {
   const outbox = yield* outboxOf(jobs)

@@ -46,7 +46,7 @@ export class NeedsEffect {
 }
 
 /** Converts the encoded side of a Schema to bytes and back. */
-interface Format {
+export interface Format {
   readonly schema: Schema.Constraint
   readonly toBytes: (encoded: any, number: number) => Uint8Array
   readonly fromBytes: (bytes: Uint8Array) => unknown
@@ -65,6 +65,8 @@ export class Codec<A> implements LateEncoder {
   readonly mayNeedEffect: boolean
   /** Set if the collection stores a value in several cells, as a `DDoc` does. */
   readonly cellsOf: CellsOf | undefined
+  /** Set if the values are not stored in the usual formats. */
+  readonly customFormat: ((schema: Schema.Constraint) => Format) | undefined
   readonly #encode: RunSchema | undefined
   readonly #decode: RunSchema | undefined
   readonly #hasRightType: ((input: unknown) => boolean) | undefined
@@ -98,20 +100,29 @@ export class Codec<A> implements LateEncoder {
    * With `isSynchronous`, the codec never throws `NeedsEffect`. If the Schema suspends or needs services, the value is
    * refused as if it did not fit.
    */
-  constructor(schema: Schema.Constraint, isSynchronous = false, cellsOf?: CellsOf) {
+  constructor(
+    schema: Schema.Constraint,
+    isSynchronous = false,
+    cellsOf?: CellsOf,
+    customFormat?: Codec<A>["customFormat"]
+  ) {
+    const isUsual = customFormat === undefined
     this.#schema = schema
+    this.customFormat = customFormat
     this.cellsOf = cellsOf
     this.shape = cellsOf === undefined ? Shape.of(schema) : { ...Shape.of(schema), cells: cellsOf(schema.ast) }
     this.mayNeedEffect = !isSynchronous && hasTransformation(schema.ast, new Set())
-    this.#format = formatOf(schema, this.shape)
-    this.#hasRightType = typeTestOf(schema.ast)
+    this.#format = isUsual ? formatOf(schema, this.shape) : customFormat(schema)
+    this.#hasRightType = isUsual ? typeTestOf(schema.ast) : undefined
     const encodable = this.#format.schema as Schema.Codec<unknown, unknown, never, never>
-    this.#passesQuickTest = quickTestOf(schema.ast)
-    this.#structEncoder = encoderOf(schema.ast)
+    this.#passesQuickTest = isUsual ? quickTestOf(schema.ast) : undefined
+    this.#structEncoder = isUsual ? encoderOf(schema.ast) : undefined
     this.#decode = this.#hasRightType === undefined ? (Schema.decodeUnknownEffect(encodable) as RunSchema) : undefined
     const encode = this.#hasRightType === undefined ? (Schema.encodeUnknownEffect(encodable) as RunSchema) : undefined
     this.#encode =
-      encode !== undefined && mayLose(schema.ast) ? withReadBack(schema.ast, encode, this.#decode!) : encode
+      encode !== undefined && (!isUsual || mayLose(schema.ast))
+        ? withReadBack(schema.ast, encode, this.#decode!)
+        : encode
     this.#isPrimitive = isPrimitive(SchemaAST.toType(schema.ast))
     this.#isStoredAsIs = this.#isPrimitive && !hasTransformation(schema.ast, new Set())
     this.#isNumber = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeNumber

@@ -47,6 +47,11 @@ export interface Verdict {
   readonly dependsOnValues?: boolean | undefined
   /** Why single values may fail. */
   readonly warning?: string | undefined
+  /**
+   * Replaces `mismatch` if the values of a part lack a migration. A kept result must not stop a whole job queue, so only
+   * the reads of these values fail, and `Migrations.check` reports this while there are any.
+   */
+  readonly lacksMigration?: StoreError | undefined
 }
 
 export interface UnusedMigration {
@@ -61,6 +66,8 @@ export interface UnusedMigration {
 /** A collection as an application declares it. */
 export interface Declared {
   readonly name: string
+  /** Set for a part of the collection (`ValuePlaces`): the option that has its Schema. */
+  readonly part?: string | undefined
   readonly description: Description
   /** The description as JSON. */
   readonly text: string
@@ -76,6 +83,10 @@ export const incompatibilities = (old: Shape | undefined, next: Shape | undefine
 const listOf = (lines: ReadonlyArray<string>): string => lines.map((line) => `  - ${line}\n`).join("")
 
 export const mismatchOf = (collection: string, message: string): StoreError => schemaMismatch(message, { collection })
+
+/** Names a collection, or a part of it, at the start of a message. */
+export const labelOf = ({ name, part }: Pick<Declared, "name" | "part">): string =>
+  `${part === undefined ? "Collection" : `The \`${part}\` of`} ${JSON.stringify(name)}`
 
 const descriptions = new WeakMap<SchemaRecord, Description>()
 
@@ -106,7 +117,7 @@ export class Comparison {
 
   constructor(declared: Declared, stored: StoredSchemas) {
     this.#declared = declared
-    this.#label = `Collection ${JSON.stringify(declared.name)}`
+    this.#label = labelOf(declared)
     this.stored = stored
     this.own = stored.records.find(({ text }) => text === declared.text)
     this.#records = stored.records.filter(({ number }) => !stored.history.dropped.includes(number))
@@ -352,14 +363,20 @@ export class Comparison {
     if (number < own.number && !isSuccessor(this.#declared.description, description)) {
       return this.#needsMigration(stored, why)
     }
-    const { isComplete, read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why))
+    const { isComplete, read } = newerReader(stored, own.shape, (key) =>
+      newerValue(key, number, why, this.#declared.part)
+    )
     const verdict = this.#newer(number, why)
     if (read === undefined) return verdict
     return { number, reading: { how: "newer", read }, warning: isComplete ? undefined : verdict.warning }
   }
 
   #newer(number: number, why: ReadonlyArray<string>): Verdict {
-    const reading: Reading = { how: "refuse", isNewer: true, error: (key) => newerValue(key, number, why) }
+    const reading: Reading = {
+      how: "refuse",
+      isNewer: true,
+      error: (key) => newerValue(key, number, why, this.#declared.part)
+    }
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const warning = `${this.#label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
     return { number, reading, warning }
@@ -368,6 +385,7 @@ export class Comparison {
   #needsMigration(stored: Lineage.Numbered, why: ReadonlyArray<string>): Verdict {
     const { number } = stored
     const details = this.#forward.map((each) => this.#unmatched(stored, each)).join("")
+    if (this.#declared.part !== undefined) return this.#partNeedsMigration(number, listOf(why) + details)
     const reading: Reading = { how: "refuse", isNewer: false, error: (key) => leftBehind(key, number, why, details) }
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const advice =
@@ -379,6 +397,15 @@ export class Comparison {
     // have replaced all old values. The mismatch then counts only if an old value is left.
     const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
     return { number, reading, mismatch: mismatchOf(this.#declared.name, message), dependsOnValues }
+  }
+
+  #partNeedsMigration(number: number, why: string): Verdict {
+    const { name, part } = this.#declared
+    const message = `${this.#label} has values of an incompatible schema (number ${number}), which can't be read:\n${why}They are unchanged. Add a migration from exactly the old Schema to \`${part}Migrations\`, or make the change compatible`
+    const error = (key: Key) => undecodable(message, { key: format(key) })
+    const isRetired = this.stored.history.retired.includes(number)
+    const lacksMigration = isRetired ? undefined : mismatchOf(name, message)
+    return { number, reading: { how: "refuse", isNewer: false, error }, lacksMigration }
   }
 
   /** Whether the values of a schema fit the application's own, or one of its migrations. */
@@ -431,10 +458,13 @@ const isSuccessor = (own: Description, stored: Description): boolean =>
   incompatibilities(own.key, stored.key, "key").length + incompatibilities(own.value, stored.value, "value").length ===
   0
 
-const newerValue = (key: Key, number: number, why: ReadonlyArray<string>): StoreError =>
+const newerValue = (key: Key, number: number, why: ReadonlyArray<string>, part: string | undefined): StoreError =>
   undecodable(
     `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
-      "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema. You can still overwrite it, or delete it with removeMany or Migrations.removeUnreadable",
+      "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema" +
+      (part === undefined
+        ? ". You can still overwrite it, or delete it with removeMany or Migrations.removeUnreadable"
+        : ` to \`${part}Migrations\``),
     { key: format(key), newerSchema: number }
   )
 

@@ -3,7 +3,7 @@
  *
  * Each schema has a number, and each value contains the number of its schema. The cell of a schema is never changed or
  * removed, because a running process may still write under that number. All that can change is in one more cell per
- * collection, the `History`.
+ * collection, the `History`. Each *part* of a collection (`ValuePlaces`) has numbers and a history of its own.
  */
 import { corrupt } from "../backend/errors.ts"
 import { readUnlessRestoring } from "../transaction/restoreMarker.ts"
@@ -79,6 +79,8 @@ export const noHistory: History = {
 export interface StoredSchemas {
   readonly records: ReadonlyArray<SchemaRecord>
   readonly history: History
+  /** The schemas of the collection's parts, by their names. */
+  readonly parts?: ReadonlyMap<string, StoredSchemas>
 }
 
 /** The schemas of all collections are below this key. */
@@ -86,9 +88,13 @@ export const schemasPrefix = SystemKeys.perCollection.schemas
 
 const historyPart = "history"
 
-export const historyKey = (name: string): Key => checkLength(schemasPrefix + encode([name, historyPart]))
+const prefixOf = (name: string, part: string | undefined): Key =>
+  schemasPrefix + encode(part === undefined ? [name] : [name, true, part])
 
-export const recordKey = (name: string, number: number): Key => schemasPrefix + encode([name, number])
+export const historyKey = (name: string, part?: string): Key =>
+  checkLength(prefixOf(name, part) + encodePart(historyPart))
+
+export const recordKey = (name: string, number: number, part?: string): Key => prefixOf(name, part) + encodePart(number)
 
 /**
  * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: it would
@@ -103,34 +109,46 @@ export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff`
 const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
 
 const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
-  const byName = new Map<string, { records: Array<SchemaRecord>; history: Item | undefined }>()
-  for (const { key, value } of cells) {
-    const [, , name, number] = partsOf(key)
-    if (typeof name !== "string") continue
-    const stored = byName.get(name) ?? { records: [], history: undefined }
-    byName.set(name, stored)
-    if (number === historyPart) stored.history = { key, value }
-    if (typeof number !== "number") continue
-    stored.records.push({
-      key,
-      name,
-      number,
-      get text() {
-        return parse(value, key, (text) => text)
-      }
-    })
-  }
-  return new Map(Array.from(byName, ([name, { history, records }]) => [name, withHistory(records, history)]))
+  const named = cells.flatMap(({ key, value }): ReadonlyArray<SchemaCell> => {
+    const [, , name, first, part, last] = partsOf(key)
+    if (typeof name !== "string") return []
+    const isOfPart = first === true && typeof part === "string"
+    return [{ key, value, name, part: isOfPart ? part : undefined, number: isOfPart ? last : first }]
+  })
+  const byName = Map.groupBy(named, ({ name }) => name)
+  return new Map(Array.from(byName, ([name, ofName]) => [name, schemasOf(ofName, undefined)]))
+}
+
+/** A cell below `schemasPrefix`. `number` is the last part of its key. */
+interface SchemaCell extends Item {
+  readonly name: string
+  readonly part: string | undefined
+  readonly number: unknown
 }
 
 /**
  * Joins the schemas of a collection with its history. The history is parsed at its first use. So a corrupted history
  * fails only its own collection, and not a list of all collections.
  */
-const withHistory = (records: ReadonlyArray<SchemaRecord>, cell: Item | undefined): StoredSchemas => {
+const schemasOf = (cells: ReadonlyArray<SchemaCell>, part: string | undefined): StoredSchemas => {
+  const own = cells.filter((each) => each.part === part)
+  const cell = own.find(({ number }) => number === historyPart)
+  const parts = new Set(part === undefined ? cells.flatMap((each) => each.part ?? []) : [])
   let history: History | undefined
   return {
-    records,
+    records: own.flatMap(({ key, name, number, value }) =>
+      typeof number !== "number"
+        ? []
+        : {
+            key,
+            name,
+            number,
+            get text() {
+              return parse(value, key, (text) => text)
+            }
+          }
+    ),
+    parts: new Map(Array.from(parts, (each) => [each, schemasOf(cells, each)])),
     get history() {
       return (history ??=
         cell === undefined
@@ -140,9 +158,13 @@ const withHistory = (records: ReadonlyArray<SchemaRecord>, cell: Item | undefine
   }
 }
 
+const noSchemas: StoredSchemas = { records: [], history: noHistory }
+
 /** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
-export const readStored = (tx: TxView, name: string): StoredSchemas =>
-  storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
+export const readStored = (tx: TxView, name: string, part?: string): StoredSchemas => {
+  const stored = storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
+  return part === undefined ? stored : (stored.parts?.get(part) ?? noSchemas)
+}
 
 /** Fetches what `readStored` reads, together with other keys. */
 export const prefetchStored = (tx: TxView, name: string, others: ReadonlyArray<Key>): void =>
@@ -150,7 +172,7 @@ export const prefetchStored = (tx: TxView, name: string, others: ReadonlyArray<K
 
 /** Like `readStored`, for cells that were read already. */
 export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
-  byNameOf(cells).get(name) ?? { records: [], history: noHistory }
+  byNameOf(cells).get(name) ?? noSchemas
 
 /**
  * Reads the schemas below a key, without those that were dropped. The schemas of each collection are sorted from old to
@@ -186,8 +208,8 @@ const rankOf = (record: SchemaRecord, { migrations, retired }: History): number 
   }
 }
 
-export const writeHistory = (tx: TxView, name: string, history: History): void =>
-  tx.set(historyKey(name), jsonValue(JSON.stringify(history)))
+export const writeHistory = (tx: TxView, name: string, history: History, part?: string): void =>
+  tx.set(historyKey(name, part), jsonValue(JSON.stringify(history)))
 
 export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
 

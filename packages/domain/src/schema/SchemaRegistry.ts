@@ -25,9 +25,9 @@ import type { WriteFence } from "../transaction/engine/writeFences.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { Opening } from "../transaction/run/OperationSpec.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
-import { hasValueOf } from "./valueCells.ts"
+import { cellsOf, hasValueOf, type ValuePlaces } from "./valueCells.ts"
 import { Codec } from "./Codec.ts"
-import { Comparison, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
+import { Comparison, labelOf, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
 import { generationKey, isFenced, isSuccessor, lifted, usedSince, wasDropped, wasMigrated } from "./generation.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
 import type { ValueReader } from "./newerValues.ts"
@@ -64,6 +64,10 @@ export interface RegistrationOptions {
   readonly codec?: Codec<any> | undefined
   /** Whether the collection refuses to open until `migrate` has rewritten all values that need a migration. */
   readonly mustMigrateFirst?: boolean | undefined
+  /** Set if these are the schemas of a part of the collection: its name, and where its values are. */
+  readonly part?: (ValuePlaces & { readonly name: string }) | undefined
+  /** The parts of the collection. They open with it. */
+  readonly parts?: ReadonlyArray<Registration> | undefined
 }
 
 /** What a comparison with a store has found. */
@@ -72,6 +76,8 @@ export interface Findings {
   readonly schemas: KnownSchemas
   /** Why the application must not use the collection. */
   readonly mismatches: ReadonlyArray<StoreError>
+  /** Looks for values of a part that lack a migration, and returns an error for each of their schemas. */
+  readonly lackingMigrations: Effect.Effect<ReadonlyArray<StoreError>, StoreError, any>
   /** Why single values may fail. */
   readonly warnings: ReadonlyArray<string>
   /** Reports of the migrations that match no stored schema. Those that are serious are in `mismatches` instead. */
@@ -100,6 +106,8 @@ interface Opened {
 /** The schemas of one collection. Reads them once per store. */
 export class Registration {
   readonly name: string
+  readonly part: string | undefined
+  readonly places: ValuePlaces
   /** The collection's own schema. */
   description: Records.Description
   /** The description as JSON. A stored schema is the collection's own if it has the same text. */
@@ -125,12 +133,19 @@ export class Registration {
     const { codec: currentCodec, key, kind, name } = options
     this.name = name
     this.#options = options
-    this.#historyKey = Records.historyKey(name)
+    this.part = options.part?.name
+    this.places = options.part ?? cellsOf(name)
+    this.#historyKey = Records.historyKey(name, this.part)
     this.description = { format: 1, kind, key, value: currentCodec?.shape }
     this.text = JSON.stringify(this.description)
     this.migrations = (options.migrations ?? []).flatMap((migration) => {
       const { from, up } = migration
-      const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false, currentCodec?.cellsOf)
+      const codec = new Codec<unknown>(
+        from,
+        currentCodec?.mayNeedEffect === false,
+        currentCodec?.cellsOf,
+        currentCodec?.customFormat
+      )
       const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
       return isWithoutEffect ? [] : [{ ...migration, shape: codec.shape, codec }]
     })
@@ -139,8 +154,14 @@ export class Registration {
 
   #open(purpose: Purpose): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const { mismatches, schemas, store, unrecorded, unusedMigrations } = yield* this.inspect(purpose)
+      const parts = purpose === "use" ? (this.#options.parts ?? []) : []
+      const opened = Effect.forEach(parts, ({ open }) => open, { concurrency: "unbounded" })
+      const { mismatches, schemas, store, unrecorded, unusedMigrations } = yield* parts.length === 0
+        ? this.inspect(purpose)
+        : Effect.zipWith(this.inspect(purpose), opened, (findings) => findings, { concurrent: true })
       if (mismatches.length > 0) return yield* mismatches[0]!
+      // A worker whose results are fenced off would run each job in vain. So the fence of a part stops all writes.
+      for (const part of parts) schemas.fence.refusal ??= part.fenceIn(store).refusal
       if (unrecorded.shapes.length > 0) yield* this.#recordMigrations(unrecorded.isInvisible)
       this.#schemasByStore.set(store, schemas)
       // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
@@ -161,7 +182,7 @@ export class Registration {
       const { shapes } = comparison.unrecorded(records.map((each) => this.#verdictOn(comparison, each)))
       if (shapes.length === 0 || history.isDropping) return
       const added = shapes.map((from) => ({ from, to: this.description.value!, after: records.at(-1)!.number }))
-      Records.writeHistory(tx, this.name, { ...history, readThrough: [...history.readThrough, ...added] })
+      this.writeHistory(tx, { ...history, readThrough: [...history.readThrough, ...added] })
     })
     return Effect.catch(record, (error) => {
       if (!isNeeded) return Effect.void
@@ -235,7 +256,7 @@ export class Registration {
       // Ordinary writes may have replaced all values of an old schema. Unlike `migrate`, they don't mark it as retired.
       // So only a search through the collection can tell whether a value is left.
       const isRefused = ({ dependsOnValues, mismatch, number }: Verdict) =>
-        dependsOnValues === true ? hasValueOf(store, this.name, number) : Effect.succeed(mismatch !== undefined)
+        dependsOnValues === true ? this.#hasValueOf(comparison, number) : Effect.succeed(mismatch !== undefined)
       return Effect.map(Effect.filter(all, isRefused), (refused) =>
         this.#findings({ ...opened, verdicts: all }, refused, purpose)
       )
@@ -247,11 +268,32 @@ export class Registration {
     if (isFreed(stored)) return { key: this.#historyKey, version: tx.versionOf(this.#historyKey), isOwn: () => false }
     if (stored.records.length > 0) return undefined
     const isOwn = (value: Value) => hasSameContent(value, Records.jsonValue(this.text))
-    return { key: Records.recordKey(this.name, 1), version: 0, isOwn }
+    return { key: Records.recordKey(this.name, 1, this.part), version: 0, isOwn }
   }
 
   #compare(tx: TxView): Comparison {
-    return new Comparison(this, Records.readStored(tx, this.name))
+    return new Comparison(this, this.readStored(tx))
+  }
+
+  readStored(tx: TxView): Records.StoredSchemas {
+    return Records.readStored(tx, this.name, this.part)
+  }
+
+  writeHistory(tx: TxView, history: Records.History): void {
+    Records.writeHistory(tx, this.name, history, this.part)
+  }
+
+  /** Returns the stored schema that a value names by its tag (`ValuePlaces`). */
+  schemaWithTag(tx: TxView, tag: number): Records.SchemaRecord | undefined {
+    return this.readStored(tx).records.find((record) => this.places.tagOf(record) === tag)
+  }
+
+  #hasValueOf({ stored }: Comparison, number: number): Effect.Effect<boolean, StoreError, any> {
+    return hasValueOf(
+      this.#options.store,
+      this.places,
+      stored.records.find((each) => each.number === number)!
+    )
   }
 
   #verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
@@ -271,7 +313,7 @@ export class Registration {
   }
 
   get #label(): string {
-    return `Collection ${JSON.stringify(this.name)}`
+    return labelOf(this)
   }
 
   /** Decides whether this process may write, by what `migrate` and `drop` have done since it first opened the collection. */
@@ -320,6 +362,12 @@ export class Registration {
       schemas: { number: isComplete ? own.number : undefined, readings, since, fence },
       unrecorded: comparison.unrecorded(verdicts),
       mismatches,
+      lackingMigrations: Effect.map(
+        Effect.filter(verdicts, ({ lacksMigration, number }) =>
+          lacksMigration === undefined ? Effect.succeed(false) : this.#hasValueOf(comparison, number)
+        ),
+        (found) => found.map(({ lacksMigration }) => lacksMigration!)
+      ),
       warnings: verdicts.flatMap(({ warning }) => (warning === undefined ? [] : [warning.trimEnd()])),
       unusedMigrations: unused.filter((each) => !refusedUnused.includes(each)).map(({ report }) => report + advice)
     }
@@ -379,9 +427,9 @@ export class Registration {
     const number = comparison.own?.number ?? (records.at(-1)?.number ?? 0) + 1
     if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
     const next = this.#historyAfterWrite(history, number)
-    if (next !== history || isFreed(comparison.stored)) Records.writeHistory(tx, this.name, next)
+    if (next !== history || isFreed(comparison.stored)) this.writeHistory(tx, next)
     if (comparison.own === undefined) {
-      const key = Records.recordKey(this.name, number)
+      const key = Records.recordKey(this.name, number, this.part)
       const value = Records.jsonValue(this.text)
       tx.set(key, value)
       schemas.registered = { tx, key, value, number }
@@ -414,7 +462,7 @@ export class Registration {
     if (epochOf(version) >= tx.epoch) return
     const number = schemaNumberOf(value.bytes)
     if (number === 0) return
-    const registered = tx.versionOf(Records.recordKey(this.name, number))
+    const registered = tx.versionOf(Records.recordKey(this.name, number, this.part))
     if (registered === 0 || registered > version) throw fromBeforeRestore(key)
   }
 

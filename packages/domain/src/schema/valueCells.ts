@@ -9,10 +9,11 @@ import type { Entry } from "../core/commits/Commit.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { schemaNumberOf } from "../core/values/ValueCodec.ts"
+import type { Item } from "../transaction/run/TxView.ts"
 import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
 import { inSmallSteps, type KeySpan } from "../transaction/scan.ts"
 import { generationKey } from "./generation.ts"
-import { keysBelow } from "./SchemaRecords.ts"
+import { keysBelow, type SchemaRecord } from "./SchemaRecords.ts"
 
 /** Most cells of one read. */
 const pageCells = 1024
@@ -23,7 +24,24 @@ export const keysOf = (name: string): KeySpan => ({
   end: keysBelow(encodePart(name)).end
 })
 
-export const numberOf = ({ cell }: Entry): number => schemaNumberOf(cell.value.bytes)
+/**
+ * Says where the values of one Schema are stored. Most are cells of their collection. A *part* of a collection is a second
+ * Schema whose values lie within other cells, such as the results of a job queue.
+ */
+export interface ValuePlaces {
+  /** The ranges that may have values. */
+  readonly spans: Effect.Effect<readonly [KeySpan, ...ReadonlyArray<KeySpan>], StoreError, any>
+  /** Returns the tag that names the schema of a cell's value, or 0 if the cell has no value. */
+  readonly tagIn: (item: Item) => number
+  readonly tagOf: (schema: SchemaRecord) => number
+}
+
+/** The places of values that are cells. Their tag is their schema number. */
+export const cellsOf = (name: string): ValuePlaces => ({
+  spans: Effect.sync(() => [keysOf(name)]),
+  tagIn: ({ value }) => schemaNumberOf(value.bytes),
+  tagOf: ({ number }) => number
+})
 
 /** Reads the first cells of a range. `next`: where to go on, if there may be more. */
 export const readPage = (
@@ -39,15 +57,19 @@ export const readPage = (
     )
   )
 
-/**
- * Whether a collection has a value with the schema number `number`. Reads the collection until it finds such a value.
- */
-export const hasValueOf = Effect.fnUntraced(function* (store: StoreKey<any>, name: string, number: number) {
-  const { end, start: first } = keysOf(name)
-  for (let start: Key | undefined = first; start !== undefined;) {
-    const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(store, { start, end })
-    if (page.entries.some((entry) => numberOf(entry) === number)) return true
-    start = page.next
+/** Whether a value of a schema is stored. Reads the places until it finds such a value. */
+export const hasValueOf = Effect.fnUntraced(function* (
+  store: StoreKey<any>,
+  places: ValuePlaces,
+  schema: SchemaRecord
+) {
+  const tag = places.tagOf(schema)
+  for (const { end, start: first } of yield* places.spans) {
+    for (let start: Key | undefined = first; start !== undefined;) {
+      const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(store, { start, end })
+      if (page.entries.some(({ cell, key }) => places.tagIn({ key, value: cell.value }) === tag)) return true
+      start = page.next
+    }
   }
   return false
 })

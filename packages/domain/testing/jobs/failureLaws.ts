@@ -70,7 +70,7 @@ export const failureLaws: ReadonlyArray<Law> = [
       const other = DJobs.make("law-why", { value: Schema.Int, error: Schema.Int })
       const { unreadable, ...rest } = (yield* other.failures(id))[1]!
       assert.deepEqual(rest, { ...typed, error: Option.none() })
-      assert.match(unreadable ?? "", /does not fit/)
+      assert.match(unreadable ?? "", /incompatible schema.*errorMigrations/s)
     })
   },
   {

@@ -204,14 +204,15 @@ const changedResults: Law = {
     const phone = Struct({ phone: optionalKey(Text) })
     const changes: ReadonlyArray<readonly [Schema.Codec<any, any>, Schema.Codec<any, any>, unknown, boolean]> = [
       [phone, Struct({ ...phone.fields, zip: optionalKey(Int) }), { phone: "1" }, true],
-      [Text, Schema.Union([Schema.BigInt, Text, Schema.Null]), "007", true],
+      [Schema.NullOr(Text), Schema.Union([Schema.BigInt, Text, Schema.Null]), "007", true],
+      [Text, Schema.NullOr(Text), "007", false],
       [Text, Int, "a", false],
       [Text, Schema.FiniteFromString, "7", false],
       [phone, Struct({ mobile: optionalKey(Text) }), { phone: "1" }, false],
       [Schema.Uint8ArrayFromHex, Schema.Uint8ArrayFromBase64, Uint8Array.of(1, 2), false]
     ]
-    const jobsOf = (result: Schema.Codec<any, any>) => DJobs.make("law-result-schemas", { value: Int, result })
-    for (const [before, after, returned, isKept] of changes) {
+    for (const [i, [before, after, returned, isKept]] of changes.entries()) {
+      const jobsOf = (result: Schema.Codec<any, any>) => DJobs.make(`law-result-schemas-${i}`, { value: Int, result })
       const id = yield* jobsOf(before).add(1)
       yield* jobsOf(before).process(() => Effect.succeed(returned))
       const read = yield* Effect.match(jobsOf(after).get(id), {

@@ -49,7 +49,7 @@ const Position = JobSchemas.jobOf(Schema.Never, Schema.Never)
 const cursorOf = (job: DJobs.Job<unknown>): string => {
   const none = Option.none()
   const position = {
-    ...Struct.omit(job, ["unreadable"]),
+    ...Struct.omit(job, ["unreadable", "checkpoint"]),
     value: none,
     result: none,
     failure: undefined,

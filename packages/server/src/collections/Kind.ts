@@ -215,7 +215,7 @@ export const kind = <T extends KindTypes>(memberOf: Kind<T>["memberOf"]): Kind<T
 
 export type CollectionSchemas = Pick<
   Description.Description,
-  "error" | "fields" | "indexes" | "key" | "result" | "value"
+  "checkpoint" | "error" | "fields" | "indexes" | "key" | "result" | "value"
 >
 
 export interface CollectionKind<out T extends KindTypes> extends Kind<T> {

@@ -43,8 +43,18 @@ const Dropped = Schema.Null.pipe(
 /** The handle of a job queue where its store is. */
 export type LocalJobs<A, B> = DJobs<A, B, any, any> & { readonly forClients: JobsForClients<A, B> }
 
-const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>, error: Wire<any>) => {
+const workerTable = <A, B>(
+  h: LocalJobs<A, B>,
+  value: Wire<A>,
+  result: Wire<B>,
+  error: Wire<any>,
+  checkpoint: Wire<any>
+) => {
   const id = { id: LeaseId }
+  const ifOurs: (...args: Parameters<typeof h.forClients.use<void>>) => Effect.Effect<boolean, StoreError, any> = (
+    id,
+    step
+  ) => Effect.map(h.forClients.use(id, step), Option.isSome)
   return {
     lease: rpc(
       "wait",
@@ -70,14 +80,20 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>, 
       (p, server) => endIfPermitted(server, p.end, (exit) => h.forClients.end(p.id, exit)),
       ending
     ),
-    complete: rpc("write", { ...id, result }, Schema.Boolean, (p) =>
-      h.forClients.use(p.id, (run) => completeRun(run, p.result))
-    ),
+    complete: rpc("write", { ...id, result }, Schema.Boolean, (p) => ifOurs(p.id, (run) => completeRun(run, p.result))),
     progress: rpc("write", { ...id, progress: Schema.Json }, Schema.Boolean, (p) =>
-      h.forClients.use(p.id, (run) => run.progress(p.progress))
+      ifOurs(p.id, (run) => run.progress(p.progress))
     ),
     postpone: rpc("write", { ...id, delayMillis: Schema.Number }, Schema.Boolean, (p) =>
-      h.forClients.use(p.id, (run) => run.postpone(p.delayMillis))
+      ifOurs(p.id, (run) => run.postpone(p.delayMillis))
+    ),
+    check: rpc("read", id, Schema.Boolean, (p) => ifOurs(p.id, (run) => run.check)),
+    /** The outer `None` says that the job no longer belongs to the run. */
+    checkpoint: rpc("read", id, Schema.Option(Schema.Option(checkpoint)), (p) =>
+      h.forClients.use(p.id, (run) => run.checkpoint)
+    ),
+    saveCheckpoint: rpc("write", { ...id, checkpoint }, Schema.Boolean, (p) =>
+      ifOurs(p.id, (run) => run.saveCheckpoint(p.checkpoint))
     ),
     cancellations: rpc(
       "wait",
@@ -107,7 +123,8 @@ export const jobsTable = <A, B>(
   h: LocalJobs<A, B>,
   value: Wire<A>,
   kept: Wire<B> | undefined,
-  error: Wire<any> = wire(Schema.Null)
+  error: Wire<any> = wire(Schema.Null),
+  checkpoint: Wire<any> = wire(Dropped)
 ) => {
   const result = kept ?? wire<B>(Dropped)
   const job = JobSchemas.jobOf(value, result)
@@ -115,7 +132,7 @@ export const jobsTable = <A, B>(
   const finished = { state: JobSchemas.FinishedState }
   return {
     ...controlsTable(h),
-    ...workerTable(h, value, result, error),
+    ...workerTable(h, value, result, error, checkpoint),
     ...addingTable(h, value),
     awaitResult: rpc("wait", id, result, (p) => h.awaitResult(p.id), { error: NoJobResult }),
     get: rpc("read", id, Schema.Option(job), (p, server) =>
@@ -149,25 +166,25 @@ type JobsTable<A, B> = ReturnType<typeof jobsTable<A, B>>
 export const JobLease = Schema.Struct({ job: Schema.String, session: Name, id: LeaseId })
 
 /** One run of a job, for a handler in a client. */
-export interface RemoteRun<in out B> extends Run<B, Remote> {
+export interface RemoteRun<in out B, out C = unknown> extends Run<B, Remote, C> {
   readonly lease: typeof JobLease.Type
 }
 
-type Handler<A, B, C, E, R> = (value: A, run: RemoteRun<B>) => Effect.Effect<C, E, R>
+type Handler<A, B, B2, E, R, C = any> = (value: A, run: RemoteRun<B, C>) => Effect.Effect<B2, E, R>
 
-export interface RemoteJobs<in out A, in out B, out F = unknown> extends Omit<
-  DJobs<A, B, Remote, F>,
+export interface RemoteJobs<in out A, in out B, out F = unknown, out C = unknown> extends Omit<
+  DJobs<A, B, Remote, F, C>,
   "process" | "worker"
 > {
   /** As `DJobs.worker`. The handlers run here. */
   readonly worker: <E, R>(
-    handler: Handler<A, B, B, E, R>,
+    handler: Handler<A, B, B, E, R, C>,
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, Remote | R>
   /** As `DJobs.process`. The handler runs here. */
-  readonly process: <C extends B, E, R>(
-    handler: Handler<A, B, C, E, R>
-  ) => Effect.Effect<C, E | JobLost | JobTimedOut | StoreError, Remote | R>
+  readonly process: <B2 extends B, E, R>(
+    handler: Handler<A, B, B2, E, R, C>
+  ) => Effect.Effect<B2, E | JobLost | JobTimedOut | StoreError, Remote | R>
 }
 
 export const jobLost = (queue: string, id: string): JobLost => {
@@ -196,7 +213,7 @@ const workersOf = <A, B>(
     <C, E, R>(handler: Handler<A, B, C, E, R>, { call, id, item, session }: Lease<Taken, B>) =>
     () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
-        Effect.flatMap(call(step), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
+        Effect.flatMap(call(step, false), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
       let isPostponed = false
       const handled = () =>
         handler(item.value, {
@@ -205,6 +222,11 @@ const workersOf = <A, B>(
           attempts: item.attempts,
           lease: { job: item.id, session: session.id, id },
           complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
+          check: orLost(send("check", { id })),
+          checkpoint: Effect.flatMap(call(send("checkpoint", { id }), Option.none()), (found) =>
+            Effect.fromOption(found, () => jobLost(name, item.id))
+          ),
+          saveCheckpoint: (checkpoint) => orLost(send("saveCheckpoint", { id, checkpoint })),
           progress: (progress) => orLost(send("progress", { id, progress })),
           postpone: (delay) =>
             Effect.flatMap(inMillis("A delay", delay), (delayMillis) =>
@@ -260,12 +282,12 @@ export const jobsHandle = <A, B>(
 })
 
 export interface JobsKind extends KindTypes {
-  readonly types: this["handle"] extends DJobs<infer A, infer B, infer R, infer F>
-    ? Types<JobsTable<A, B>, RemoteJobs<A, B, F>, R>
+  readonly types: this["handle"] extends DJobs<infer A, infer B, infer R, infer F, infer C>
+    ? Types<JobsTable<A, B>, RemoteJobs<A, B, F, C>, R>
     : never
 }
 
-export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { error, result, value }) => ({
-  table: jobsTable(handle, wire(value!), result && wire(result), error && wire(error)),
+export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { checkpoint, error, result, value }) => ({
+  table: jobsTable(handle, wire(value!), result && wire(result), error && wire(error), checkpoint && wire(checkpoint)),
   client: (caller: Caller<JobsTable<any, any>>) => jobsHandle(caller, error && Schema.is(error))
 }))

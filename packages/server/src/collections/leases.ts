@@ -117,8 +117,8 @@ export interface Lease<A, B> {
   readonly item: A
   readonly id: CallId
   readonly session: ClientSession
-  /** Runs a call under the session, and retries it under overload. Returns `false` if the session has ended. */
-  readonly call: (call: Calling<boolean>) => Effect.Effect<boolean, StoreError>
+  /** Runs a call under the session, and retries it under overload. Returns `ifLost` if the session has ended. */
+  readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
    * Ends the lease. Returns `false` if it was lost. If no server answers for some seconds, it returns `true`, and goes on
    * in the background.
@@ -169,8 +169,8 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // A refusal would fail the handler, whose work would then be done again.
         const untilAccepted = { schedule: session.connection.retry, while: isOverloaded }
-        const call = (call: Calling<boolean>) =>
-          orIfLost(session.run(Effect.retry(provided(call), untilAccepted)), false)
+        const call = <C>(call: Calling<C>, ifLost: C) =>
+          orIfLost(session.run(Effect.retry(provided(call), untilAccepted)), ifLost)
         return { item: taken.value.value, id, session, call, end }
       }
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))

@@ -17,6 +17,26 @@ const descriptionOf = ({ text }: Records.SchemaRecord) => JSON.parse(text) as Re
 const liveRecords = ({ history, records }: Records.StoredSchemas) =>
   records.filter(({ number }) => !history.dropped.includes(number))
 
+/** Returns the schemas of a store with their history, as the first line has them. */
+const renumbered = (stored: Records.StoredSchemas) => {
+  const records = liveRecords(stored)
+  const numbers = records.map(({ number }) => number)
+  const migrations = stored.history.migrations
+    .map(({ from, to }) => ({ from, to: numbers.indexOf(to) + 1 }))
+    .filter(({ to }) => to > 0)
+  const readThrough = stored.history.readThrough.map((each) => ({
+    ...each,
+    after: numbers.filter((number) => number <= each.after).length
+  }))
+  const retired = numbers.flatMap((number, i) => (stored.history.retired.includes(number) ? [i + 1] : []))
+  return {
+    schemas: records.map(descriptionOf),
+    ...(migrations.length === 0 ? {} : { migrations }),
+    ...(readThrough.length === 0 ? {} : { readThrough }),
+    ...(retired.length === 0 ? {} : { retired })
+  }
+}
+
 export class ExportedSchemas {
   readonly heading: Heading
   /** The schemas as an empty store has them after the import. */
@@ -24,12 +44,16 @@ export class ExportedSchemas {
   /** The number of lines that name none: the newest schema that is not retired. */
   readonly current: number
   readonly #texts = new Map<number, ValueText>()
+  readonly #part: string | undefined
+  readonly #parts: ReadonlyArray<ExportedSchemas>
 
-  constructor(heading: Heading) {
-    const { migrations = [], name, readThrough = [], retired = [], schemas } = heading
+  constructor(heading: Heading, part?: string) {
+    const { migrations = [], name, parts = {}, readThrough = [], retired = [], schemas } = heading
+    this.#part = part
+    this.#parts = Object.entries(parts).map(([each, ofPart]) => new ExportedSchemas({ name, ...ofPart }, each))
     this.heading = heading
     const records = schemas.map(({ format, key, kind, value }, i) => ({
-      key: Records.recordKey(name, i + 1),
+      key: Records.recordKey(name, i + 1, part),
       name,
       number: i + 1,
       text: JSON.stringify({ format, kind, key, value })
@@ -44,23 +68,15 @@ export class ExportedSchemas {
 
   /** Makes the schemas of an export from those of a store. `numbers`: those of the store, in the export's order. */
   static from(stored: Records.StoredSchemas, name: string, own: Records.Description) {
-    const records = liveRecords(stored)
-    const numbers = records.map(({ number }) => number)
-    const migrations = stored.history.migrations
-      .map(({ from, to }) => ({ from, to: numbers.indexOf(to) + 1 }))
-      .filter(({ to }) => to > 0)
-    const readThrough = stored.history.readThrough.map((each) => ({
-      ...each,
-      after: numbers.filter((number) => number <= each.after).length
-    }))
-    const retired = numbers.flatMap((number, i) => (stored.history.retired.includes(number) ? [i + 1] : []))
+    const numbers = liveRecords(stored).map(({ number }) => number)
+    const parts = [...(stored.parts ?? [])].filter(([, each]) => liveRecords(each).length > 0)
     const heading = {
       name,
-      // Nothing was ever written to the collection.
-      schemas: records.length === 0 ? [own] : records.map(descriptionOf),
-      ...(migrations.length === 0 ? {} : { migrations }),
-      ...(readThrough.length === 0 ? {} : { readThrough }),
-      ...(retired.length === 0 ? {} : { retired })
+      // Without a schema, nothing was ever written to the collection.
+      ...(numbers.length === 0 ? { schemas: [own] } : renumbered(stored)),
+      ...(parts.length === 0
+        ? {}
+        : { parts: Object.fromEntries(parts.map(([part, each]) => [part, renumbered(each)])) })
     }
     return { numbers, schemas: new ExportedSchemas(JSON.parse(JSON.stringify(heading)) as Heading) }
   }
@@ -102,14 +118,15 @@ export class ExportedSchemas {
    */
   register(tx: TxView): ReadonlyArray<number> {
     const { name } = this.heading
-    const target = Records.readStored(tx, name)
+    const target = Records.readStored(tx, name, this.#part)
     this.checkAgainst(target)
+    for (const part of this.#parts) part.register(tx)
     const { history } = target
     const known = new Map(target.records.map(({ number, text }) => [text, number]))
     let last = target.records.at(-1)?.number ?? 0
     const numbers = this.stored.records.map(({ text }) => {
       if (known.has(text)) return known.get(text)!
-      tx.set(Records.recordKey(name, ++last), Records.jsonValue(text))
+      tx.set(Records.recordKey(name, ++last, this.#part), Records.jsonValue(text))
       known.set(text, last)
       return last
     })
@@ -133,7 +150,7 @@ export class ExportedSchemas {
       ].filter((number) => !inUse.includes(number)),
       dropped: history.dropped.filter((number) => !numbers.includes(number))
     }
-    if (JSON.stringify(next) !== JSON.stringify(history)) Records.writeHistory(tx, name, next)
+    if (JSON.stringify(next) !== JSON.stringify(history)) Records.writeHistory(tx, name, next, this.#part)
     return numbers
   }
 }

@@ -44,9 +44,8 @@ export const prepareCollections = (
 
 const Shape = Schema.JsonObject
 
-/** What the first line says of a collection. An export numbers its schemas from 1, whatever their numbers in the store. */
-const Heading = Schema.Struct({
-  name: Schema.String,
+/** An export numbers the schemas of a collection from 1, whatever their numbers in the store. */
+const Schemas = Schema.Struct({
   /** As the store keeps them, the oldest first. */
   schemas: Schema.NonEmptyArray(
     Schema.Struct({
@@ -59,11 +58,19 @@ const Heading = Schema.Struct({
   migrations: Schema.optionalKey(Schema.Array(Schema.Struct({ from: Shape, to: Schema.Int }))),
   readThrough: Schema.optionalKey(Schema.Array(Schema.Struct({ from: Shape, to: Shape, after: Schema.Int }))),
   retired: Schema.optionalKey(Schema.Array(Schema.Int))
-}).check(
-  Schema.makeFilter(({ migrations = [], schemas }) => migrations.every(({ to }) => schemas[to - 1] !== undefined), {
-    expected: "migrations to schemas of this collection"
-  })
+})
+
+const leadToSchemas = Schema.makeFilter(
+  ({ migrations = [], schemas }: typeof Schemas.Type) => migrations.every(({ to }) => schemas[to - 1] !== undefined),
+  { expected: "migrations to schemas of this collection" }
 )
+
+/** What the first line says of a collection. `parts` has its other Schemas, such as that of the results of jobs. */
+const Heading = Schema.Struct({
+  name: Schema.String,
+  ...Schemas.fields,
+  parts: Schema.optionalKey(Schema.Record(Schema.String, Schemas.check(leadToSchemas)))
+}).check(leadToSchemas)
 
 export type Heading = typeof Heading.Type
 

@@ -11,9 +11,10 @@ import { controlsKey } from "../../jobs/stored/controls.ts"
 import { Controls } from "../../jobs/types/ControlTypes.ts"
 import { StoredFailure } from "../../jobs/stored/FailureLog.ts"
 import { childKey, StoredChild } from "../../jobs/stored/flows.ts"
-import { JobCells, withoutRun } from "../../jobs/stored/JobCells.ts"
+import { JobCells, marker, withoutRun } from "../../jobs/stored/JobCells.ts"
 import { Group, JobRef } from "../../jobs/types/JobSchemas.ts"
 import type { JobRecord } from "../../jobs/stored/JobValue.ts"
+import { Report } from "../../jobs/stored/reportCodec.ts"
 import { StoredSchedule } from "../../jobs/stored/StoredSchedule.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, wholeValue } from "./Layout.ts"
@@ -38,8 +39,9 @@ const record = {
   logged: optionalCount,
   trace: Schema.optionalKey(Schema.String),
   progress: Schema.optionalKey(Schema.Json),
-  result: Schema.optionalKey(Schema.Json),
-  resultShape: Schema.optionalKey(Schema.JsonObject),
+  result: Schema.optionalKey(Report),
+  checkpoint: Schema.optionalKey(Report),
+  forgiven: optionalCount,
   uniqueUntil: optionalMillis,
   /** Only of a completed job. */
   started: optionalMillis,
@@ -79,13 +81,9 @@ const afterRun = (active: JobRecord): JobRecord => {
 /** A value that this process has written still has the fields that are `undefined`. Its bytes don't. */
 const withoutUndefined = (fields: unknown): object => JSON.parse(JSON.stringify(fields))
 
-export const jobLayout = (base: Collection<any>): Layout => {
-  const cells = new JobCells(base.name)
-  const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
-  const controls = controlsKey(base.name)
-  const id = Schema.String
-  const valueBytes = Schema.Int
-  const schema = Schema.Union([
+/** Returns the Schema of all lines. */
+const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
+  Schema.Union([
     Schema.Struct({ id, state: unfinished, value, ...record }),
     Schema.Struct({ id, state: finished, value, ...record, finished: Schema.Finite }),
     // A job whose value has a line of its own.
@@ -98,9 +96,18 @@ export const jobLayout = (base: Collection<any>): Layout => {
     Schema.Struct({ id, index: Schema.Int, child: StoredChild }),
     // A failure of the job with this id.
     Schema.Struct({ id, index: Schema.Int, failed: StoredFailure }),
+    // Another queue whose jobs may keep results of this one.
+    Schema.Struct({ parentQueue: Schema.String }),
     Schema.Struct({ controls: Controls })
   ])
-  const cellOf = ({ child, failed, follows, index, serial, valueOfJob, id = valueOfJob }: Line) => {
+
+export const jobLayout = (base: Collection<any>): Layout => {
+  const cells = new JobCells(base.name)
+  const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
+  const controls = controlsKey(base.name)
+  const schema = lineOf()
+  const cellOf = ({ child, failed, follows, index, parentQueue, serial, valueOfJob, id = valueOfJob }: Line) => {
+    if (parentQueue !== undefined) return ids.encode(cells.parentQueues, parentQueue)
     if (id === undefined) return controls
     const key = ids.encode(cells.jobs, id)
     if (valueOfJob !== undefined) return cells.valueKey(id, serial)
@@ -114,6 +121,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       keysWithin(cells.values),
       ...listsInOrder.map((list) => keysWithin(cells.lists[list])),
       keysWithin(cells.children),
+      keysWithin(cells.parentQueues),
       keysWithin(cells.failures.prefix)
     ],
     schemaOf: () => schema,
@@ -124,6 +132,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
         const [valueOfJob, serial] = decode(key.slice(cells.values.length))
         return { valueOfJob, serial, value: stored }
       }
+      if (key.startsWith(cells.parentQueues)) return { parentQueue: decode(key.slice(cells.parentQueues.length))[0] }
       if (key.startsWith(cells.children)) {
         const [id, , index] = decode(key.slice(cells.children.length))
         return { id, index, child: withoutUndefined(jsonOf(stored)) }
@@ -146,7 +155,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       const cellKey = cellOf({ id, ...line })
       const json = line["child"] ?? line["failed"] ?? line["controls"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
-      if (id === undefined) return tx.set(cellKey, value)
+      if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.
       const record = line as JobRecord
       const before = record.follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)

@@ -71,7 +71,8 @@ export interface MigrateOptions<E, R> extends ProofOptions<E, R> {
  * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
  * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
  * `Updated`, with `isMigration: true`. Values of a newer version of the application stay, unless you have a migration
- * from its Schema.
+ * from its Schema. In a job queue it also rewrites results, errors and checkpoints, and the results that parents in other
+ * queues keep.
  *
  * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. After
  * the values, it compares each index with all entries, as `check` does, and builds one anew that lacks any. At the end it
@@ -128,7 +129,8 @@ export const migrate = <C extends Named, E = never, R = never>(
     const base = yield* baseOf(collection)
     const indexes = Description.of(collection)?.indexUpkeep
     if (indexes !== undefined) yield* indexes.complete
-    const done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
+    let done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
+    for (const part of base.parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
     if (indexes === undefined) return done
     yield* indexes.mend({ ...options, maxEntries: Infinity, pace: thenPause })
     yield* indexes.dropMigrated
@@ -206,7 +208,8 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
 export interface Mismatch {
   readonly collection: string
   /**
-   * `error`: operations would fail with `SchemaMismatch`. `warning`: the collection works, but single values may be
+   * `error`: operations would fail with `SchemaMismatch`, or stored results, errors or checkpoints of jobs lack a
+   * migration. `warning`: the collection works, but single values may be
    * unreadable, as after a rollback, or a migration matches nothing, or an index is not built yet or has duplicates.
    */
   readonly severity: "error" | "warning"
@@ -223,19 +226,26 @@ export interface CheckOptions<E, R> extends ProofOptions<E, R> {
 const indexEntriesAtStart = 2_000
 
 const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, proof: Proof<E, R>) {
-  const { name, registration } = yield* baseOf(collection)
-  const { mismatches: refusals, schemas, unusedMigrations, warnings } = yield* registration.inspect()
-  const mismatches = schemas.fence.refusal === undefined ? refusals : [...refusals, schemas.fence.refusal]
+  const base = yield* baseOf(collection)
+  const { name } = base
+  const found = yield* Effect.forEach([base, ...base.parts], ({ registration }) => registration.inspect())
+  const mismatches = [
+    ...found.flatMap((each) => each.mismatches),
+    ...found.flatMap(({ schemas }) => schemas.fence.refusal ?? []).slice(0, 1),
+    ...(yield* Effect.forEach(found, ({ lackingMigrations }) => lackingMigrations)).flat()
+  ]
   // A map that can't be opened can't look at its indexes.
   const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
   const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems(proof)
   return [
     ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
-    ...[...warnings, ...unusedMigrations].map((message): Mismatch => ({
-      collection: name,
-      severity: "warning",
-      message
-    })),
+    ...found
+      .flatMap((each) => [...each.warnings, ...each.unusedMigrations])
+      .map((message): Mismatch => ({
+        collection: name,
+        severity: "warning",
+        message
+      })),
     ...indexProblems.map(({ kind, message }): Mismatch => ({
       collection: name,
       severity: kind === "changed" ? "error" : "warning",

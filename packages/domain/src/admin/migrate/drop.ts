@@ -42,7 +42,7 @@ const begin = (tx: TxView, name: string): { readonly existed: boolean; readonly 
 
 /** Removes cells from `start` on. `next`: where to go on, or `undefined` if the drop has ended. */
 const step = (tx: TxView, name: string, start: Key, limit: number) => {
-  const { history, records } = readStored(tx, name)
+  const { history, parts = [], records } = readStored(tx, name)
   // Another process has finished the drop. What is there now belongs to a new collection.
   if (!history.isDropping) return { count: 0, next: undefined }
   const all = keysOf(name)
@@ -52,6 +52,8 @@ const step = (tx: TxView, name: string, start: Key, limit: number) => {
   // The cleanup of a session may have moved an item behind the position.
   if (start !== all.start) return { count: items.length, next: all.start }
   writeHistory(tx, name, { ...noHistory, droppedIn: history.droppedIn, dropped: records.map(({ number }) => number) })
+  for (const [part, stored] of parts)
+    writeHistory(tx, name, { ...noHistory, dropped: stored.records.map(({ number }) => number) }, part)
   return { count: items.length, next: undefined }
 }
 

@@ -16,7 +16,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
-import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import * as RetryPolicy from "../../transaction/RetryPolicy.ts"
 import type { Opening } from "../../transaction/run/OperationSpec.ts"
@@ -25,8 +24,7 @@ import { transactWith } from "../../transaction/Tx.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import { scan } from "../../transaction/scan.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
-import { readStored, writeHistory } from "../../schema/SchemaRecords.ts"
-import { keysOf, numberOf, readPage } from "../../schema/valueCells.ts"
+import { readPage } from "../../schema/valueCells.ts"
 
 /** How far `migrate` is. The numbers count this call only. */
 export interface MigrateProgress {
@@ -71,17 +69,21 @@ export class Rewriter<E, R> {
   readonly #opening: Opening<any>
   readonly #valuesPerStep: number
   readonly #onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
-  /** Whether the values of a schema number are to be rewritten. */
+  /** Whether the values with a tag (`ValuePlaces`) are to be rewritten. */
   readonly #isOld = new Map<number, boolean>([[0, false]])
   readonly #failures = new Map<Key, StoreError>()
-  #rewritten = 0
-  #scanned = 0
+  #rewritten: number
+  #scanned: number
 
+  /** `before` has the counts of the collection's earlier parts. */
   constructor(
     base: Collection<any>,
     valuesPerStep: number,
-    onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
+    onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>,
+    before?: MigrateProgress
   ) {
+    this.#rewritten = before?.rewritten ?? 0
+    this.#scanned = before?.scanned ?? 0
     this.#base = base
     this.#opening = base.registration.openingTo("migrate")
     this.#valuesPerStep = valuesPerStep
@@ -117,10 +119,10 @@ export class Rewriter<E, R> {
         if (Option.isNone(first) && !wasOpen) break
       }
       yield* this.#operation((tx) => {
-        const { migratedKey, name } = this.#base
-        const { history } = readStored(tx, name)
+        const { migratedKey, registration } = this.#base
+        const { history } = registration.readStored(tx)
         const retired = [...new Set([...history.retired, ...retiring])]
-        if (retired.length > history.retired.length) writeHistory(tx, name, { ...history, retired })
+        if (retired.length > history.retired.length) registration.writeHistory(tx, { ...history, retired })
         if (this.#rewritten > 0) tx.delete(migratedKey)
       })
       return this.#progress
@@ -132,7 +134,7 @@ export class Rewriter<E, R> {
    * them. If it is in use again at the end, an old process has started meanwhile.
    */
   #begin(tx: TxView): ReadonlyArray<number> | undefined {
-    const { history, records } = readStored(tx, this.#base.name)
+    const { history, records } = this.#base.registration.readStored(tx)
     const others = records.filter(
       ({ number, text }) => text !== this.#base.registration.text && this.#isOldSchema(tx, number)
     )
@@ -156,7 +158,7 @@ export class Rewriter<E, R> {
    * a release that only lacks an optional field goes on.
    */
   #toFence(tx: TxView): ReadonlyArray<number> {
-    const { history, records } = readStored(tx, this.#base.name)
+    const { history, records } = this.#base.registration.readStored(tx)
     return records
       .map(({ number }) => number)
       .filter((number) => !history.dropped.includes(number) && !isFenced(history, number))
@@ -170,12 +172,12 @@ export class Rewriter<E, R> {
   #fenceOff(tx: TxView): boolean {
     const numbers = this.#toFence(tx)
     if (numbers.length === 0) return false
-    const { name, values } = this.#base
+    const { name, registration, values } = this.#base
     const to = values.registerSchema(tx)
     const generation = raiseGeneration(tx, name)
-    const { history } = readStored(tx, name)
+    const { history } = registration.readStored(tx)
     const others = history.fenced.filter(({ number }) => !numbers.includes(number))
-    writeHistory(tx, name, {
+    registration.writeHistory(tx, {
       ...history,
       fenced: [...others, ...numbers.map((number) => ({ number, to, generation }))]
     })
@@ -185,33 +187,51 @@ export class Rewriter<E, R> {
   /** Returns the keys of the old values among some cells. */
   #oldAmong(entries: ReadonlyArray<Entry>): Effect.Effect<ReadonlyArray<Key>, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      for (const number of new Set(entries.map(numberOf))) {
-        if (this.#isOld.has(number)) continue
-        const isOld = this.#operation(
-          (tx) => number !== this.#base.values.registerSchema(tx) && this.#isOldSchema(tx, number)
-        )
-        this.#isOld.set(number, yield* isOld)
+      const { registration, values } = this.#base
+      const tags = entries.map(({ cell, key }) => registration.places.tagIn({ key, value: cell.value }))
+      for (const tag of new Set(tags)) {
+        if (this.#isOld.has(tag)) continue
+        const isOld = this.#operation((tx) => {
+          const own = values.registerSchema(tx)
+          const number = registration.schemaWithTag(tx, tag)?.number
+          // A value without a stored schema fails when it is rewritten, and the error names it.
+          return number === undefined || (number !== own && this.#isOldSchema(tx, number))
+        })
+        this.#isOld.set(tag, yield* isOld)
       }
-      this.#scanned += entries.filter((entry) => numberOf(entry) !== 0).length
+      this.#scanned += tags.filter((tag) => tag !== 0).length
       yield* this.#onProgress(this.#progress)
-      return entries.filter((entry) => this.#isOld.get(numberOf(entry))).map(({ key }) => key)
+      return entries.filter((_, i) => this.#isOld.get(tags[i]!)).map(({ key }) => key)
     })
   }
 
   /** Reads the collection as of one version, up to its first old value. */
   get #findFirstOld(): Effect.Effect<Option.Option<Key>, StoreError | E, any> {
-    return Effect.flatMap(this.#base.store, ({ engine }: StoreShape) =>
-      scan(engine.backend, [keysOf(this.#base.name)]).pipe(
+    return Effect.gen({ self: this }, function* () {
+      const { places } = this.#base.registration
+      const { engine }: StoreShape = yield* this.#base.store
+      const spans = yield* places.spans
+      const first = yield* scan(engine.backend, spans).pipe(
         Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
         Stream.flattenIterable,
         Stream.runHead
       )
-    )
+      // An old value may have moved to a new place before the scan began.
+      return Option.isNone(first) && (yield* places.spans).length > spans.length ? yield* this.#findFirstOld : first
+    })
   }
 
   #rewriteFrom(first: Key): Effect.Effect<void, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
-      const { end } = keysOf(this.#base.name)
+      const spans = yield* this.#base.registration.places.spans
+      const at = spans.findIndex(({ end, start }) => start <= first && first < end)
+      for (const [i, { end, start }] of spans.entries())
+        if (i >= at) yield* this.#rewriteSpan(i === at ? first : start, end)
+    })
+  }
+
+  #rewriteSpan(first: Key, end: Key): Effect.Effect<void, StoreError | E, any> {
+    return Effect.gen({ self: this }, function* () {
       for (let start: Key | undefined = first; start !== undefined;) {
         const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(this.#base.store, { start, end })
         const keys = yield* this.#oldAmong(page.entries)
@@ -247,9 +267,10 @@ export class Rewriter<E, R> {
   /** Reads single keys, not their range, so it does not conflict with new entries between them. */
   #step(tx: TxView, keys: ReadonlyArray<Key>): number {
     tx.prefetch(keys, [])
+    const { places } = this.#base.registration
     const old = keys.flatMap((key) => {
       const value = tx.get(key)
-      return value !== undefined && this.#isOld.get(schemaNumberOf(value.bytes)) === true ? [{ key, value }] : []
+      return value !== undefined && this.#isOld.get(places.tagIn({ key, value })) === true ? [{ key, value }] : []
     })
     if (old.length === 0) return 0
     this.#base.prepareRewrite(tx, old)()

@@ -22,7 +22,7 @@ import type { KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import { generationKey } from "../../schema/generation.ts"
-import { Registration } from "../../schema/SchemaRegistry.ts"
+import { Registration, type RegistrationOptions } from "../../schema/SchemaRegistry.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { millisOf, millisOption } from "../../transaction/run/durations.ts"
@@ -107,6 +107,9 @@ export interface CollectionOptions<A> {
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
   readonly migrates?: Migrates | undefined
+  readonly part?: RegistrationOptions["part"]
+  /** The collection's other Schemas, such as that of the results of jobs. Each has the collection's name, and `part`. */
+  readonly parts?: ReadonlyArray<Collection<any>> | undefined
 }
 
 /** A collection without the methods of its kind. */
@@ -130,6 +133,7 @@ export class Collection<A> {
   readonly timeToLiveMillis: number
   readonly registration: Registration
   readonly values: CollectionValues<A>
+  readonly parts: ReadonlyArray<Collection<any>>
   /** What the engine needs to remove expired values. `undefined` for kinds whose values never expire. */
   readonly expiring: ExpiringCollection | undefined
   /** What runs once per store, before the first operation. */
@@ -150,6 +154,7 @@ export class Collection<A> {
     this.migratedKey = this.meta + encodePart("migrated")
     this.codec = options.value
     this.timeToLiveMillis = millisOption(`timeToLive of ${JSON.stringify(name)}`, options.timeToLive ?? Infinity)
+    this.parts = options.parts ?? []
     this.registration = new Registration({
       name,
       kind,
@@ -157,7 +162,9 @@ export class Collection<A> {
       key: key?.shape,
       codec: options.value,
       migrations: options.migrations,
-      mustMigrateFirst: options.migrates === "onRewrite"
+      mustMigrateFirst: options.migrates === "onRewrite",
+      part: options.part,
+      parts: this.parts.map(({ registration }) => registration)
     })
     this.values = new CollectionValues(this.registration, options.value, options.migrates)
     const { evict, evictsByTimeToLive = false, indexes } = hooks

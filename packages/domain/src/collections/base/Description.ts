@@ -44,6 +44,8 @@ export interface Description {
   readonly result?: Schema.Constraint | undefined
   /** `DJobs`: Schema of the errors that keep their type. */
   readonly error?: Schema.Constraint | undefined
+  /** `DJobs`: Schema of the checkpoints. */
+  readonly checkpoint?: Schema.Constraint | undefined
 }
 
 /** The services that the operations of a collection need. */

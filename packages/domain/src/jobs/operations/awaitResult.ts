@@ -3,14 +3,13 @@
  * or of the one that replaces it (`outcomes.ts`). The wait reads only cells of this id, so other jobs don't wake it.
  */
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { isDone } from "../stored/JobCells.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import * as Outcomes from "../stored/outcomes.ts"
-import type { ResultCodec } from "../stored/reportCodec.ts"
+import type { Reports } from "../stored/Reports.ts"
 import { NoJobResult } from "../types/NoJobResult.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
 
@@ -57,10 +56,10 @@ const reasons = {
 
 export const awaitResult = <A, B>(
   queue: JobQueue<A>,
-  codec: ResultCodec<B> | undefined,
+  results: Reports<B> | undefined,
   id: string
 ): Effect.Effect<B, NoJobResult | StoreError, any> => {
-  const resultOf = (outcome: Outcomes.Outcome | "late"): Effect.Effect<B, NoJobResult> => {
+  const resultOf = (tx: TxView, outcome: Outcomes.Outcome | "late"): Effect.Effect<B, NoJobResult> => {
     if (outcome === "late")
       return Effect.fail(new NoJobResult({ id, state: "gone", message: `${nameOf(queue, id)} ${reasons.late}` }))
     const { failure, result, state } = outcome
@@ -68,10 +67,11 @@ export const awaitResult = <A, B>(
       const message = `${nameOf(queue, id)} ${reasons[state]}${state === "dead" ? ` ${failure}` : ""}`
       return Effect.fail(new NoJobResult({ id, state, message }))
     }
+    if (results !== undefined && result !== undefined) return Effect.succeed(results.decode(tx, id, result))
     // The cast is right: without a Schema for results, their type is `unknown`.
-    if (codec === undefined || (codec.isUntyped && result === undefined)) return Effect.succeed(undefined as B)
+    if (results?.part === undefined) return Effect.succeed(undefined as B)
     const message = `${nameOf(queue, id)} has completed, but its worker stored no result. Give all processes the option \`result\``
-    return Effect.succeed(Option.getOrThrowWith(codec.decode(id, outcome), () => undecodable(message, { key: id })))
+    throw undecodable(message, { key: id })
   }
   const step = <C>(run: (tx: TxView) => C) => queue.base.operation("awaitResult", run)
   // An attempt may read an outdated state, and would then note an older job than the caller means. So the serial comes
@@ -79,8 +79,8 @@ export const awaitResult = <A, B>(
   const looked = step((tx) => {
     const found = look(queue, tx, id)
     return typeof found === "number"
-      ? Effect.flatten(step((tx) => resultOf(wait(queue, tx, id, found))))
-      : resultOf(found)
+      ? Effect.flatten(step((tx) => resultOf(tx, wait(queue, tx, id, found))))
+      : resultOf(tx, found)
   })
   return Effect.flatten(looked)
 }

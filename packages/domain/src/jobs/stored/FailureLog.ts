@@ -11,6 +11,7 @@ import type { Value } from "../../core/values/Value.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { shorten } from "../../collections/queue/leases/describeCause.ts"
+import { Report } from "./reportCodec.ts"
 
 /** Most failures that a job keeps: its first one, and the latest. */
 const maxKeptFailures = 50
@@ -25,8 +26,8 @@ export const StoredFailure = Schema.Struct({
   worker: Schema.optionalKey(Schema.String),
   message: Schema.String,
   cause: Schema.String,
-  /** The typed error, stored like a result (`reportCodec.ts`). */
-  error: Schema.optionalKey(Schema.Struct({ result: Schema.Json, resultShape: Schema.JsonObject }))
+  /** The typed error. */
+  error: Schema.optionalKey(Report)
 })
 
 export type StoredFailure = typeof StoredFailure.Type

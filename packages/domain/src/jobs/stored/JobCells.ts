@@ -99,7 +99,7 @@ interface JobPage {
   readonly isMore: boolean
 }
 
-const marker = new Value(encodeString("", 0))
+export const marker = new Value(encodeString("", 0))
 
 /** Names a worker among those of all processes. `slot` is unique within the session. */
 export interface WorkerName {

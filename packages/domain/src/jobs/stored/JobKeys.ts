@@ -107,6 +107,8 @@ export class JobKeys {
   readonly slots: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
+  /** `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`ReportPlaces.ts`). */
+  readonly parentQueues: Key
   /**
    * Prefix of an index of the schedules: `(name, null, "schedule", id)`. Schedules are stored as delayed jobs, and
    * listing them would otherwise have to read all of these.
@@ -126,6 +128,7 @@ export class JobKeys {
     this.scheduler = others + encodePart("scheduler") + signalPart(name)
     this.slots = others + encodePart("slot")
     this.children = others + encodePart("children")
+    this.parentQueues = others + encodePart("parent queue")
     this.schedules = others + encodePart("schedule")
   }
 

@@ -8,6 +8,7 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import { crashesInARow } from "./checkpoints.ts"
 import type { Reason } from "./failureOf.ts"
 import * as Flows from "./flows.ts"
 import * as Groups from "./groups.ts"
@@ -16,9 +17,13 @@ import { isTaken, type StoredJob, usedUntil } from "./JobKeys.ts"
 import type { Follows, JobRecord } from "./JobValue.ts"
 import { finiteMillis } from "./newJob.ts"
 import * as Outcomes from "./outcomes.ts"
+import type { Report } from "./reportCodec.ts"
 import { scheduledId, timeAfter, unlessEnded } from "./StoredSchedule.ts"
 
-/** After so many of its processes have died during its runs, a job is dead. The job itself may be what kills them. */
+/**
+ * After so many of its processes have died during its runs, without a new checkpoint in between, a job is dead. The job
+ * itself may be what kills them.
+ */
 const maxCrashes = 10
 
 /**
@@ -60,21 +65,18 @@ const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRec
 
 /** Returns what stays of a job that is done and deleted, if the job has `uniqueFor` or `keepResult`. */
 const usedRecordOf = (ended: JobRecord): JobRecord | undefined => {
-  const { added, finished, keepResult, priority, ready, result, resultShape, state, uniqueUntil } = ended
+  const { added, finished, keepResult, priority, ready, result, state, uniqueUntil } = ended
   if ((uniqueUntil ?? keepResult) === undefined) return undefined
   if (state !== "completed" && state !== "dead" && state !== "cancelled") return undefined
-  const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result, resultShape }
+  const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result }
   const lastSerial = Outcomes.lastSerialOf(ended) || undefined
   return { state: "used", ended: state, lastSerial, priority, added, ready, uniqueUntil, ...kept }
 }
 
-/**
- * An active job whose handler has succeeded. `result` has the record's fields for the result, if the queue has a Schema
- * for results.
- */
+/** An active job whose handler has succeeded. It has a `result` if the queue has a Schema for results. */
 export interface Completion {
   readonly job: StoredJob
-  readonly result: Partial<JobRecord> | undefined
+  readonly result: Report | undefined
 }
 
 /** A job that a caller has given, and that is not stored yet. */
@@ -236,7 +238,8 @@ export class JobStates extends JobCells {
     const finished = tx.nowMillis()
     const settled: Array<Flows.Settled> = []
     for (const { job, result } of completions) {
-      const record = { ...job.record, state: "completed", session: undefined, finished, ...result } as const
+      const ended = { state: "completed", session: undefined, checkpoint: undefined, finished, result } as const
+      const record = { ...job.record, ...ended }
       if (isDecided(job.record)) this.#endAsDecided(tx, job)
       else settled.push(...this.#end(tx, job, record, isKept))
     }
@@ -451,7 +454,8 @@ export class JobStates extends JobCells {
     if (schedule === undefined) {
       const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
       const links = this.#recallParents(tx, job)
-      return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, state: "waiting", ready })
+      const { checkpoint } = job.record
+      return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, checkpoint, state: "waiting", ready })
     }
     const isBusy = this.#isBusy(tx, job)
     this.#addScheduled(tx, job, ready)
@@ -547,15 +551,16 @@ export class JobStates extends JobCells {
     this.idleWorkers.removeSession(tx, session)
     this.cancelledRuns.removeSession(tx, session)
     if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
-    const suspects = jobs.filter(({ record: { crashes = 0 } }) => crashes + 1 >= maxCrashes / 2)
+    const suspects = jobs.filter(({ record }) => crashesInARow(record) + 1 >= maxCrashes / 2)
     for (const job of jobs) {
       const crashes = (job.record.crashes ?? 0) + 1
-      const backoff = backoffAfterCrash(crashes, session + job.id)
+      const inARow = crashesInARow(job.record) + 1
+      const backoff = backoffAfterCrash(inARow, session + job.id)
       const message = "the process that ran it ended, or sent no heartbeat for its lease"
       const now = tx.nowMillis()
       const end = (fields: Partial<JobRecord>) =>
         this.#endAttempt(tx, job, { isCrash: true, finished: now, message, cause: message }, { ...fields, crashes })
-      if (crashes >= maxCrashes && suspects.length === 1) end({ state: "dead", finished: now })
+      if (inARow >= maxCrashes && suspects.length === 1) end({ state: "dead", finished: now })
       else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })
     }
     // Normally these entries are gone by now. But a damaged entry that belongs to no job would stay, and the cleanup

@@ -11,10 +11,10 @@
  * | | the job's value with its own header. Nothing if the value has a cell of its own, or only the id is left |
  */
 import type * as Schema from "effect/Schema"
-import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
 import type { FinishedState, JobRef, State } from "../types/JobTypes.ts"
+import type { Report } from "./reportCodec.ts"
 import type { StoredSchedule } from "./StoredSchedule.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
@@ -46,9 +46,10 @@ export interface JobRecord {
   /** The ids of the span that added the job (`worker/observeRun.ts`). */
   readonly trace?: string | undefined
   readonly progress?: Schema.Json | undefined
-  readonly result?: Schema.Json | undefined
-  /** Describes the Schema that the result was written under. */
-  readonly resultShape?: Shape | undefined
+  readonly result?: Report | undefined
+  /** What the handler has last saved (`checkpoints.ts`). `forgiven` says how many of the `crashes` came before that. */
+  readonly checkpoint?: Report | undefined
+  readonly forgiven?: number | undefined
   /** Until when the id is taken, even if the job is done. */
   readonly uniqueUntil?: number | undefined
   readonly session?: string | undefined

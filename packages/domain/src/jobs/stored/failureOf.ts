@@ -8,7 +8,9 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { describeCause, messageOf, RemoteFailure, shorten } from "../../collections/queue/leases/describeCause.ts"
 import type { Failure } from "../types/JobTypes.ts"
-import type { ResultCodec } from "./reportCodec.ts"
+import { tryRead } from "../../schema/CollectionValues.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { optionOf, type Reports } from "./Reports.ts"
 import type { StoredFailure } from "./FailureLog.ts"
 
 /** Characters kept of an error's message. The job's record has this message, too, so it must be short. */
@@ -17,30 +19,27 @@ const maxMessageCharacters = 500
 /** Most characters of the JSON of a typed error. A longer one is kept only as text. */
 const maxErrorCharacters = 8_000
 
-const unreadableError =
-  "This failure has a typed error that does not fit this process's `error` Schema. `message` and `cause` have its text"
-
 /** What a worker knows of a failure. The other fields come from the job's record. */
 export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 
 /** Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. */
-const typedError = (codec: ResultCodec<any>, cause: Cause.Cause<unknown>) =>
+const typedError = (errors: Reports<any>, id: string, cause: Cause.Cause<unknown>) =>
   cause.reasons
     .filter(Cause.isFailReason)
-    .flatMap(({ error }) => Option.toArray(Result.getSuccess(Result.try(() => codec.encode(error)))))
-    // The cast is right, because a `Shape` is JSON.
-    .find(({ result }) => JSON.stringify(result).length <= maxErrorCharacters) as StoredFailure["error"]
+    .flatMap(({ error }) => Option.toArray(Result.getSuccess(Result.try(() => errors.encode(id, error)))))
+    .find(({ value }) => JSON.stringify(value).length <= maxErrorCharacters)
 
 /** Describes why a run has failed. `owner` is the name of this process, if it has one. */
 export const reasonOf = (
+  id: string,
   cause: Cause.Cause<unknown>,
-  codec: ResultCodec<any> | undefined,
+  errors: Reports<any> | undefined,
   owner: string | undefined,
   finished: number
 ): Reason => {
   const remote = Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
   const worker = remote === undefined ? owner : remote.worker
-  const error = codec && typedError(codec, cause)
+  const error = errors && typedError(errors, id, cause)
   return {
     isCrash: false,
     finished,
@@ -52,17 +51,34 @@ export const reasonOf = (
 }
 
 /**
+ * Call this in the transaction that stores a reason. Returns the reason without its typed error if `migrate` has fenced
+ * that Schema off, because the run must end all the same.
+ */
+export const registered = (tx: TxView, reason: Reason, errors: Reports<any> | undefined): Reason => {
+  const { error, ...untyped } = reason
+  if (error === undefined || errors?.part?.registration.fenceIn(tx.store).refusal !== undefined) return untyped
+  errors?.register(tx)
+  return reason
+}
+
+/**
  * Converts a stored failure for callers. If the Schema can't read its typed error any more, `unreadable` says so, and
  * the texts are still returned.
  */
-export const failureOf = <F>(id: string, stored: StoredFailure, codec: ResultCodec<F> | undefined): Failure<F> => {
+export const failureOf = <F>(
+  tx: TxView,
+  id: string,
+  stored: StoredFailure,
+  errors: Reports<F> | undefined
+): Failure<F> => {
   const { attempt, cause, error, finished, isCrash, message, session, started, worker } = stored
-  // The cast is right, because the stored JSON of `resultShape` is a `Shape`.
-  const decode = () => codec?.decode(id, (error ?? {}) as Parameters<ResultCodec<F>["decode"]>[1]) ?? Option.none()
-  const typed = Result.match(Result.try(decode), {
-    onSuccess: (error) => ({ error }),
-    onFailure: () => ({ error: Option.none(), unreadable: unreadableError })
-  })
+  const typed = Result.match(
+    tryRead(() => optionOf(tx, errors, id, error)),
+    {
+      onSuccess: (error) => ({ error }),
+      onFailure: ({ reason }) => ({ error: Option.none(), unreadable: reason.message })
+    }
+  )
   return {
     attempt,
     isCrash,

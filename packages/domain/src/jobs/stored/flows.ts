@@ -22,12 +22,13 @@ import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { OnChildFailure } from "../types/AddTypes.ts"
-import { isDone, JobCells } from "./JobCells.ts"
+import { isDone, JobCells, marker } from "./JobCells.ts"
 import { keysAfter, type StoredJob } from "./JobKeys.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import type { JobRecord, ParentLink } from "./JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "./newJob.ts"
+import { Report } from "./reportCodec.ts"
 
 /** Most children of one job. One commit must be able to delete all their cells. */
 const maxChildren = 10_000
@@ -42,8 +43,7 @@ export const StoredChild = Schema.Struct({
   /** Whether the parent starts without a result of this child. */
   isOptional: Schema.optionalKey(Schema.Boolean),
   failure: Schema.optionalKey(Schema.String),
-  result: Schema.optionalKey(Schema.Json),
-  resultShape: Schema.optionalKey(Schema.JsonObject)
+  result: Schema.optionalKey(Report)
 })
 export type StoredChild = typeof StoredChild.Type
 
@@ -58,7 +58,7 @@ export interface Settled extends ParentLink {
 }
 
 /** How a child has ended. */
-type Ending = Pick<JobRecord, "failure" | "result" | "resultShape"> & { readonly state: string }
+type Ending = Pick<JobRecord, "failure" | "result"> & { readonly state: string }
 
 const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of ${JSON.stringify(queue)}`
 
@@ -139,8 +139,8 @@ export const list = (tx: TxView, parent: JobRef): ReadonlyArray<StoredChild> => 
  * Stores the outcome of a child in its parent's queue. Returns why the parent must not start, or `undefined` if it may.
  */
 const record = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Ending): string | undefined => {
-  const { failure, result, resultShape, state } = ending
-  const outcome = state === "completed" ? { result, resultShape } : { failure }
+  const { failure, result, state } = ending
+  const outcome = state === "completed" ? { result } : { failure }
   tx.set(childKey(parent, true, parent.index), jsonValue({ ...child, state, ...outcome }))
   if (state === "completed" || child.isOptional === true) return undefined
   return `Its child, ${nameOf(child)}, was ${state === "dead" ? "dead and is gone" : state}. \`retry\` starts it without that result`
@@ -241,6 +241,8 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     tx,
     jobs.map(({ id, queue }) => [cellsOf(queue), id])
   )
+  for (const queue of new Set(jobs.map(({ queue }) => queue)))
+    if (queue !== cells.name) tx.set(cellsOf(queue).parentQueues + encodePart(cells.name), marker)
   let failure: string | undefined
   const ended: Array<readonly [JobRef, ParentLink]> = []
   for (const [index, ref] of jobs.entries()) {

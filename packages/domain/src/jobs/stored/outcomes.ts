@@ -15,7 +15,7 @@ import type { JobKeys, StoredJob } from "./JobKeys.ts"
 import type { JobRecord } from "./JobValue.ts"
 
 /** How a job has ended. `gone`: it was removed, or nothing is kept of it. */
-export interface Outcome extends Pick<JobRecord, "failure" | "result" | "resultShape"> {
+export interface Outcome extends Pick<JobRecord, "failure" | "result"> {
   readonly serial: number
   readonly state: "completed" | "dead" | "cancelled" | "gone"
 }
@@ -25,10 +25,10 @@ export const lastSerialOf = ({ lastSerial, serial = 0 }: JobRecord): number => l
 
 /** Returns the outcome of a job that is done. */
 export const outcomeOf = (record: JobRecord): Outcome => {
-  const { failure, finished, result, resultShape, state } = record
+  const { failure, finished, result, state } = record
   const serial = lastSerialOf(record)
   if (state === "dead" || state === "cancelled") return { serial, state, failure }
-  return finished === undefined ? { serial, state: "gone" } : { serial, state: "completed", result, resultShape }
+  return finished === undefined ? { serial, state: "gone" } : { serial, state: "completed", result }
 }
 
 /** How many outcomes of one id are kept. A waiter is late if so many newer jobs have ended before it looks. */

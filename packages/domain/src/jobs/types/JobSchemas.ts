@@ -40,6 +40,7 @@ export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(
     attempts: Schema.Int,
     failure: maybe(Schema.String),
     progress: Schema.Union([Schema.Undefined, Schema.Json]),
+    checkpoint: Schema.optionalKey(Schema.Json),
     addedMillis: Schema.Number,
     readyMillis: Schema.Number,
     startedMillis: maybe(Schema.Number),

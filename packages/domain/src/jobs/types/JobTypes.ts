@@ -60,6 +60,8 @@ export interface Job<out A, out B = unknown> {
   readonly failure: string | undefined
   /** What the handler has last reported. */
   readonly progress: Schema.Json | undefined
+  /** The JSON of the last checkpoint, as it is stored. A completed job has none. */
+  readonly checkpoint?: Schema.Json
   readonly addedMillis: number
   /** Since when the job can start, or when it will. The fraction keeps jobs of one millisecond in order. */
   readonly readyMillis: number
@@ -141,7 +143,7 @@ export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut"
  * - Errors: every operation fails with `JobLost` if the job no longer belongs to this run, and does nothing then. It
  *   can also fail as those of `DJobs` do.
  */
-export interface Run<in out B = unknown, out R = Store> extends JobRef {
+export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
   /** How often a handler has started, including this run. */
   readonly attempts: number
   /**
@@ -201,6 +203,32 @@ export interface Run<in out B = unknown, out R = Store> extends JobRef {
    * - Cost: 1 read, 1 write.
    */
   readonly progress: (progress: Schema.Json) => Effect.Effect<void, JobLost | StoreError, R>
+  /**
+   * Returns the checkpoint that this or an earlier run of the job has last saved. Read it in the transaction that saves
+   * the next one.
+   *
+   * - Conflicts: changes of this job, such as a cancel.
+   * - Cost: 1 read.
+   */
+  readonly checkpoint: Effect.Effect<Option.Option<C>, JobLost | StoreError, R>
+  /**
+   * Saves how far the handler has come. Call it in the transaction that stores that work. Then both take effect, or
+   * neither does, and the next attempt goes on from there. A checkpoint that differs from the last one resets the count
+   * of crashes.
+   *
+   * - Errors: `InvalidInput` if the queue has no `checkpoint` Schema. `LimitExceeded` above 16,000 characters of JSON.
+   * - Conflicts: changes of this job, such as a cancel.
+   * - Cost: 1 read, 1 write.
+   */
+  saveCheckpoint(this: void, checkpoint: C): Effect.Effect<void, JobLost | StoreError, R>
+  /**
+   * Fails with `JobLost` if the job no longer belongs to this run. A transaction that contains it commits only while the
+   * job does. It writes nothing, so many transactions of one handler can run at the same time.
+   *
+   * - Conflicts: changes of this job, such as a cancel or a checkpoint.
+   * - Cost: 1 read.
+   */
+  readonly check: Effect.Effect<void, JobLost | StoreError, R>
 }
 
 export interface WorkerOptions {
@@ -219,7 +247,13 @@ export interface WorkerOptions {
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
-export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown> extends QueueControls<R> {
+export interface DJobs<
+  in out A,
+  in out B = unknown,
+  out R = Store,
+  out F = unknown,
+  out C = unknown
+> extends QueueControls<R> {
   readonly name: string
   /** Adds a job and returns its id. */
   readonly add: {
@@ -352,7 +386,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * ```
    */
   readonly worker: <E, R2>(
-    handler: (value: A, run: Run<B, R>) => Effect.Effect<B, E, R2>,
+    handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B, E, R2>,
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
@@ -379,13 +413,13 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly process: <C extends B, E, R2>(
-    handler: (value: A, run: Run<B, R>) => Effect.Effect<C, E, R2>
-  ) => Effect.Effect<C, E | JobLost | JobTimedOut | StoreError, R | R2>
+  readonly process: <B2 extends B, E, R2>(
+    handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2>
+  ) => Effect.Effect<B2, E | JobLost | JobTimedOut | StoreError, R | R2>
   /**
    * Returns the newest job with an id, or `None` if there is none. `View.make(jobs.get(id))` follows it.
    *
-   * - Errors: `Undecodable` if its result was written under a Schema that `result` can't read.
+   * - Errors: `Undecodable` if this process can't read its result, for example without a migration.
    * - Conflicts: changes of the job.
    * - Cost: 1 to 3 reads.
    *
@@ -543,6 +577,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * **A completed, dead or cancelled job** runs again with the same value and options. Its result is dropped, and its
    * `failures` stay. Like a new job, it is blocked while its group is full or a child is pending. Its parents wait for
    * it again, unless they have gone on.
+   *
+   * **A checkpoint** stays, so the job goes on from there. A completed job has none, and begins anew.
    *
    * **Any other waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that does not
    * exist. **A schedule** adds a job now, and keeps its next time.

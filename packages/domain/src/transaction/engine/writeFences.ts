@@ -23,7 +23,7 @@ export interface WriteFence {
   /** The cell as it was when the process opened the collection. */
   readonly cell: Cell | undefined
   /** Why the process must not write. */
-  readonly refusal: StoreError | undefined
+  refusal: StoreError | undefined
   /**
    * Set while the process knows of no Schema in the collection. Another process may then create it with any kind or Schema,
    * which begins no generation. `key` is a cell that this would change, and `version` its version at the opening. `isOwn`

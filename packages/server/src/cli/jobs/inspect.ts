@@ -60,11 +60,13 @@ export const show = Command.make(
       added: dateOf(addedMillis),
       value,
       progress,
+      checkpoint: found.value.checkpoint,
       result,
       // A parent that has lost a child is dead without an attempt, so only this says why.
       failure
     })
-    for (const [field, each] of fields) if (each !== undefined) yield* Console.log(field.padEnd(10) + textOf(each))
+    for (const [field, each] of fields)
+      if (each !== undefined) yield* Console.log(`${field} `.padEnd(10) + textOf(each))
     for (const { attempt, cause, finishedMillis, isCrash, session, startedMillis, worker = session } of failures) {
       const ended = `${isCrash ? "crashed" : "failed"} after ${Math.max(0, Math.round(finishedMillis - startedMillis))} ms`
       yield* Console.log(`\nAttempt ${attempt} began at ${dateOf(startedMillis)} in ${textOf(worker)}, and ${ended}:`)

@@ -241,7 +241,7 @@ const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => 
         yield* Effect.addFinalizer(() =>
           isDone ? Effect.sync(() => session.requests.release(id)) : end({ _tag: "Interrupted" })
         )
-        const done = Effect.flatMap(call(send("done", { id })), (wasHeld) => {
+        const done = Effect.flatMap(call(send("done", { id }), false), (wasHeld) => {
           isDone ||= wasHeld
           return wasHeld ? Effect.void : Effect.fail(leaseLost(name))
         })

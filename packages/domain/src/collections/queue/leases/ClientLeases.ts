@@ -115,13 +115,13 @@ export class ClientLeases<H extends LeasedItem, B> {
 
   /**
    * Runs `step` with the item of a lease, in one transaction. The step may give the item up, as when it completes a
-   * job. The lease is then removed, too. Returns `false`, and runs nothing, if the item does not belong to the lease
+   * job. The lease is then removed, too. Returns `None`, and runs nothing, if the item does not belong to the lease
    * any more.
    */
-  use<E>(
+  use<C, E>(
     id: ClientRequests.RequestId,
-    step: (held: H) => Effect.Effect<unknown, E, any>
-  ): Effect.Effect<boolean, E | StoreError, any> {
+    step: (held: H) => Effect.Effect<C, E, any>
+  ): Effect.Effect<Option.Option<C>, E | StoreError, any> {
     const { base } = this.#of.provider
     return this.#transact((session) => {
       const find = (tx: TxView) => {
@@ -131,10 +131,9 @@ export class ClientLeases<H extends LeasedItem, B> {
       const forgetIfEnded = base.operation("lease.use", (tx) => {
         const { held, slot } = find(tx)!
         if (held === undefined) Sessions.dropCleanup(tx, session, slot)
-        return true
       })
       return Effect.flatMap(base.operation("lease.use", find), (found) =>
-        found?.held === undefined ? Effect.succeed(false) : Effect.andThen(step(found.held), forgetIfEnded)
+        found?.held === undefined ? Effect.succeedNone : Effect.asSome(Effect.tap(step(found.held), forgetIfEnded))
       )
     })
   }

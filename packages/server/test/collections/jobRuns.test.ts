@@ -1,0 +1,62 @@
+/** Checkpoints of handlers that run in a client. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import { DCounter, DJobs } from "@weft/domain"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import { run } from "../support/served.ts"
+import { twoServers } from "../support/twoServers.ts"
+
+const stored = DCounter.make("stored")
+const jobs = DJobs.make("jobs", {
+  value: Schema.Int,
+  result: Schema.Int,
+  checkpoint: Schema.BigInt,
+  retry: Schedule.recurs(1)
+})
+const store = ServerFunction.make("store", {
+  payload: { lease: ServerFunction.JobLease, next: Schema.BigInt },
+  success: Schema.Void,
+  error: DJobs.JobLost,
+  run: ({ lease, next }) =>
+    Effect.andThen(
+      stored.add(1),
+      ServerFunction.withRun(jobs, lease, (run) => run.saveCheckpoint(next))
+    )
+})
+const all = { jobs, store }
+const remote = Collections.remote(all)
+
+it("a client saves checkpoints, also in the function that stores its work, and only while it has the job", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local } = yield* twoServers(all)
+      const { failOver, use } = yield* client()
+      const id = yield* local(jobs.add(0))
+      let first: Collections.RemoteRun<number, bigint> | undefined
+      const failing = remote.jobs.process(
+        Effect.fnUntraced(function* (_, run) {
+          first = run
+          expect(yield* run.checkpoint).toEqual(Option.none())
+          yield* Effect.all([run.saveCheckpoint(1n), failOver, run.check])
+          expect(yield* run.checkpoint).toEqual(Option.some(1n))
+          yield* remote.store({ lease: run.lease, next: 2n })
+          return yield* Effect.fail("no")
+        })
+      )
+      expect(yield* Effect.flip(use(failing))).toBe("no")
+      expect(Option.getOrThrow(yield* use(remote.jobs.get(id))).checkpoint).toBeDefined()
+      const { check, checkpoint, lease, saveCheckpoint } = first!
+      const resumed = remote.jobs.process(
+        Effect.fnUntraced(function* (_, run) {
+          for (const late of [check, checkpoint, saveCheckpoint(9n), remote.store({ lease, next: 9n })])
+            expect((yield* Effect.flip(Effect.asVoid(late)))._tag).toBe("JobLost")
+          return Number(Option.getOrThrow(yield* run.checkpoint))
+        })
+      )
+      expect([yield* use(resumed), yield* local(stored.get)]).toEqual([2, 1])
+    })
+  ))
