@@ -30,6 +30,16 @@ const record = Tx.fn("record")(function* (n: number, run: DJobs.Run<number>) {
   yield* run.complete(n)
 })
 
+const stepsDone = DMap.make("steps", { key: Schema.Int, value: Schema.Int })
+
+/** Stores one more step of a job together with its checkpoint. Returns whether the two agreed before. */
+const advance = Tx.fn("advance")(function* (n: number, run: DJobs.Run<number>) {
+  const [steps, saved] = [Option.getOrElse(yield* stepsDone.get(n), () => 0), yield* run.checkpoint]
+  yield* stepsDone.set(n, steps + 1)
+  yield* run.saveCheckpoint(steps + 1)
+  return Option.getOrElse(saved, () => 0) === steps
+})
+
 /** With conflicts, `record` can take so long that the time limit of its job ends it. */
 const noteTimeout = (job: Entry, startMillis: number) =>
   Effect.map(Clock.currentTimeMillis, (now) => {
@@ -64,6 +74,7 @@ export class History {
       DJobs.make(`q${i}`, {
         value: Schema.Int,
         result: Schema.Int,
+        checkpoint: Schema.Int,
         retry: Schedule.upTo(Schedule.spaced(backoffMillis), { times: 1 }),
         maxActive: maxActive === Infinity ? undefined : maxActive,
         rateLimit: rateMillis === 0 ? undefined : { max: 2, per: rateMillis }
@@ -211,6 +222,8 @@ export class History {
       const startMillis = yield* this.#note(`start ${job.id} (${n})`)
       this.reference.start(job, startMillis)
       runs.add(end)
+      if (n % 3 === 1 && job.script !== "hangs")
+        this.reference.require(yield* advance(n, run), job, "did not go on from its checkpoint")
       const script = job.starts === 1 || job.script === "fails" ? job.script : "succeeds"
       yield* Effect.sleep(script === "hangs" ? 60_000 : this.#random.pick([0, 3, 10, 30]))
       yield* unlessKilled
