@@ -13,6 +13,10 @@ interface Rule {
 
 const published = /^packages\/\w+\/src\//
 
+/** The code that stores times, or compares them with stored ones. */
+const usesStoredTimes =
+  /^packages\/(domain\/src\/(admin|collections|coordination|effect|jobs|locks|partitions|schema|transaction\/(engine|external))|server\/(page|src\/(admin|auth|collections|locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
+
 /** Classes of the platform, and those of Effect that only the command line asks for. */
 const foreignClasses =
   "Error RangeError TypeError AggregateError Uint8Array Map Set Date IncomingMessage TLSSocket PlatformError CliError"
@@ -45,6 +49,13 @@ const rules: ReadonlyArray<Rule> = [
     files: published,
     line: /[!=]== Store\b(?!\.)|\.store [!=]== [\w.]+\.base\.store\b(?!\.)/,
     message: "a second copy of Weft has another class for the same store: compare their `key`"
+  },
+  {
+    files: usesStoredTimes,
+    line: /\b(currentTime(Millis|Nanos)|Date\.now\b|DateTime\.now|new Date\(\))/,
+    unless: /\bown clock\b/,
+    message:
+      "the clock of a process may be wrong: use tx.nowMillis or storeNow (backend/storeTime.ts), monotonicMillis for a duration, or say in a comment why its `own clock` is right"
   },
   {
     files: /./,

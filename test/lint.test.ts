@@ -141,6 +141,7 @@ describe("conventions", () => {
       `const mark: unique symbol = Symbol("mark")`,
       "const a = b.store === Store"
     ),
+    ...texts("packages/domain/src/jobs/a.ts", "const now = yield* Clock.currentTimeMillis", "const now = Date.now()"),
     ...texts("test/a.test.ts", `process.env["A"] ??= "b"`, "globalThis.fetch = f", "Map.prototype.get = f")
   ]
   for (const [path, text] of bad) it(`rejects ${text}`, () => assert.lengthOf(violations({ path, text }), 1))

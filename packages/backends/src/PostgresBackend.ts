@@ -16,7 +16,7 @@ import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import { Backend, type Limits } from "@weft/domain/Backend"
-import { checkFormat, ReadBatcher } from "@weft/domain/BackendKit"
+import { checkFormat, ReadBatcher, StoreClock } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -167,7 +167,8 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const label = `namespace "${namespace}" in ${place}`
   const { announce } = notifier
   const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeBackoff)() }
-  const store = new PostgresStore({ server, announce, schema, ...own })
+  const clock = yield* StoreClock.make(`the server of ${place}`)
+  const store = new PostgresStore({ server, announce, schema, clock, ...own })
   const { cache, commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
   const read = yield* ReadBatcher.make({ cache, send: store.read, maxCalls: maxReadCalls })
@@ -183,7 +184,8 @@ export const make = Effect.fnUntraced(function* (given: Options) {
       reach: "network",
       history: false,
       rules,
-      limits
+      limits,
+      clock
     },
     read,
     commit,

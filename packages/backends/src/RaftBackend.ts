@@ -22,7 +22,7 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import * as Struct from "effect/Struct"
 import { Backend, type Capabilities, type Limits } from "@weft/domain/Backend"
-import { checkFormat, epochAfter } from "@weft/domain/BackendKit"
+import { checkFormat, epochAfter, StoreClock } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import * as CommitLimits from "@weft/domain/core/commits/Limits"
@@ -61,7 +61,7 @@ export type Consistency = "linearizable" | "quorum" | "all"
 
 export interface Options extends Omit<
   RaftNode.Options,
-  "stepped" | "machine" | "storage" | "transport" | "limits" | "supports"
+  "stepped" | "machine" | "storage" | "transport" | "limits" | "supports" | "leaderClock"
 > {
   /** File of this node's log. Its directory must exist. If left out, the log is in memory. */
   readonly path?: string | undefined
@@ -120,7 +120,8 @@ export const make = Effect.fnUntraced(function* (
   const machine = new StoreMachine()
   const nodeOptions = yield* nodeOptionsOf(options, machine)
   const { transport } = nodeOptions
-  const node = yield* Effect.mapError(RaftNode.make(nodeOptions), fromRaftError)
+  const clock = yield* StoreClock.make("the leader of its Raft cluster")
+  const node = yield* Effect.mapError(RaftNode.make({ ...nodeOptions, leaderClock: clock }), fromRaftError)
   // The only voter need not wait for others.
   if (votersOf(node).length === 1) node.driver.hint({ _tag: "Campaign" })
   yield* whileOpening(node, options, node.read())
@@ -131,7 +132,9 @@ export const make = Effect.fnUntraced(function* (
   const { join, members = {}, observer = false } = nodeOptions
   if (!observer && (join !== undefined || Object.hasOwn(members, node.id))) yield* awaitPromotion(node, options)
   const reach = LocalNetwork.is(transport) ? "process" : "network"
-  return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(Context.add(Replica, { node }))
+  return Context.make(Backend, backendOf(node, machine, { ...options, reach, clock })).pipe(
+    Context.add(Replica, { node })
+  )
 })
 
 /** Returns the times of the node. Fails if an election would not fit into the failover time that was set. */
@@ -307,7 +310,7 @@ const raiseEpoch = (node: RaftNode.RaftNode, above: Version.Version) =>
 const backendOf = (
   node: RaftNode.RaftNode,
   machine: StoreMachine,
-  options: Options & { readonly reach: Capabilities["reach"] }
+  options: Options & { readonly reach: Capabilities["reach"]; readonly clock: StoreClock }
 ): Backend["Service"] => {
   const { consistency = "linearizable", path, raftLimits, reach } = options
   const { maxCommandBytes } = { ...defaultRaftLimits, ...raftLimits }
@@ -335,7 +338,8 @@ const backendOf = (
       limits: machine.machine.limits,
       reads: isLocal ? "local" : "latest",
       failoverMillis: options.failoverMillis,
-      identity: machine.identity
+      identity: machine.identity,
+      clock: options.clock
     },
     read: (request) => Effect.map(isLocal ? running : current, () => readMachine(machine.machine, request)),
     commit: commitBatch,

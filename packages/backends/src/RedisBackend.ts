@@ -16,7 +16,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import { Backend, type Limits } from "@weft/domain/Backend"
-import { type CacheRequest, checkFormat, epochAfter, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
+import { type CacheRequest, checkFormat, epochAfter, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
@@ -109,11 +109,13 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const script = commitScript({ limits, recentBytes, database: connection.database, isCluster: connection.isCluster })
   const emptyBatch: Call = { script, write: (to) => writeBatch(to, [], []) }
   const cache = new ReadCache()
+  const clock = yield* StoreClock.make(`the server of ${storeLabel}`)
   const server = new Server(
     connection,
     {
       storeLabel,
       cache,
+      clock,
       failoverMillis: options.failoverMillis ?? failoverMillis ?? settings.nodeTimeoutMillis ?? defaultFailoverMillis,
       patienceMillis: options.patienceMillis ?? 30_000
     },
@@ -138,7 +140,8 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
       reach: "network",
       history: false,
       rules,
-      limits
+      limits,
+      clock
     },
     read: batchedRead,
     commit,

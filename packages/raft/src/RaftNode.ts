@@ -41,6 +41,7 @@ import {
 } from "./core/Types.ts"
 import { type Driver, type DriverOptions, type Probe, startDriver } from "./Driver.ts"
 import { type LogStorage, LogStorageError, LogStorageFactory } from "./LogStorage.ts"
+import { type ClockObserver, LeaderClock } from "./node/LeaderClock.ts"
 import { answerRequest, join } from "./node/Membership.ts"
 import { type NodeEvent, NodeEvents } from "./node/NodeEvents.ts"
 import { inRealTime, NodeRequests, withoutSession } from "./node/NodeRequests.ts"
@@ -96,6 +97,8 @@ export interface Options extends Pick<
    * two steps. A node that gets no steps is silent, as a paused process is. It starts and stops by itself. Default false.
    */
   readonly stepped?: boolean
+  /** Learns the time of day of the leader. A follower that does not read then asks the leader every 5 seconds. */
+  readonly leaderClock?: ClockObserver
 }
 
 /**
@@ -274,6 +277,7 @@ const openResources = Effect.fnUntraced(function* (options: Options, cluster: st
   const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
   yield* checkHasCluster(options, storage)
   const isOnlyFounder = isFounder(id, options.members) && Object.keys(options.members).length === 1
+  const leaderClock = new LeaderClock(options.leaderClock)
   const connections = yield* options.transport.open({
     id,
     cluster,
@@ -281,15 +285,22 @@ const openResources = Effect.fnUntraced(function* (options: Options, cluster: st
     // An only founder that has lost its disk learns of its cluster only from the questions of the others.
     isStarting: () => isOnlyFounder && running.driver === undefined,
     maxMessageBytes: maxMessageBytes(limits),
-    receive: (message) => running.driver?.receive(message),
+    receive: (message) => {
+      leaderClock.receive(message)
+      running.driver?.receive(message)
+    },
     unreachable: (peer) => running.driver?.hint({ _tag: "Unreachable", peer }),
     answer: (request, identity) => answerRequest(running, request, identity)
   })
+  const tick = (): void => {
+    running.driver?.tick()
+    if (running.driver !== undefined) leaderClock.tick(running.driver)
+  }
   yield* Effect.acquireRelease(
-    Effect.sync(() => setInterval(() => running.driver?.tick(), tickMillis)),
+    Effect.sync(() => setInterval(tick, tickMillis)),
     (timer) => Effect.sync(() => clearInterval(timer))
   )
-  return { connections, storage }
+  return { connections, net: leaderClock.around(connections), storage }
 })
 
 /** Joins the cluster, or announces a new address. A node that was removed does not return by itself. */
@@ -365,7 +376,7 @@ const open = Effect.fnUntraced(function* (
   const now = clock.ticks()
   const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
   const running: Running = {}
-  const { connections, storage } = yield* openResources(options, cluster, running)
+  const { connections, net, storage } = yield* openResources(options, cluster, running)
   const events = new NodeEvents()
   const stopped = yield* Deferred.make<void, RaftError>()
   let stopReason = "the node was stopped. Start it again, or use another node"
@@ -394,7 +405,7 @@ const open = Effect.fnUntraced(function* (
       return Effect.asVoid(Deferred.succeed(stopped, undefined))
     })
   const raft = raftOptions(options, { cluster, seed })
-  const resources = { net: connections, storage, clock, probe, ...portsOf(options, stepper) }
+  const resources = { net, storage, clock, probe, ...portsOf(options, stepper) }
   const driver = yield* Effect.acquireRelease(startDriverOf({ raft, machine, ...resources }), stop)
   const finder = yield* meetOthers(driver, connections, options, running, { warn, stop: probe.fatal })
   const requests = new NodeRequests(driver, connections, { tickMillis, leaderWaitMillis, stopReason: () => stopReason })

@@ -51,7 +51,7 @@ const Rate = ({ of, what }: { readonly of: Throughput | undefined; readonly what
 }
 
 const Controls = ({ queue: { heldUntilMillis = 0, isPaused } }: { readonly queue: Queue }) =>
-  isPaused || heldUntilMillis > Date.now() ? (
+  isPaused || heldUntilMillis > 0 ? (
     <Badge tone="warn">{isPaused ? "paused" : `on hold until ${time(new Date(heldUntilMillis))}`}</Badge>
   ) : null
 
@@ -137,7 +137,7 @@ export const Jobs = ({ params, status }: { readonly status: Status; readonly par
 }
 
 const QueueButtons = ({ queue: { counts, heldUntilMillis = 0, isPaused, name: queue } }: { readonly queue: Queue }) => {
-  const action = isPaused || heldUntilMillis > Date.now() ? "resume" : "pause"
+  const action = isPaused || heldUntilMillis > 0 ? "resume" : "pause"
   const dead = some(counts.dead, "dead job")
   return (
     <>

@@ -44,9 +44,16 @@ export const count = (n: number): string => n.toLocaleString("en")
 /** `1 job`, `200 jobs`. */
 export const some = (n: number, noun: string): string => `${count(n)} ${noun}${n === 1 ? "" : "s"}`
 
+/** The store's time minus that of the browser, in milliseconds. */
+let storeAheadMillis = 0
+
+/** Notes the store's time. The own clock of the browser may be wrong, so it only counts on from there. */
+export const setStoreTime = (millis: number): void => void (storeAheadMillis = millis - Date.now())
+
 /** `5 min ago`, `in 3.2 d`. */
 export const relative = (millis: number): string => {
-  const ahead = millis - Date.now()
+  // The own clock of the browser, corrected.
+  const ahead = millis - (Date.now() + storeAheadMillis)
   if (!Number.isFinite(ahead)) return "never"
   if (Math.abs(ahead) < 1_000) return "now"
   return ahead > 0 ? `in ${duration(ahead)}` : `${duration(-ahead)} ago`

@@ -1,9 +1,10 @@
 /** The web page of a Weft store. Has the navigation, and chooses the view by the page's address. */
+import * as Effect from "effect/Effect"
 import { type ComponentChildren, render } from "preact"
 import type { Status } from "../src/protocol/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { Data } from "./Data.tsx"
-import { shortNumber } from "./format.ts"
+import { setStoreTime, shortNumber } from "./format.ts"
 import { Jobs } from "./Jobs.tsx"
 import { Load } from "./Load.tsx"
 import { Overview } from "./Overview.tsx"
@@ -78,7 +79,9 @@ const Content = ({ params, status, view }: Props) => {
 
 const App = () => {
   const route = useRoute()
-  const { problem, value: status } = usePoll("status", (admin) => admin["Admin.status"]())
+  const { problem, value: status } = usePoll("status", (admin) =>
+    Effect.tap(admin["Admin.status"](), ({ nowMillis }) => Effect.sync(() => setStoreTime(nowMillis)))
+  )
   return (
     <>
       <aside>

@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Schema } from "effect"
 import { RateLimiter } from "effect/persistence"
 import { DCounter, DJobs, DMap, Lock, Store } from "@weft/domain"
-import { type CacheRequest, ReadCache } from "@weft/domain/BackendKit"
+import { type CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { defaults } from "@weft/domain/core/commits/Limits"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
@@ -113,7 +113,8 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     )
     const connection = yield* Effect.promise(() => connect(topology, keysOf(namespace), 30_000))
     const empty: Call = { script: counting, write: (to) => writeBatch(to, [], []) }
-    const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, cache: new ReadCache() }
+    const learned = { cache: new ReadCache(), clock: yield* StoreClock.make("") }
+    const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, ...learned }
     const server = new Server(connection, settings, empty, empty)
     const call: Call = { script: counting, write: (to) => writeBatch(to, requests, []), ...(asked && { asked }) }
     const response = yield* Effect.promise((signal) => server.call(call, { signal }))

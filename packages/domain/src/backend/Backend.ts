@@ -27,6 +27,7 @@ import type { Channel } from "../core/keys/Channels.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Limits } from "../core/commits/Limits.ts"
 import type { Version } from "../core/commits/Version.ts"
+import type { StoreClock } from "./StoreClock.ts"
 import type { StoreError } from "./StoreError.ts"
 import { backendVersions } from "./copies.ts"
 
@@ -70,6 +71,11 @@ export interface Capabilities {
    * of that user. `undefined`: it may do everything.
    */
   readonly user?: string | undefined
+  /**
+   * Only for a store that has a clock, and sends its time with its responses. Delays, limits, schedules and expiry then
+   * follow that clock. Without it, each process uses its own.
+   */
+  readonly clock?: StoreClock | undefined
 }
 
 export type { ChangesRequest, Limits, ReadReply, ReadRequest }

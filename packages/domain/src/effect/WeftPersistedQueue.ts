@@ -9,7 +9,6 @@
  * Inside `Tx.transact`, `offer` joins the transaction. `take` can't run there.
  */
 import * as Cause from "effect/Cause"
-import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -27,6 +26,7 @@ import { Store } from "../transaction/Store.ts"
 import * as DJobs from "../jobs/DJobs.ts"
 import * as DSet from "../collections/DSet.ts"
 import { StoreError } from "../backend/StoreError.ts"
+import * as Operation from "../transaction/run/Operation.ts"
 import * as Tx from "../transaction/Tx.ts"
 
 export interface Options {
@@ -179,7 +179,7 @@ const removeOld = (
   Effect.flatMap(
     Tx.transact(
       Effect.gen(function* () {
-        const until = (yield* Clock.currentTimeMillis) - Duration.toMillis(age)
+        const until = (yield* Operation.make(Store, "now", (tx) => tx.nowMillis())) - Duration.toMillis(age)
         const jobs = yield* queue.list(state, { limit: maxRemoved })
         const old = jobs.filter(({ finishedMillis = 0 }) => finishedMillis <= until)
         yield* Effect.forEach(old, ({ id }) => queue.remove(id), { discard: true })

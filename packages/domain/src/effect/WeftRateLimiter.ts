@@ -5,14 +5,13 @@
  * const layer = RateLimiter.layer.pipe(Layer.provide(WeftRateLimiter.layerStore()))
  * ```
  *
- * The wall clocks of the processes decide when a window ends, so keep them in step.
+ * The store's clock decides when a window ends. If the store has none, each limit follows the fastest clock that uses it.
  *
  * One token from an open fixed window costs one round trip, and conflicts with no other process. All other requests read
  * the state of their key and write it back, so they conflict with each other.
  *
  * Tokens that are taken inside `Tx.transact` remain taken if the transaction fails.
  */
-import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -24,6 +23,7 @@ import * as DMap from "../collections/map/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as Tx from "../transaction/Tx.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
+import * as Operation from "../transaction/run/Operation.ts"
 import { outsideTransactions } from "../transaction/run/outsideTransactions.ts"
 import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
@@ -52,7 +52,10 @@ const Learned = Schema.Union([
   })
 ])
 
-type States<S> = DMap.DMap<string, S>
+/** A state, and the time of its limit at which it was written. */
+const timed = <S extends Schema.Top>(state: S) => Schema.Struct({ state, atMillis: Schema.Number })
+
+type States<S> = DMap.DMap<string, { readonly state: S; readonly atMillis: number }>
 
 /** Changes the state of a key in one transaction. */
 const updateState = <S, A>(
@@ -63,11 +66,18 @@ const updateState = <S, A>(
   Effect.flatMap(shortKey(name), (key) =>
     Tx.transact(
       Effect.gen(function* () {
-        const now = yield* Clock.currentTimeMillis
-        const { answer, next } = rule(Option.getOrUndefined(yield* states.get(key)), now)
-        if (next?.untilMillis !== undefined) {
-          yield* states.set(key, next.state, { timeToLive: Math.ceil(next.untilMillis - now) })
-        } else if (next !== undefined) yield* states.modify(key, () => next.state)
+        const before = Option.getOrUndefined(yield* states.get(key))
+        const [storeMillis, atMillis] = yield* Operation.make(
+          Store,
+          "now",
+          (tx) => [tx.nowMillis(), tx.nowMillisAfter(`${states.name}/${key}`, before?.atMillis)] as const
+        )
+        const { answer, next } = rule(before?.state, atMillis)
+        if (next === undefined) return answer
+        const after = { state: next.state, atMillis }
+        // The state expires by the time of its limit, or the process with the fastest clock would find it expired.
+        if (next.untilMillis === undefined) yield* states.modify(key, () => after)
+        else yield* states.set(key, after, { timeToLive: Math.ceil(next.untilMillis - storeMillis) })
         return answer
       })
     )
@@ -81,8 +91,8 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
   never,
   Store
 > => {
-  const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: Bucket })
-  const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: Learned })
+  const buckets = DMap.make(`${name}/buckets`, { key: Schema.String, value: timed(Bucket) })
+  const learned = DMap.make(`${name}/learned`, { key: Schema.String, value: timed(Learned) })
 
   return Layer.effect(
     RateLimiter.RateLimiterStore,

@@ -13,8 +13,8 @@
  * yield* mails.worker((mail) => send(mail), { concurrency: 10 })
  * ```
  *
- * Jobs start in the order of their priority, then of the time since which they can start. The clocks of your processes
- * decide, so keep them synchronized.
+ * Jobs start in the order of their priority, then of the time since which they can start. The store's clock decides.
+ * If the store has none, keep the clocks of your processes synchronized.
  *
  * A job runs at least once. To store its result exactly once, call `run.complete` in the transaction that stores it.
  *

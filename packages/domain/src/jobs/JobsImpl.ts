@@ -1,6 +1,5 @@
 /** Implements `DJobs`, a job queue in a store: adding, running, listing and removing jobs. */
 import * as Cause from "effect/Cause"
-import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
@@ -377,7 +376,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       )
     }
     return Effect.gen({ self: this }, function* () {
-      const now = yield* Clock.currentTimeMillis
+      const now = yield* this.#base.now
       const { failures = 0, firstFailed = now } = job.record
       const isLast = failures + 1 >= (job.record.maxAttempts ?? Number.POSITIVE_INFINITY)
       const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
@@ -495,7 +494,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
       postpone: (delay) =>
         Effect.map(
-          change("postpone", (tx) => ({ postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)) })),
+          change("postpone", (tx) => ({
+            postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)),
+            delayedAt: tx.nowMillis()
+          })),
           () => void (job.isPostponed = true)
         )
     }

@@ -309,7 +309,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           const stampsOf = (held: ReadonlyArray<object>) => treeLocksOf(engine, held).map(({ stamp }) => stamp)
           const holding = requester.client === undefined ? stampsOf(Context.get(fiber.context, Lock.Holding)) : []
           const owner = options.owner ?? ownerOf(session, fiber)
-          const since = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
+          const since = engine.nowMillis(fiber.getRef(Clock.Clock))
           const cleanup: Unlock = { kind: "unlock", tree: prefix, nodes, holding, owner, since, nonce }
           // Only while it waits, a request also stores the locks of its scope or its client, because these may be many.
           const waiting: Unlock = { ...cleanup, holding: stampsOf(heldLocksOf(fiber)) }

@@ -196,7 +196,7 @@ const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => 
   if (transaction.number > 1 || journal.hasWrites || attempt.fetch !== undefined) return false
   const { speculativeReads } = engine.groupCommit
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
-  if (attempt.nowMillis() >= computed.untilMillis) return false
+  if (attempt.mustAskTime || attempt.nowMillis() >= computed.untilMillis) return false
   if (computed.cells.some(({ key }) => speculativeReads.isWritten(key, `${key}\0`))) return false
   if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
   if (attempt.snapshot.state === "empty") attempt.snapshot.advance(computed.version, speculativeReads.position)

@@ -87,8 +87,9 @@ const readerOf = (store: ModelStore): Reader => ({
   prefetch: () => {}
 })
 
-// An attempt uses only the reader and the limits of its engine.
-const engineOf = (store: ModelStore): Engine => ({ reader: readerOf(store), limits }) as unknown as Engine
+// An attempt uses only the reader, the limits and the capabilities of its engine.
+const engineOf = (store: ModelStore): Engine =>
+  ({ reader: readerOf(store), limits, backend: { capabilities: {} } }) as unknown as Engine
 
 const transactionAt = (nowMillis: number): RunningTransaction => {
   const clock = () => ({ currentTimeMillisUnsafe: () => nowMillis })

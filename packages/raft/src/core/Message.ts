@@ -188,6 +188,8 @@ export interface ReadIndexReply extends Envelope {
   readonly runId: number
   /** 0: refused (not the leader, or too many reads wait). */
   readonly index: Index
+  /** The leader's time of day, in milliseconds since 1970. The node adds it, and the core ignores it. */
+  readonly wallMillis?: number
 }
 
 /**

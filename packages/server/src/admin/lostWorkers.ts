@@ -5,7 +5,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import { InspectProcesses } from "@weft/domain/internal"
+import { InspectProcesses, monotonicMillis } from "@weft/domain/internal"
 import { maxRows } from "../protocol/AdminAnswers.ts"
 import type { Read } from "./Viewer.ts"
 
@@ -36,7 +36,7 @@ export const watchWorkers: Effect.Effect<Read<LostWorkers>> = Effect.sync(() => 
   let before: ReadonlyMap<string, Sighting> = new Map()
   return Effect.gen(function* () {
     const [sessions, heartbeats] = yield* Effect.all([InspectProcesses.sessions, InspectProcesses.heartbeats])
-    const now = yield* Clock.currentTimeMillis
+    const now = monotonicMillis(yield* Clock.Clock)
     const seen = sessions.map(({ leaseMillis = usualLeaseMillis, session }) => {
       const [last, heartbeat] = [before.get(session), heartbeats.get(session)]
       const isSame = last !== undefined && last.heartbeat === heartbeat

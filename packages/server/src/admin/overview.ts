@@ -10,7 +10,7 @@ import { Replica } from "@weft/backends/internal"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { format } from "@weft/domain/core/keys/KeyDecode"
-import { contendedOn, InspectCollections } from "@weft/domain/internal"
+import { contendedOn, InspectCollections, monotonicMillis, storeNow } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as RaftNode from "@weft/raft/RaftNode"
@@ -67,7 +67,7 @@ export const overviewOf = (load: Effect.Effect<Load>) =>
     const backend = yield* Backend
     const contended = contendedOn(backend.capabilities)
     const replica = yield* Effect.serviceOption(Replica)
-    const startMillis = yield* Clock.currentTimeMillis
+    const startMillis = monotonicMillis(yield* Clock.Clock)
     const { durability, name, reach } = backend.capabilities
     const readKinds = Effect.provideService(InspectCollections.kinds, Store, yield* Store)
     const cachedKinds = yield* Effect.cachedWithTTL(
@@ -82,13 +82,13 @@ export const overviewOf = (load: Effect.Effect<Load>) =>
       if (last !== undefined && Version.epochOf(last) === Version.epochOf(version))
         commits += Math.max(0, version - last)
       last = version
-      const atMillis = yield* Clock.currentTimeMillis
+      const atMillis = yield* storeNow(backend)
       const measured = yield* load
       const kinds = measured.conflictKeys.length + contended.latest.length === 0 ? new Map() : yield* cachedKinds
       const nameOf = (key: string) => keyInWords(key, kinds)
       const overview: Overview = {
         atMillis,
-        upMillis: atMillis - startMillis,
+        upMillis: Math.round(monotonicMillis(yield* Clock.Clock) - startMillis),
         store: { name, durability, reach },
         epoch: Version.epochOf(version),
         commits,

@@ -1,10 +1,10 @@
 /** Answers the first question of the person on call: is anything wrong? It costs a few reads for each collection. */
-import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
-import { InspectTopics } from "@weft/domain/internal"
+import { InspectTopics, storeNow } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
 import type { Collection, Status, Subscription } from "../protocol/AdminAnswers.ts"
 import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { partsOf } from "./contents.ts"
@@ -19,9 +19,11 @@ const lateMillis = 60_000
 /** Unread messages that are counted for each subscription. Each is read. */
 const maxUnread = 500
 
+const storeTime = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
+
 /** Returns how far the subscriptions of a topic are behind: the `maxRows` that are farthest. */
 export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread): Read<ReadonlyArray<Subscription>> =>
-  Effect.zipWith(InspectTopics.lags(handle, maxRows, most), Clock.currentTimeMillis, (lags, now) =>
+  Effect.zipWith(InspectTopics.lags(handle, maxRows, most), storeTime, (lags, now) =>
     lags.map(({ hasMore, oldestMillis, subscription, unread }) => ({
       name: subscription,
       unread,
@@ -42,14 +44,14 @@ interface Findings {
 
 const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"DJobs">) {
   const queue = yield* summaryOf(viewer, entry)
-  const { counts, heldUntilMillis = 0, isPaused, name: collection, oldestAgeMillis } = queue
+  const { counts, heldUntilMillis, isPaused, name: collection, oldestAgeMillis } = queue
   const problems: Array<Problem> = []
   if (counts.dead > 0) {
     const [first] = yield* entry.handle.list("dead", { limit: 1 })
     const message = some(counts.dead, "dead job")
     problems.push({ kind: "deadJobs", level: "error", collection, message, detail: first?.failure })
   }
-  if (isPaused || heldUntilMillis > (yield* Clock.currentTimeMillis)) {
+  if (isPaused || heldUntilMillis !== undefined) {
     const message = `${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, "job")} waiting`
     problems.push({ kind: "pausedQueue", level: "warning", collection, message })
   } else if (oldestAgeMillis >= lateMillis) {
@@ -162,6 +164,7 @@ export const statusOf = Effect.fnUntraced(function* (
     problems: problems.sort((a, b) => Number(a.level === "warning") - Number(b.level === "warning")),
     queues,
     collections: findings.flatMap(({ collection }) => collection ?? []),
-    hasSpaces: others.length < entries.length
+    hasSpaces: others.length < entries.length,
+    nowMillis: yield* storeTime
   } satisfies Omit<Status, "store">
 })

@@ -7,6 +7,8 @@ import * as Effect from "effect/Effect"
 import * as RcMap from "effect/RcMap"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
+import { storeMillis } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
 import type { Throughput } from "../protocol/AdminAnswers.ts"
 import { administrator, ofKind, open } from "./Viewer.ts"
 
@@ -60,9 +62,11 @@ const counted = { Completed: "completed", Failed: "failed", Gap: "unknown" } as 
 const follow = Effect.fnUntraced(function* (name: string) {
   const { handle } = yield* Effect.flatMap(open(administrator, name, "read"), ofKind("DJobs"))
   const clock = yield* Clock.Clock
-  const steps = new Steps(clock.currentTimeMillisUnsafe())
-  // By this clock, because those of the workers may differ.
-  const note = (what: Parameters<Steps["note"]>[1]) => steps.note(clock.currentTimeMillisUnsafe(), what)
+  const { capabilities } = yield* Store
+  const now = () => storeMillis(capabilities, clock)
+  const steps = new Steps(now())
+  // By the time of arrival, because the clocks of the workers may differ.
+  const note = (what: Parameters<Steps["note"]>[1]) => steps.note(now(), what)
   yield* Stream.runForEachArray(handle.events(), (events) =>
     Effect.sync(() => {
       for (const { _tag } of events)
@@ -73,15 +77,14 @@ const follow = Effect.fnUntraced(function* (name: string) {
     Effect.repeat(Schedule.spaced(stepMillis / 2)),
     Effect.forkScoped({ startImmediately: true })
   )
-  return steps
+  return () => steps.until(now())
 })
 
 /** Makes a function that returns the throughput of a queue. The caller checks the rights. */
 export const makeThroughput = Effect.map(
   RcMap.make({ lookup: follow, idleTimeToLive: maxSteps * stepMillis }),
   (queues) => (queue: string) =>
-    Effect.zipWith(Effect.scoped(RcMap.get(queues, queue)), Clock.currentTimeMillis, (steps, now): Throughput => ({
-      queue,
-      ...steps.until(now)
-    })).pipe(Effect.tapError(() => RcMap.invalidate(queues, queue)))
+    Effect.map(Effect.scoped(RcMap.get(queues, queue)), (untilNow): Throughput => ({ queue, ...untilNow() })).pipe(
+      Effect.tapError(() => RcMap.invalidate(queues, queue))
+    )
 )

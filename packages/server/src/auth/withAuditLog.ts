@@ -17,7 +17,7 @@ import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { perCollection } from "@weft/domain/core/SystemKeys"
 import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
-import { Description } from "@weft/domain/internal"
+import { Description, storeMillis } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { audit, type Commit } from "./Rights.ts"
@@ -60,7 +60,10 @@ export const withAuditLog = (
     capabilities: backend.capabilities,
     read: (request) => backend.read(request),
     commit: (requests) =>
-      Effect.flatMap(Clock.currentTimeMillis, (now) => backend.commit(requests.map((each) => recorded(each, now)))),
+      Clock.clockWith((clock) => {
+        const now = storeMillis(backend.capabilities, clock)
+        return backend.commit(requests.map((each) => recorded(each, now)))
+      }),
     changes: (request) => backend.changes(request),
     raiseEpoch: backend.raiseEpoch,
     recentKeys: recentKeysOf(backend),

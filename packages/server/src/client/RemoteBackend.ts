@@ -21,7 +21,7 @@ import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
-import { type CacheRequest, checkFormat, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
+import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
@@ -90,21 +90,19 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const orProtocolError = <A>(name: string, asked: Effect.Effect<A, StoreError>) =>
     Effect.catchDefect(asked, (defect) => Effect.fail(protocolError(name, defect)))
 
-  const {
-    limits,
-    protocol: _,
-    ...supported
-  } = yield* ask(client("Store.open", offer, { headers: options.headers })).pipe(
+  const clock = yield* StoreClock.make("its server")
+  const opened = yield* ask(timed(clock, client("Store.open", offer, { headers: options.headers }))).pipe(
     // A server without these RPCs answers with a defect.
     Effect.catchDefect((defect) => Effect.fail(notAStore(defect)))
   )
+  const { limits, nowMillis: _now, protocol: _protocol, ...supported } = opened
   // Now the setting of the server is known.
   millis = callMillis()
   const { identity } = supported
   const headers = identity === undefined ? options.headers : { ...options.headers, [identityHeader]: identity }
   const seen = seenVersions(supported.reads === "local", leaveServer)
 
-  const { sendCommits, sendRead } = callsOf(client, cache, headers)
+  const { sendCommits, sendRead } = callsOf(client, cache, clock, headers)
 
   const commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> =>
     Effect.suspend(() => {
@@ -135,7 +133,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     Stream.map(client("Store.changes", { request }, { headers }), (change) => changeCodec.decode<Change>(change))
   const changes = (request: ChangesRequest) => continuing(open, request, { retry, millis, leaveServer })
 
-  const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis() } as const
+  const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis(), clock } as const
   yield* reportContended(capabilities, (transactions) => client("Store.contended", { transactions }, { headers }))
 
   return Backend.of({
@@ -158,21 +156,32 @@ const clientWith = (cache: ReadCache) =>
     Effect.updateService(RpcClient.Protocol, (connection) => clearingOnLoss(connection, cache))
   )
 
+/** Learns the store's time from the response to a call. A string is the ticket of a long response, and has none. */
+const timed = <A extends { readonly nowMillis: number } | string, E>(clock: StoreClock, call: Effect.Effect<A, E>) =>
+  Effect.suspend(() => {
+    const mark = clock.mark()
+    return Effect.map(call, (response) => {
+      if (typeof response !== "string") clock.observe(response.nowMillis, mark)
+      return response
+    })
+  })
+
 /** Reads and commits, each sent once. */
 const callsOf = (
   client: Effect.Success<ReturnType<typeof clientWith>>,
   cache: ReadCache,
+  clock: StoreClock,
   headers: Options["headers"]
 ) => ({
   sendRead: (request: ReadRequest, asked: CacheRequest) =>
-    Effect.flatMap(client("Store.read", { request, cache: asked }, { headers }), (response) => {
+    Effect.flatMap(timed(clock, client("Store.read", { request, cache: asked }, { headers })), (response) => {
       if (typeof response !== "string") return Effect.succeed(readCodec.decode<ReadResponse>(response))
       const sent = client("Store.readInChunks", { request, cache: asked, ticket: response }, { headers })
       return Effect.map(Stream.runCollect(sent), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
     }),
   sendCommits: (requests: ReadonlyArray<CommitRequest>) => {
     const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), cache: cache.ask() }
-    return Effect.map(client("Store.commit", payload, { headers }), (response): ReadonlyArray<Reply> => {
+    return Effect.map(timed(clock, client("Store.commit", payload, { headers })), (response): ReadonlyArray<Reply> => {
       const replies = response.replies.map(replyCodec.decode<Reply>)
       cache.addCommits(requests, replies, response, payload.cache)
       return replies

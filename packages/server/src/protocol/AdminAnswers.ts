@@ -1,6 +1,6 @@
 /**
  * What `AdminRpcs` and the command line tell about the contents of a store. A time is in milliseconds since 1970, by
- * the clock of the process that has written it.
+ * the store's clock.
  */
 import * as Schema from "effect/Schema"
 
@@ -75,7 +75,9 @@ export const Status = Struct({
   queues: List(Queue),
   /** All but job queues and tuple spaces. */
   collections: List(Collection),
-  hasSpaces: Flag
+  hasSpaces: Flag,
+  /** The store's time, to which all other times of the page refer. */
+  nowMillis: Num
 })
 export type Status = typeof Status.Type
 

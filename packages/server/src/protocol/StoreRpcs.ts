@@ -71,8 +71,12 @@ const cacheUpdate = {
   )
 }
 
+/** The store's time, in milliseconds since 1970. For a store without a clock, it is that of the server. */
+const nowMillis = Schema.Number
+
 const readResponse = {
   ...cacheUpdate,
+  nowMillis,
   cells: Schema.Array(Schema.UndefinedOr(StoredCell)),
   ranges: EntryLists,
   changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")]))
@@ -169,9 +173,10 @@ const AnyChange = wire<OnWire<Change>>(
   ])
 )
 
-const StoreCapabilities = wire<Capabilities & { readonly protocol: number }>(
+const StoreCapabilities = wire<Omit<Capabilities, "clock"> & { readonly protocol: number; readonly nowMillis: number }>(
   Schema.Struct({
     protocol: Schema.Number,
+    nowMillis,
     name: Schema.String,
     durability: Schema.Literals(["memory", "disk", "quorum"]),
     reach: Schema.Literals(["process", "host", "network"]),
@@ -226,7 +231,7 @@ export class StoreRpcs extends RpcGroup.make(
   }),
   Rpc.make("Store.commit", {
     payload: validatedOnce({ requests: Schema.Array(CommitRequestWire), cache }),
-    success: Schema.Struct({ ...cacheUpdate, replies: Schema.Array(CommitReply) }),
+    success: Schema.Struct({ ...cacheUpdate, nowMillis, replies: Schema.Array(CommitReply) }),
     error: StoreError
   }),
   Rpc.make("Store.outcome", { payload: { id: Id }, success: FinalOutcome, error: StoreError }),

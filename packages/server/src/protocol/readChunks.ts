@@ -15,7 +15,7 @@ export const maxReadCalls = 4
 /** The name of the stream that sends the list of a collection's operation in chunks. No index can have it. */
 export const inChunks = (operation: string): string => `inChunks:${operation}`
 
-export type ReadResponse = ReadReply & CacheUpdate
+export type ReadResponse = ReadReply & CacheUpdate & { readonly nowMillis: number }
 
 /** The next cells and entries of a response. Only the last chunk has `changed` and `recent`. */
 export interface ReadChunk extends ReadResponse {
@@ -31,10 +31,10 @@ export const fitsOneChunk = ({ cells, ranges }: ReadReply): boolean => {
 }
 
 export function* chunksOf(response: ReadResponse): Generator<ReadChunk> {
-  const { version } = response
+  const { nowMillis, version } = response
   const begin = (firstRange: number, ranges: Array<Array<Entry>>) => {
     const cells: Array<Cell | undefined> = []
-    return { version, firstRange, cells, ranges }
+    return { version, nowMillis, firstRange, cells, ranges }
   }
   let chunk = begin(0, [])
   let bytes = 0

@@ -21,7 +21,7 @@ import * as DMap from "@weft/domain/DMap"
 import { requeueTaken, type TakenItems, itemsTakenBy } from "@weft/domain/core/commits/TakenItems"
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
-import { attemptOf, JsonCodec } from "@weft/domain/internal"
+import { attemptOf, JsonCodec, storeMillis } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { commitUnknown, limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -121,10 +121,11 @@ const storeResult = (
 ): Effect.Effect<unknown, StoreError, any> =>
   Effect.withFiber((fiber) => {
     const calls = lastCallsOf(store)
-    const now = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
+    const { capabilities } = Context.getUnsafe(fiber.context, store)
+    const now = storeMillis(capabilities, fiber.getRef(Clock.Clock))
     const keeps = last !== undefined && now < last.renewMillis
     const text = toText({ ...next, renewMillis: keeps ? last.renewMillis : now + deduplicationMillis })
-    const { valueBytes } = Context.getUnsafe(fiber.context, store).capabilities.limits
+    const { valueBytes } = capabilities.limits
     // A character has at most 3 bytes.
     const [first, ...rest] = split(text, Math.ceil(valueBytes / 4) + 1)
     const written = keeps ? calls.modify(series, () => first!) : calls.set(series, first!)

@@ -1,4 +1,5 @@
 /** Handles the RPCs of a store: reads, commits and streams of changes. */
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
@@ -10,7 +11,7 @@ import { Backend } from "@weft/domain/Backend"
 import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
 import type { ChangesRequest, CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { cacheUpdateOf, contendedOn, type ContendedTransaction } from "@weft/domain/internal"
+import { cacheUpdateOf, contendedOn, type ContendedTransaction, storeMillis } from "@weft/domain/internal"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
@@ -49,10 +50,13 @@ export const layerHandlers: Layer.Layer<
     }
     return StoreRpcs.of({
       "Store.open": ({ oldest, protocol: newest }) =>
-        Effect.zipWith(
-          Effect.mapError(agree({ oldest: oldest ?? newest, newest }), storeError),
-          ConnectionStore,
-          (protocol, own) => ({ ...(own ?? shared).capabilities, protocol })
+        Effect.map(
+          Effect.all([
+            Effect.mapError(agree({ oldest: oldest ?? newest, newest }), storeError),
+            ConnectionStore,
+            timeOf(shared)
+          ]),
+          ([protocol, own, nowMillis]) => ({ ...(own ?? shared).capabilities, protocol, nowMillis })
         ),
       "Store.read": ({ request, cache }, call) =>
         withoutDefects(
@@ -136,15 +140,23 @@ const hasKeysAsChannels = (cache: CacheRequest | undefined): boolean =>
 const areCommits = (requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined): boolean =>
   requests.every(isCommit) && hasKeysAsChannels(cache)
 
+/** Returns the store's time without a round trip. The server hears from its store all the time. */
+const timeOf = ({ capabilities }: Backend["Service"]) =>
+  Clock.clockWith((clock) => Effect.succeed(storeMillis(capabilities, clock)))
+
 const read = (
   store: Backend["Service"],
   request: ReadRequest,
   cache: CacheRequest | undefined
 ): Effect.Effect<ReadResponse, StoreError> =>
-  Effect.map(store.read(request), (reply) => ({ ...reply, ...updateOf(store, cache, reply.version) }))
+  Effect.zipWith(store.read(request), timeOf(store), (reply, nowMillis) => ({
+    ...reply,
+    ...updateOf(store, cache, reply.version),
+    nowMillis
+  }))
 
 const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined) =>
-  Effect.map(store.commit(requests), (replies) => {
+  Effect.zipWith(store.commit(requests), timeOf(store), (replies, nowMillis) => {
     const version = replies.reduce(
       (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
       -1
@@ -156,7 +168,7 @@ const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest
         reply._tag === "Committed" && requests[i]!.writes.length > 0 ? Math.min(last, reply.version - 1) : last,
       version
     )
-    return { replies: sent, ...updateOf(store, cache, version, missedUpTo) }
+    return { replies: sent, nowMillis, ...updateOf(store, cache, version, missedUpTo) }
   })
 
 const malformed = invalidInput(

@@ -1,6 +1,7 @@
 /** Logs warnings of what clients can cause at any speed, but not each time. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import { monotonicMillis } from "@weft/domain/internal"
 
 /** Time between two warnings, in milliseconds. */
 const intervalMillis = 10_000
@@ -11,7 +12,7 @@ export const occasionally = () => {
   let count = 0
   return Effect.fnUntraced(function* (textOf: (count: number) => string) {
     count++
-    const now = yield* Clock.currentTimeMillis
+    const now = monotonicMillis(yield* Clock.Clock)
     if (now < quietUntil) return
     quietUntil = now + intervalMillis
     yield* Effect.logWarning(textOf(count))

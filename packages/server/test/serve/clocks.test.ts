@@ -4,8 +4,7 @@ import * as Effect from "effect/Effect"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { TestClock } from "effect/testing"
-import { assert, describe, it } from "@effect/vitest"
-import { takeFromBucket, takeFromWindow } from "@weft/domain/core/effect/rateLimits"
+import { assert, it } from "@effect/vitest"
 import { withCallTimeouts } from "../../src/client/callTimeouts.ts"
 
 const hourMillis = 3_600_000
@@ -37,21 +36,3 @@ it.effect("calls end neither sooner nor later if the clock is set", () =>
     assert.deepStrictEqual(ended, [1])
   }).pipe(Effect.scoped)
 )
-
-describe("a clock that was an hour ahead and was set back stops nobody", () => {
-  it("in a fixed window", () => {
-    const request = { tokens: 1, refillMillis: 1_000, limit: 2 }
-    const { next } = takeFromWindow(undefined, hourMillis, request)
-    assert.deepStrictEqual(takeFromWindow(next?.state, 0, request).answer, [1, 2_000])
-    // One that is only a little ahead counts.
-    assert.deepStrictEqual(takeFromWindow(next?.state, hourMillis - 5_000, request).answer, [2, 7_000])
-  })
-
-  it("with a token bucket", () => {
-    const request = { tokens: 1, refillMillis: 1_000, limit: 1, allowOverflow: false }
-    const empty = takeFromBucket(undefined, hourMillis, request).next?.state
-    const refused = takeFromBucket(empty, 0, request)
-    assert.strictEqual(refused.answer[0], -1)
-    assert.strictEqual(takeFromBucket(refused.next?.state, 1_000, request).answer[0], 0)
-  })
-})

@@ -1,6 +1,6 @@
 /** The calls of one store to the SQL functions of its schema, and what the process learns from their responses. */
 import * as Effect from "effect/Effect"
-import { type CacheRequest, type CacheUpdate, epochAfter, ReadCache } from "@weft/domain/BackendKit"
+import { type CacheRequest, type CacheUpdate, epochAfter, ReadCache, type StoreClock } from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
@@ -31,6 +31,8 @@ export interface Options {
   readonly recentBytes: number
   readonly restartEpochs: number
   readonly fastPath: Backoff
+  /** Gets the time of each response. */
+  readonly clock: StoreClock
 }
 
 type Replies = Effect.Effect<ReadonlyArray<Commit.Reply>, StoreError>
@@ -154,9 +156,22 @@ export class PostgresStore {
     }
   }
 
-  /** The text and the parameters of a call. */
+  /** The text and the parameters of a call. Its rows also have the server's time. */
   statement(name: string, params: ReadonlyArray<unknown>): Statement {
-    return [`select * from ${this.schema}.${name}(${params.map((_, i) => `$${i + 1}`).join(", ")})`, params]
+    const call = `${this.schema}.${name}(${params.map((_, i) => `$${i + 1}`).join(", ")})`
+    return [`select *, date_part('epoch', clock_timestamp()) as seconds from ${call}`, params]
+  }
+
+  /** Sends a call, and learns the server's time from its response. */
+  private query<Row>(call: Statement): Effect.Effect<Response<Row>, CallFailed> {
+    const { clock, server } = this.options
+    return Effect.suspend(() => {
+      const mark = clock.mark()
+      return Effect.map(server.query<Row & { readonly seconds: number }>(...call, this.seen < 0), (response) => {
+        clock.observe(Math.floor(response.rows[0]!.seconds * 1000), mark)
+        return response
+      })
+    })
   }
 
   /** Returns the arguments for the fast path, if that is worth a try. */
@@ -233,7 +248,7 @@ export class PostgresStore {
   ): Effect.Effect<Response<Row>, StoreError> {
     if (this.isClosed)
       return Effect.fail(mayBeCommitted ? this.unknown(firstId(requests)!, "the store was closed") : closedError())
-    return Effect.mapError(this.options.server.query<Row>(...call, this.seen < 0), (failure) => {
+    return Effect.mapError(this.query<Row>(call), (failure) => {
       const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
       return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
     })
@@ -325,7 +340,7 @@ export class PostgresStore {
   ): Effect.Effect<ReadonlyArray<Row>, StoreError> {
     if (this.isClosed) return Effect.fail(closedError())
     const call = this.statement(name, [this.namespace, String(this.seen), ...params])
-    return Effect.matchEffect(this.options.server.query<Row>(...call, this.seen < 0), {
+    return Effect.matchEffect(this.query<Row>(call), {
       onFailure: (failure) => Effect.fail(this.toError(failure)),
       onSuccess: ({ rows }) =>
         rows[0]!.store_version === null

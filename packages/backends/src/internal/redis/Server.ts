@@ -7,7 +7,7 @@
  * next call waits for `settleMillis`, because the old primary may still answer for a moment.
  */
 import { setTimeout as sleep } from "node:timers/promises"
-import type { CacheRequest, ReadCache } from "@weft/domain/BackendKit"
+import type { CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import { nextEpoch, type Version } from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Connection, Script } from "./Connection.ts"
@@ -24,6 +24,8 @@ export interface Options {
   readonly patienceMillis: number
   /** A new history clears it. */
   readonly cache: ReadCache
+  /** Gets the time of each response. */
+  readonly clock: StoreClock
 }
 
 /** Pause after a silence in which the server may have been replaced, in milliseconds. */
@@ -111,8 +113,10 @@ export class Server {
       try {
         if (now - this.lastAnswerMillis >= failoverMillis / 4) await this.refreshClock(stop)
         const server = this.id
+        const mark = this.options.clock.mark()
         const reply = new Reader(await this.send(call, this.deadline()))
         const code = this.readStatus(reply)
+        this.options.clock.observe(this.clockMillis, mark)
         if (code === status.done) return this.readResponse(reply, mayHaveRun)
         await this.prepareResend(code, server, stop)
       } catch (error) {

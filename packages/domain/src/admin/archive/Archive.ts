@@ -16,10 +16,10 @@
  *
  * docs/guide/collections.md shows a file. Locks, sessions and tuple spaces are not collections.
  */
-import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/storeTime.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Exporter } from "./Exporter.ts"
 import { Importer, type ImportError, type ImportOptions, type Progress } from "./Importer.ts"
@@ -56,10 +56,11 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
   const [first, ...others] = exporter.ranges
   if (first === undefined) return Stream.succeed(firstLine([]))
   const { store } = prepared[0]!.base
-  return Stream.unwrap(Effect.map(storeIn(store), ({ engine }) => scan(engine.backend, [first, ...others]))).pipe(
+  const backend = Effect.map(storeIn(store), ({ engine }) => engine.backend)
+  return Stream.unwrap(Effect.map(backend, (opened) => scan(opened, [first, ...others]))).pipe(
     Stream.mapEffect((page) =>
       Effect.catchDefect(
-        Effect.map(Clock.currentTimeMillis, (now) => exporter.linesOf(page, now)),
+        Effect.map(Effect.flatMap(backend, storeNow), (now) => exporter.linesOf(page, now)),
         (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))
       )
     ),

@@ -32,6 +32,7 @@ const record = {
   priority: Schema.Finite,
   added: Schema.Finite,
   ready: Schema.Finite,
+  delayedAt: optionalMillis,
   failures: optionalCount,
   firstFailed: optionalMillis,
   crashes: optionalCount,
@@ -98,7 +99,7 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ id, index: Schema.Int, failed: StoredFailure }),
     // Another queue whose jobs may keep results of this one.
     Schema.Struct({ parentQueue: Schema.String }),
-    Schema.Struct({ controls: Controls })
+    Schema.Struct({ controls: Schema.Struct({ ...Controls.fields, writtenMillis: optionalMillis }) })
   ])
 
 export const jobLayout = (base: Collection<any>): Layout => {

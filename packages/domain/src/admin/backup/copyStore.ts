@@ -8,7 +8,6 @@
  * `scan` keeps the version of its first page instead, and needs memory for all changes ahead of it. This needs memory
  * for the changes during one page, however long the backup takes.
  */
-import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
@@ -16,6 +15,7 @@ import * as Stream from "effect/Stream"
 import type { Backend } from "../../backend/Backend.ts"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/storeTime.ts"
 import { isTooLarge } from "../../transaction/scan.ts"
 import type { Change } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -160,7 +160,7 @@ export const copyStore = (backend: Backend["Service"]): Stream.Stream<Frame, Sto
         const frames: Array<Frame> = [
           { _tag: "Records", records: hasCaughtUp ? [...page.records, ...records] : records }
         ]
-        if (from === allKeys.end) frames.push({ _tag: "End", version, takenMillis: yield* Clock.currentTimeMillis })
+        if (from === allKeys.end) frames.push({ _tag: "End", version, takenMillis: yield* storeNow(backend) })
         const next: Position = { from, version, page: hasCaughtUp ? undefined : page }
         return [frames, from === allKeys.end ? Option.none() : Option.some(next)] as const
       })

@@ -56,9 +56,9 @@ const pauseFactor = 3n
 /** Runs a step, then leaves the store to others. */
 export const thenPause = <A, E, R>(step: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.gen(function* () {
-    const start = yield* Clock.currentTimeNanos
+    const start = yield* Clock.monotonicTimeNanos
     const result = yield* step
-    const nanos = (yield* Clock.currentTimeNanos) - start
+    const nanos = (yield* Clock.monotonicTimeNanos) - start
     yield* nanos > 0n ? Effect.sleep(Duration.nanos(pauseFactor * nanos)) : Effect.yieldNow
     return result
   })

@@ -53,7 +53,7 @@ interface Base<out K> {
   readonly isLocal: boolean
   /** Present if `Migrations.migrate` made the commit. It has only rewritten what was there, so no user has changed it. */
   readonly isMigration?: true
-  /** Wall clock of the writer, in milliseconds since 1970. For information only. */
+  /** The store's time as the writer knew it, in milliseconds since 1970. For information only. */
   readonly atMillis: number
 }
 
@@ -224,7 +224,7 @@ export const commits = <C>(
     const { expiring } = base
     const clock = yield* Clock.Clock
     if (expiring !== undefined)
-      engine.evictor.scheduleEviction(expiring, clock.currentTimeMillisUnsafe(), clock, "foreignWrite")
+      engine.evictor.scheduleEviction(expiring, engine.nowMillis(clock), clock, "foreignWrite")
     const after = (record: CommitRecord, handledIndex: number) =>
       changesOf(record, handledIndex, record.id.client === engine.clientId)
     const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<C | Gap>, StoreError, any> => {

@@ -9,6 +9,7 @@ import type * as Schema from "effect/Schema"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/storeTime.ts"
 import type { CommitRecord } from "../../core/commits/Commit.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -37,7 +38,7 @@ export interface Options<Id> {
   /** The store of the collection: `Store` (default), or a class made by `Store.named`. */
   readonly store?: StoreKey<Id> | undefined
   /**
-   * How long a value lives after it was set, by the wall clocks of the writer and the reader. A single `set` can
+   * How long a value lives after it was set, by the store's clock if the store has one. A single `set` can
    * override it. Default: forever. A change applies to values that are set from then on. The others keep their expiry
    * time, or stay without one, also when they are updated.
    */
@@ -190,6 +191,11 @@ export class Collection<A> {
   /** Whether the Schema of the values needs services or may suspend. */
   get mayNeedEffect(): boolean {
     return this.values.effects !== undefined
+  }
+
+  /** The store's time, for code outside an operation. */
+  get now(): Effect.Effect<number, never, any> {
+    return Effect.flatMap(this.store, ({ engine }) => storeNow(engine.backend))
   }
 
   /**

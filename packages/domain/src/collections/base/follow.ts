@@ -10,12 +10,12 @@
  *    has entries. If the consumer is further behind, a new snapshot is cheaper.
  */
 import * as Arr from "effect/Array"
-import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/storeTime.ts"
 import type { Change, Entry } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -81,7 +81,7 @@ class Follower<K, V> {
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.#decode(written, version)
       const copy = new FollowedCopy<K, V>()
-      const nowMillis = yield* Clock.currentTimeMillis
+      const nowMillis = yield* storeNow(this.#engine.backend)
       const snapshot = copy.begin([], version, nowMillis)
       const parts: Array<typeof snapshot> = []
       // In one piece, a million rows would block the process for seconds. A busy store forgets its commits in that time.
@@ -125,6 +125,7 @@ class Follower<K, V> {
 
   /** Returns the next elements: changes from the queue, and entries that have expired. Ends when the queue has ended. */
   #next(queue: Queue.Dequeue<StoredChange, any>, copy: FollowedCopy<K, V>) {
+    const { backend } = this.#engine
     type Elements = readonly [Followed<K, V>, ...Array<Followed<K, V>>]
     const next: Effect.Effect<Elements, any, any> = Effect.gen({ self: this }, function* () {
       const elements: Array<Followed<K, V>> = []
@@ -133,13 +134,16 @@ class Follower<K, V> {
         const hasChange =
           nextExpiry === undefined ||
           Queue.sizeUnsafe(queue) > 0 ||
-          (yield* Effect.raceFirst(Effect.as(Queue.peek(queue), true), Effect.as(sleepUntil(nextExpiry), false)))
+          (yield* Effect.raceFirst(
+            Effect.as(Queue.peek(queue), true),
+            Effect.as(sleepUntil(backend, nextExpiry), false)
+          ))
         const stored = hasChange ? yield* Queue.takeBetween(queue, 1, decodedAtOnce) : []
         if (this.#mayBeDropped) yield* this.#checkNotDropped()
         for (const change of hasChange ? yield* this.#decodeChanges(stored) : []) elements.push(...copy.apply(change))
         // A change that waits in the queue may prolong an entry. So time passes only up to the last change that was handled.
         const handledMillis = stored.at(-1)?.commit.atMillis ?? Infinity
-        elements.push(...copy.expire(Math.min(handledMillis, yield* Clock.currentTimeMillis), decodedAtOnce))
+        elements.push(...copy.expire(Math.min(handledMillis, yield* storeNow(backend)), decodedAtOnce))
         if (Arr.isArrayNonEmpty(elements)) return elements
       }
     })

@@ -11,7 +11,7 @@
  * `set` and `setMany` read nothing, unless the map has an index or the entry a time to live.
  * An item with a time to live also has a cell in an index. A range costs as much as it returns.
  *
- * Time to live: the writer's wall clock sets the expiry time, and the reader's clock decides whether it has passed.
+ * Time to live: the store's clock decides when an entry expires. If the store has none, each process uses its own.
  * From then on no operation returns the item, and transactions that wait for this wake up. A process that has the map
  * open soon deletes the item, and `changes` reports it as `Evicted`.
  */

@@ -50,7 +50,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
 
 export interface OfferOptions {
   /**
-   * Hides the item until this time has passed, by the wall clocks of the writer and the reader. Items that are due come
+   * Hides the item until this time has passed, by the store's clock if the store has one. Items that are due come
    * before all others. 0 or less means no delay. With an infinite delay the item is never taken, but it counts in
    * `size` until `clear`.
    */

@@ -248,7 +248,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
                 : []
             )
           const named = owner ?? ownerOf(requester.session, fiber)
-          const since = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
+          const since = requester.engine.nowMillis(fiber.getRef(Clock.Clock))
           return ask(requester, { mode, weight, owner: named, since, holding })
         },
         (tx, { nonce, session, stamp }) => {

@@ -191,7 +191,7 @@ export interface CommitRequest {
    * outcomes, or from another epoch. A store begins a new epoch when it may have lost commits.
    */
   readonly base: Version
-  /** Wall clock of the writer, in milliseconds since 1970. Only for readers of `changes`. No decision depends on it. */
+  /** The writer's `storeMillis`, in milliseconds since 1970. Only for readers of `changes`. No decision depends on it. */
   readonly atMillis: number
   readonly reads: ReadonlyArray<ReadCheck>
   readonly ranges: ReadonlyArray<RangeCheck>

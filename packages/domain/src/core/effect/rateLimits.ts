@@ -3,7 +3,7 @@
  * tokens. Pure.
  *
  * Times are in milliseconds. Each state says until when it matters. After that the limit is as if it had never been
- * used.
+ * used. The caller sees to it that `now` is never before the time at which the state was written.
  */
 
 export interface Next<S> {
@@ -17,17 +17,6 @@ export interface Step<S, A> {
   readonly answer: A
   readonly next?: Next<S> | undefined
 }
-
-/** The most by which the clocks of two processes are assumed to differ, in milliseconds. */
-const maxSkewMillis = 60_000
-
-/**
- * Whether a stored window ends later than any window that began by now could. If so, the end was computed by a clock
- * that has been set back since, and the caller ignores it. Otherwise the limit would block until that clock had caught
- * up.
- */
-const isWrong = (endMillis: number, now: number, longestMillis: number): boolean =>
-  endMillis > now + longestMillis + maxSkewMillis
 
 // Fixed windows --------------------------------------------------------------------------------------------------------
 
@@ -43,11 +32,14 @@ export interface WindowRequest {
   readonly limit: number | undefined
 }
 
+/** A window that outlasts a new one by more than this was opened under an earlier limit. In milliseconds. */
+const maxExcessMillis = 60_000
+
 /** Whether a window still counts. */
 export const isOpen = (window: Window | undefined, now: number, { limit, refillMillis }: WindowRequest): boolean =>
   window !== undefined &&
   window.endMillis > now &&
-  !isWrong(window.endMillis, now, refillMillis * (limit ?? window.tokens))
+  window.endMillis <= now + refillMillis * (limit ?? window.tokens) + maxExcessMillis
 
 /** Answers with the tokens taken in this window, including these, and how long it still lasts. */
 export const takeFromWindow = (
@@ -93,9 +85,8 @@ export const takeFromBucket = (
   { allowOverflow, limit, refillMillis, tokens }: BucketRequest
 ): Step<Bucket, readonly [tokens: number, sinceMillis: number]> => {
   const { tokens: there } = before ?? { tokens: limit }
-  const refilledMillis = before === undefined || isWrong(before.refilledMillis, now, 0) ? now : before.refilledMillis
-  // `refilledMillis` may come from a process whose clock is ahead. The negative difference must not remove tokens.
-  const back = Math.max(0, Math.floor((now - refilledMillis) / refillMillis))
+  const refilledMillis = before?.refilledMillis ?? now
+  const back = Math.floor((now - refilledMillis) / refillMillis)
   const full = Math.min(limit, there + back)
   const refilled = full >= limit ? now : refilledMillis + back * refillMillis
   const left = full - tokens
@@ -161,7 +152,7 @@ export const delayRequest = (
   }
   const { limit, windowMillis } = before
   const refillMillis = windowMillis / limit
-  const isIdle = before.endMillis <= now || isWrong(before.endMillis, now, before.tokens * refillMillis)
+  const isIdle = before.endMillis <= now
   const sum = (isIdle ? 0 : before.tokens) + tokens
   const endMillis = (isIdle ? now : before.endMillis) + refillMillis * tokens
   // Requests wait for the window that their last token belongs to.

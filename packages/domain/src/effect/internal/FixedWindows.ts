@@ -24,7 +24,8 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { versionedOf } from "../../transaction/run/withVersion.ts"
 import { Store } from "../../transaction/Store.ts"
 
-const StoredWindow = Schema.Struct({ tokens: Schema.Number, endMillis: Schema.Number })
+/** `atMillis` is the time of the limit at which the window was written. */
+const StoredWindow = Schema.Struct({ tokens: Schema.Number, endMillis: Schema.Number, atMillis: Schema.Number })
 
 /** The most full windows that a process remembers. Beyond that, it forgets all of them. */
 const maxFullWindows = 10_000
@@ -39,12 +40,12 @@ interface Counted {
 
 export class FixedWindows {
   readonly #key = new KeyOf<string>(Schema.String, "a rate limit")
-  readonly #base: Collection<Window>
+  readonly #base: Collection<typeof StoredWindow.Type>
   /** The end of each window that this process has found full. A flood of refused requests then writes nothing. */
   readonly #full = new Map<Key, number>()
 
   constructor(name: string) {
-    this.#base = new Collection<Window>(
+    this.#base = new Collection<typeof StoredWindow.Type>(
       { name, kind: "DMap", key: this.#key, value: codecOf(StoredWindow) },
       {
         evict: () => Items.evictionOf(this.#base),
@@ -90,10 +91,11 @@ export class FixedWindows {
   #step(tx: TxView, at: Key, request: WindowRequest): Answer | Counted {
     const base = this.#base
     const counter = this.#counterOf(at)
-    const nowMillis = tx.nowMillis()
-    const mayCount = request.tokens === 1 && request.limit !== undefined && !((this.#full.get(at) ?? 0) > nowMillis)
+    const isFull = (this.#full.get(at) ?? 0) > tx.nowMillisAfter(at, undefined)
+    const mayCount = request.tokens === 1 && request.limit !== undefined && !isFull
     if (!mayCount) tx.prefetch([at, counter], [])
     const stored = Option.getOrUndefined(base.read(tx, at))
+    const nowMillis = tx.nowMillisAfter(at, stored?.atMillis)
     if (stored !== undefined && mayCount && isOpen(stored, nowMillis, request)) {
       tx.add(counter, 1)
       // A reply has no sums, but it has the cells that a take has moved. So the counter goes aside, and back again.
@@ -106,7 +108,7 @@ export class FixedWindows {
     const before = mayCount ? undefined : stored && { ...stored, tokens: stored.tokens + tx.counter(counter) }
     const { answer, next } = takeFromWindow(before, nowMillis, request)
     if (next === undefined) return answer
-    const value = base.values.encode(tx, next.state, at)
+    const value = base.values.encode(tx, { ...next.state, atMillis: nowMillis }, at)
     base.write(tx, at, tx.get(at), value, Math.ceil(next.untilMillis!))
     tx.delete(counter)
     return answer

@@ -3,7 +3,8 @@
  * (`maxActive`), and how many may start within a period (`rateLimit`).
  *
  * For the rate limit, the starts are numbered, and the times of the last `max` starts are stored under their numbers.
- * The next job may start when the oldest of these times is a whole period ago.
+ * The next job may start when the oldest of these times is a whole period ago. No process counts from a time before
+ * the newest of them, so the limit holds if clocks differ or jump.
  */
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -16,12 +17,6 @@ export interface StartLimits {
   /** At most `max` starts within any `perMillis`. */
   readonly rate: { readonly max: number; readonly perMillis: number } | undefined
 }
-
-/**
- * The clocks of processes are assumed to differ by less than this, in milliseconds. A recorded start that lies further
- * in the future comes from a wrong clock. It is ignored, or it would stop the queue until that time.
- */
-const maxSkewMillis = 60_000
 
 const isAny = ({ maxActive, rate }: StartLimits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
 
@@ -47,15 +42,14 @@ export class JobLimits {
    * hold, it wakes when the hold ends.
    */
   #current(tx: TxView): StartLimits {
-    const stored = tx.get(this.controls)
     const options = this.#options
-    if (stored === undefined) return options
+    if (tx.get(this.controls) === undefined) return options
     const {
       heldUntilMillis,
       isPaused,
       maxActive = options.maxActive,
       rateLimit = options.rate
-    } = controlsOf(tx, stored)
+    } = controlsOf(tx, this.controls)
     if (heldUntilMillis !== undefined) tx.wakeAt(heldUntilMillis)
     if (isPaused || heldUntilMillis !== undefined) return { maxActive: 0, rate: undefined }
     return { maxActive: maxActive ?? Number.POSITIVE_INFINITY, rate: rateLimit ?? undefined }
@@ -85,11 +79,12 @@ export class JobLimits {
     if (rate === undefined) return allowed
     const oldest = tx.counter(this.#startCount) - rate.max
     const keys = Array.from({ length: Math.min(allowed, rate.max) }, (_, i) => this.#startTimeKey(oldest + i))
-    tx.prefetch(keys, [])
+    tx.prefetch([...keys, this.#startTimeKey(oldest + rate.max - 1)], [])
+    const now = this.#now(tx)
     for (const [i, key] of keys.entries()) {
       const last = tx.get(key)
-      const sinceMillis = last === undefined ? Number.POSITIVE_INFINITY : tx.nowMillis() - toCounter(last)!
-      if (sinceMillis >= rate.perMillis || sinceMillis < -maxSkewMillis) continue
+      const sinceMillis = last === undefined ? Number.POSITIVE_INFINITY : now - toCounter(last)!
+      if (sinceMillis >= rate.perMillis) continue
       tx.wakeAt(tx.nowMillis() + rate.perMillis - sinceMillis)
       return i
     }
@@ -102,9 +97,10 @@ export class JobLimits {
     const starts = rate === undefined ? 0 : count()
     if (starts === 0) return
     const started = tx.counter(this.#startCount)
+    const now = this.#now(tx)
     for (let number = started; number < started + starts; number++) {
       tx.delete(this.#startTimeKey(number - rate!.max))
-      tx.set(this.#startTimeKey(number), fromCounter(tx.nowMillis()))
+      tx.set(this.#startTimeKey(number), fromCounter(now))
     }
     tx.add(this.#startCount, starts)
   }
@@ -115,6 +111,12 @@ export class JobLimits {
    */
   forgetStarts(tx: TxView, max: number): void {
     tx.deleteRange(this.#startTimes, this.#startTimeKey(tx.counter(this.#startCount) - max))
+  }
+
+  /** Returns the time by which the rate limit counts. */
+  #now(tx: TxView): number {
+    const newest = tx.get(this.#startTimeKey(tx.counter(this.#startCount) - 1))
+    return tx.nowMillisAfter(this.#startCount, newest && toCounter(newest))
   }
 
   #startTimeKey(number: number): Key {

@@ -110,15 +110,15 @@ export class JobStates extends JobCells {
    */
   update(tx: TxView, job: StoredJob, given: Given, moves: boolean): void {
     checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
-    const { added, children, group, position, ready, slot, state, told } = job.record
+    const { added, children, delayedAt, group, position, ready, slot, state, told } = job.record
     const next = this.nextOf(tx, job)
     if (next !== undefined) Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
     const { lastSerial, serial } = (next ?? job).record
     const parents = Flows.joinLinks(job.record.parents, next?.record.parents)
     const record = { ...given.record, added, children, parents, told, serial, lastSerial }
     if (!moves && group?.key === record.group?.key)
-      return this.replace(tx, job, { ...given, record: { ...record, state, ready, group, slot, position } })
-    const time = moves ? record : { state: state === "delayed" ? state : ("waiting" as const), ready }
+      return this.replace(tx, job, { ...given, record: { ...record, state, ready, delayedAt, group, slot, position } })
+    const time = moves ? record : { state: state === "delayed" ? state : ("waiting" as const), ready, delayedAt }
     // The job leaves its old group before it joins its new group. If both are the same, it would otherwise wait behind
     // itself.
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
@@ -159,6 +159,9 @@ export class JobStates extends JobCells {
   #enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
     let { record } = after
     if (record.state === "delayed" && before?.record.state === "active" && this.#givesWay(tx, before)) return
+    if (record.state === "delayed" && before?.record.state === "active")
+      record = { ...record, delayedAt: record.delayedAt ?? tx.nowMillis() }
+    else if (record.state === "waiting" && record.delayedAt !== undefined) record = { ...record, delayedAt: undefined }
     // A job that comes back from a run, or has a slot of its group, has passed these two checks before.
     if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
       if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
@@ -450,7 +453,8 @@ export class JobStates extends JobCells {
   restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
     const { added, children, hasNext, lastSerial, logged, schedule, serial, slot, trace, uniqueUntil, valueBytes } =
       job.record
-    if (job.record.state === "active") return this.move(tx, job, { ...job.record, postponed: ready })
+    if (job.record.state === "active")
+      return this.move(tx, job, { ...job.record, postponed: ready, delayedAt: tx.nowMillis() })
     if (schedule === undefined) {
       const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
       const links = this.#recallParents(tx, job)

@@ -35,6 +35,8 @@ export interface JobRecord {
   readonly added: number
   /** Since when the job can start, or when it will be able to. */
   readonly ready: number
+  /** The time from which the delay or backoff of a delayed job counts. A job with a date, and a schedule, have none. */
+  readonly delayedAt?: number | undefined
   /** How often a handler has failed. `undefined` means 0. `firstFailed` is the time of the first failure. */
   readonly failures?: number | undefined
   readonly firstFailed?: number | undefined

@@ -65,7 +65,12 @@ export const timeAfterReplacing = (
   // - `next` may be earlier, and have had its job already, from a process whose clock is ahead.
   // - `next` may be too late. Shortly before daylight saving time begins, `Cron.next` skips a time that does not exist
   //   on that day.
-  //
-  // But a stored time that is later than the time after `next` comes from a wrong clock, and is replaced.
-  return ready <= (timeAfter(after, next) ?? next) ? ready : next
+  return unlessFarAhead(after, ready, next)
 }
+
+/**
+ * Returns the stored time `ready` of a schedule, whose first time from now on is `next`. If `ready` is later than the
+ * time after `next`, it comes from a clock that was ahead, and the result is `next`.
+ */
+export const unlessFarAhead = (schedule: StoredSchedule, ready: number, next: number): number =>
+  ready <= (timeAfter(schedule, next) ?? next) ? ready : next

@@ -19,12 +19,27 @@ export const controlsKey = (name: string): Key => encode([name, null, "controls"
 
 const none: Controls = Object.freeze({ isPaused: false })
 
-/** Returns what the cell says, without a hold that has ended. */
-export const controlsOf = (tx: TxView, stored: Value | undefined): Controls => {
+/** `writtenMillis` is set with a hold. It shows whether the clock that wrote the hold was ahead. */
+type StoredControls = Controls & { readonly writtenMillis?: number }
+
+// The cast is right, because only `writeControls` and imports write this cell.
+export const storedControls = (stored: Value): StoredControls => jsonOf(stored) as StoredControls
+
+/** Returns what the cell at `key` says, without a hold that has ended. */
+export const controlsOf = (tx: TxView, key: Key): Controls => {
+  const stored = tx.get(key)
   if (stored === undefined) return none
-  // The cast is right, because only `change` and imports write this cell.
-  const { heldUntilMillis = 0, ...rest } = jsonOf(stored) as Controls
-  return heldUntilMillis > tx.nowMillis() ? { ...rest, heldUntilMillis } : rest
+  const { heldUntilMillis = 0, writtenMillis, ...rest } = storedControls(stored)
+  const leftMillis = heldUntilMillis - tx.nowMillisAfter(key + writtenMillis, writtenMillis)
+  return leftMillis > 0 ? { ...rest, heldUntilMillis: tx.nowMillis() + leftMillis } : rest
+}
+
+export const writeControls = (tx: TxView, key: Key, controls: Controls): void => {
+  if (JSON.stringify(controls) === JSON.stringify(none)) return tx.delete(key)
+  tx.set(
+    key,
+    jsonValue({ ...controls, ...(controls.heldUntilMillis !== undefined && { writtenMillis: tx.nowMillis() }) })
+  )
 }
 
 const checked = ({ maxActive, rateLimit }: Limits): Pick<Controls, "maxActive" | "rateLimit"> => ({
@@ -42,15 +57,14 @@ export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: n
   const key = controlsKey(base.name)
   const change = (label: string, next: (before: Controls, tx: TxView) => Controls) =>
     base.operation(label, (tx) => {
-      const before = controlsOf(tx, tx.get(key))
+      const before = controlsOf(tx, key)
       const after = next(before, tx)
       // Each write of this cell makes the next take of every worker conflict. So nothing is written if nothing changes.
       if (JSON.stringify(after) === JSON.stringify(before)) return
-      if (JSON.stringify(after) === JSON.stringify(none)) return tx.delete(key)
       // The queue may have no jobs yet. Without a stored schema it would be missing from the catalog, and an export
       // would lose its pause.
-      base.values.registerSchema(tx)
-      tx.set(key, jsonValue(after))
+      if (JSON.stringify(after) !== JSON.stringify(none)) base.values.registerSchema(tx)
+      writeControls(tx, key, after)
     })
   return {
     pause: change("pause", (before) => ({ ...before, isPaused: true })),
@@ -66,6 +80,6 @@ export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: n
         if (given.rateLimit) onRate(tx, given.rateLimit.max)
         return { ...before, ...given }
       }),
-    controls: base.operation("controls", (tx) => structuredClone(controlsOf(tx, tx.get(key))))
+    controls: base.operation("controls", (tx) => structuredClone(controlsOf(tx, key)))
   }
 }

@@ -148,6 +148,7 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
       priority,
       added: now,
       ready,
+      delayedAt: start > now && at === undefined ? now : undefined,
       uniqueUntil,
       maxAttempts:
         maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),

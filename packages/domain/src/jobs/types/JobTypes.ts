@@ -114,7 +114,7 @@ export interface Failure<out F = unknown> {
 }
 
 /**
- * What has happened to the job `id`. `atMillis` is the writer's clock. An event is also a position to resume from.
+ * What has happened to the job `id`. `atMillis` is the store's time. An event is also a position to resume from.
  *
  * - `Added`: it is new, and in this `state`.
  * - `Started`, `Progress`: a run has begun, or has reported.

@@ -8,6 +8,7 @@
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
@@ -16,8 +17,10 @@ import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
+import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
+import { controlsKey } from "../stored/controls.ts"
 import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import type { TimedState } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
@@ -47,7 +50,7 @@ interface NextRound {
   readonly isBusy: boolean
   /** The key of the first delayed job's entry. If it differs in the next round, the scheduler is making progress. */
   readonly firstDelayed: Key | undefined
-  /** The wall time of the round. */
+  /** The store's time at the round. */
   readonly nowMillis: number
   /** When the next round begins at the latest. */
   readonly untilMillis: number
@@ -130,8 +133,9 @@ export class Maintenance {
    */
   #orWarn(removal: Effect.Effect<boolean, StoreError, any>): Effect.Effect<boolean, StoreError, any> {
     return Effect.catchIf(removal, isTooLarge, (error) =>
-      Effect.flatMap(Clock.currentTimeMillis, (now) => {
-        if (Math.abs(now - this.#warnedMillis) < warningIntervalMillis) return Effect.succeed(false)
+      Clock.clockWith((clock) => {
+        const now = monotonicMillis(clock)
+        if (now - this.#warnedMillis < warningIntervalMillis) return Effect.succeed(false)
         this.#warnedMillis = now
         const message = `Job queue ${JSON.stringify(this.#base.name)} cannot remove the oldest job that is done, so newer ones stay, too. Its parents may be too large for one commit. Then remove some of them. ${error.message}`
         return Effect.as(Effect.logWarning(message), false)
@@ -167,7 +171,7 @@ export class Maintenance {
       const timed = [["delayed", 0] as const, ...this.#kept]
       const lists = [cells.lists.waiting, cells.idleWorkers.list, ...timed.map(([state]) => cells.lists[state])]
       const ranges = lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 }))
-      const reply = yield* engine.backend.read({ keys: [cells.scheduler], ranges })
+      const reply = yield* engine.backend.read({ keys: [cells.scheduler, controlsKey(cells.name)], ranges })
       const [waiting, idle, ...heads] = reply.ranges.map(([first]) => first?.key)
       const times = timed.map(([state, keepMillis], i) =>
         heads[i] === undefined ? Number.POSITIVE_INFINITY : cells.timeAt(state, heads[i]) + keepMillis
@@ -177,6 +181,7 @@ export class Maintenance {
         isBusy: waiting !== undefined,
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
+        seen: { firstDelayed: reply.ranges[2]![0], controls: reply.cells[1] },
         delayedMillis: times[0]!,
         dueMillis: Math.min(...times)
       }
@@ -192,12 +197,14 @@ export class Maintenance {
     session: Sessions.Session,
     name: WorkerName,
     isNew: boolean,
-    last: NextRound | undefined
+    last: NextRound | undefined,
+    repair: ClockRepair
   ): Effect.Effect<NextRound, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.#cells
-      const { delayedMillis, dueMillis, firstDelayed, hasIdle, isBusy, scheduler } = yield* this.#look()
-      const nowMillis = yield* Clock.currentTimeMillis
+      const { delayedMillis, dueMillis, firstDelayed, hasIdle, isBusy, scheduler, seen } = yield* this.#look()
+      const nowMillis = yield* this.#base.now
+      repair.notice(seen, nowMillis)
       // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
       // scheduler doesn't count as late if the first delayed job has changed since the last round.
       const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
@@ -217,7 +224,8 @@ export class Maintenance {
       }
       if (!isDue && (takesOver || wakes)) yield* this.#base.operation("keep", prepare)
       const isMoreDue = isDue && (yield* this.#doDue(prepare))
-      const isMore = (isScheduler && (yield* this.#removeExcess())) || isMoreDue
+      const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))
+      const isMore = (isScheduler && (yield* this.#removeExcess())) || isMoreDue || hasRepaired
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
@@ -246,11 +254,12 @@ export class Maintenance {
     const base = this.#base
     let name: WorkerName | undefined
     let next: NextRound | undefined
+    const repair = new ClockRepair(base, this.#cells)
     const round = (last?: NextRound) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, slot: session.nextSlot() }
-        return Effect.map(this.#round(session, name!, isNew, last), (result) => void (next = result))
+        return Effect.map(this.#round(session, name!, isNew, last, repair), (result) => void (next = result))
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next
@@ -273,7 +282,7 @@ export class Maintenance {
    */
   get runAtTimes(): Effect.Effect<void, StoreError, any> {
     return Effect.flatMap(this.#base.store, ({ engine }) =>
-      Effect.flatMap(Clock.currentTimeMillis, (now) => {
+      Effect.flatMap(this.#base.now, (now) => {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)

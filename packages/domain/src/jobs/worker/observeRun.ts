@@ -9,6 +9,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Metric from "effect/Metric"
 import * as Tracer from "effect/Tracer"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
 import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
 
 /** The buckets of the histograms, from 1 ms to 4.7 hours. */
@@ -92,10 +93,10 @@ export class RunObserver {
   ): Effect.Effect<A, E, R> {
     return Effect.withFiber((fiber) => {
       const clock = fiber.getRef(Clock.Clock)
-      const began = clock.currentTimeMillisUnsafe()
+      const began = monotonicMillis(clock)
       this.#metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
       const observed = Effect.onExitPrimitive(Effect.suspend(handler), (exit) => {
-        this.#metrics.runMillis.updateUnsafe(Math.max(0, clock.currentTimeMillisUnsafe() - began), fiber.context)
+        this.#metrics.runMillis.updateUnsafe(monotonicMillis(clock) - began, fiber.context)
         return Exit.isSuccess(exit) || Cause.hasInterruptsOnly(exit.cause) || isPostponed()
           ? undefined
           : this.failed(run, exit.cause)

@@ -14,6 +14,7 @@ import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
 import { commitJournalSync } from "./commitSync.ts"
 import { Evictor } from "./Evictor.ts"
+import { FutureTimes } from "./FutureTimes.ts"
 import { ChangeFeeds } from "./ChangeFeed.ts"
 import { LocalPriority } from "./LocalPriority.ts"
 import { GroupCommit } from "./GroupCommit.ts"
@@ -36,6 +37,7 @@ export class Engine extends StoreClient {
   readonly waitQueues: WaitQueues = new WaitQueues()
   /** Removes expired values. */
   readonly evictor: Evictor = new Evictor(this)
+  readonly futureTimes: FutureTimes = new FutureTimes(this)
   readonly reader: SyncReader | AsyncReader
   /** `groupCommit` and `changeFeed` exist only for stores that answer asynchronously. */
   readonly groupCommit: GroupCommit | undefined = undefined

@@ -14,6 +14,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import type { Key } from "../../core/keys/Key.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { storeNow } from "../../backend/storeTime.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import { inBackground, sleepUntil } from "./timers.ts"
 
@@ -69,7 +70,7 @@ export class Evictor {
   }
 
   /**
-   * Records that a value in `expiring` expires at `dueMillis`, by the wall clock. `cause` says which process wrote the
+   * Records that a value in `expiring` expires at `dueMillis`, by the store's clock. `cause` says which process wrote the
    * value.
    */
   scheduleEviction(expiring: ExpiringCollection, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
@@ -93,19 +94,19 @@ export class Evictor {
   }
 
   #watch(watched: WatchedCollection): Effect.Effect<void> {
-    const { capabilities } = this.#engine.backend
-    const shape = { capabilities, engine: this.#engine }
+    const { backend } = this.#engine
+    const shape = { capabilities: backend.capabilities, engine: this.#engine }
     // The cast is right: an eviction decodes no value, so it needs no service but the store.
     const evict = Effect.suspend(() =>
       Effect.provideService(watched.expiring.evict, watched.expiring.store, shape)
     ) as Effect.Effect<number | undefined, StoreError>
     const due = Effect.suspend(() => {
       watched.earlier.closeUnsafe()
-      return Effect.raceFirst(sleepUntil(watched.dueMillis + watched.delayMillis), watched.earlier.await)
+      return Effect.raceFirst(sleepUntil(backend, watched.dueMillis + watched.delayMillis), watched.earlier.await)
     })
     /** Evicts once. Returns `true` if no expired value is left, but a value will expire later. */
     const visit = Effect.gen(function* () {
-      const now = yield* Clock.currentTimeMillis
+      const now = yield* storeNow(backend)
       // A user who may only read leaves the eviction to others.
       const next = yield* Effect.catch(evict, ({ endsWaits }) =>
         Effect.succeed(endsWaits ? undefined : now + retryMillis)
@@ -118,7 +119,7 @@ export class Evictor {
       yield* visit
       while (watched.dueMillis < Number.POSITIVE_INFINITY) {
         yield* due
-        const now = yield* Clock.currentTimeMillis
+        const now = yield* storeNow(backend)
         if (now < watched.dueMillis + watched.delayMillis) continue
         watched.dueMillis = Number.POSITIVE_INFINITY
         // Yields even if more has expired. On a store in memory, the evictions would otherwise block all other fibers.

@@ -342,7 +342,7 @@ export class GroupCommit {
     const sendSingle = (single: Batch, i: number): Effect.Effect<void> => {
       const earlier = this.openUpTo(single.last.position - 1)
       if (earlier !== undefined) return Effect.flatMap(this.awaitOutcome(earlier), () => sendSingle(single, i))
-      const request = this.requestOf(single.last, 0, this.resolvedBelow, this.engine.clock.currentTimeMillisUnsafe())
+      const request = this.requestOf(single.last, 0, this.resolvedBelow, this.engine.nowMillis())
       if ("writes" in request) return this.send(single, [{ ...request, base: requests[i]!.base }])
       return Effect.sync(() => this.recordInOrder(single, [{ _tag: "Stale", stale: request }]))
     }
@@ -360,7 +360,7 @@ export class GroupCommit {
   /** Returns the requests of a batch. Commits that can't succeed any more get their outcome instead, as `refused`. */
   private makeRequests(queued: ReadonlyArray<PendingCommit>) {
     const { resolvedBelow } = this
-    const nowMillis = this.engine.clock.currentTimeMillisUnsafe()
+    const nowMillis = this.engine.nowMillis()
     const commits: Array<PendingCommit> = []
     const requests: Array<CommitRequest> = []
     const refused: Array<PendingCommit> = []

@@ -76,7 +76,7 @@ export class PendingCommit {
   effects: ReadonlyArray<Write>
   /** Bytes of its writes. */
   bytes: number
-  /** Wall time of the commit. If negative, the time at which its batch is built, by the store's clock. */
+  /** Time of the commit. If negative, the time at which its batch is built, by the engine's clock. */
   atMillis = -1
   /** Monotonic time at which it was queued, in milliseconds. Only `CommitThrottle` sets it. */
   queuedMillis = 0

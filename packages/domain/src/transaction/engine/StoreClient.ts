@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
 import type { Backend, SyncLane } from "../../backend/Backend.ts"
+import { storeMillis } from "../../backend/storeTime.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -126,6 +127,11 @@ export class StoreClient {
     this.clientId = clientId
     this.metrics = new EngineMetrics(this.stats, context)
     this.contended = contendedOn(backend.capabilities)
+  }
+
+  /** Returns the store's time for a fiber with `clock`, without a round trip. */
+  nowMillis(clock: Clock.Clock = this.clock): number {
+    return storeMillis(this.backend.capabilities, clock)
   }
 
   /** Returns another number at each call. For ids: a counter in a handle or a module would repeat those of another. */

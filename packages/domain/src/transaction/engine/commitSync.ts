@@ -24,7 +24,7 @@ const sendCommit = (engine: StoreClient, journal: Journal, version: Version): Re
     id: { client: engine.clientId, sequence },
     resolvedBelow: sequence,
     base: version < 0 ? sync.version : version,
-    atMillis: engine.clock.currentTimeMillisUnsafe(),
+    atMillis: engine.nowMillis(),
     reads: isCurrent ? none : journal.readChecks(),
     ranges: isCurrent ? none : journal.rangeChecks(version),
     writes: journal.writes()

@@ -1,12 +1,14 @@
 /**
- * Two kinds of waits for which `Effect.sleep` isn't enough. `sleepUntil` waits for a time of the wall clock, which can
- * be changed and goes on while the machine sleeps. `inBackground` uses timers that don't keep the process alive.
+ * Two kinds of waits for which `Effect.sleep` isn't enough. `sleepUntil` waits for a time of the store, which can
+ * jump and goes on while the machine sleeps. `inBackground` uses timers that don't keep the process alive.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import type { Backend } from "../../backend/Backend.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
+import { followedClock, storeMillis, storeNow } from "../../backend/storeTime.ts"
 
 /** A wait notices after this time at most that the machine slept or its clock was changed, in milliseconds. */
 const checkMillis = 1_000
@@ -29,15 +31,15 @@ export const isHostClock = (clock: Clock.Clock): boolean => hostClocks.has(clock
 /** Whether two clocks have the same time and timers. */
 export const isSameClock = (a: Clock.Clock, b: Clock.Clock): boolean => a === b || (isHostClock(a) && isHostClock(b))
 
-// Until a wall time ---------------------------------------------------------------------------------------------------
+// Until a time of the store -------------------------------------------------------------------------------------------
 
 interface Wait {
   readonly clock: Clock.Clock
-  readonly untilMillis: number
+  readonly isOver: () => boolean
   readonly end: () => void
 }
 
-/** All waits of this process for a wall time. They share one timer. */
+/** All waits of this process for a time. They share one timer. */
 const waits = new Set<Wait>()
 let checkTimer: ReturnType<typeof setInterval> | undefined
 
@@ -45,7 +47,7 @@ let checkTimer: ReturnType<typeof setInterval> | undefined
 export const countWaits = (clock: Clock.Clock): number => [...waits].filter((wait) => wait.clock === clock).length
 
 const endReachedWaits = (): void => {
-  for (const wait of waits) if (wait.clock.currentTimeMillisUnsafe() >= wait.untilMillis) wait.end()
+  for (const wait of waits) if (wait.isOver()) wait.end()
 }
 
 /**
@@ -54,8 +56,8 @@ const endReachedWaits = (): void => {
  */
 const canJump = (clock: Clock.Clock): boolean => isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock))
 
-/** Waits until the wall clock has jumped past `untilMillis`. */
-const wallClockReaches = (clock: Clock.Clock, untilMillis: number): Effect.Effect<void> =>
+/** Waits until the periodic check finds that a wait is over. */
+const untilChecked = (clock: Clock.Clock, isOver: () => boolean): Effect.Effect<void> =>
   Effect.callback<void>((resume) => {
     const remove = (): void => {
       waits.delete(wait)
@@ -67,27 +69,31 @@ const wallClockReaches = (clock: Clock.Clock, untilMillis: number): Effect.Effec
       remove()
       resume(Effect.void)
     }
-    const wait: Wait = { clock, untilMillis, end }
+    const wait: Wait = { clock, isOver, end }
     waits.add(wait)
     if (checkTimer === undefined) unref((checkTimer = setInterval(endReachedWaits, checkMillis)))
     return Effect.sync(remove)
   })
 
 /**
- * Waits until the wall clock reaches `untilMillis`, in milliseconds since 1970.
+ * Waits until the time of a store reaches `untilMillis`, in milliseconds since 1970.
  *
  * A timer counts only the time for which the process ran. It would fire too late if the machine slept or the clock was
- * set forward, so the clock is also checked every second. If the clock was set back by more than a second, the wait
- * ends with the timer, before `untilMillis`. The caller must then check again what it waits for.
+ * set forward, so the clock is also checked every second. If a clock has jumped, the wait may end before `untilMillis`.
+ * So the caller must check again what it waits for.
  */
-export const sleepUntil = (untilMillis: number): Effect.Effect<void> =>
+export const sleepUntil = (backend: Backend["Service"], untilMillis: number): Effect.Effect<void> =>
   Clock.clockWith((clock) => {
-    const left = untilMillis - clock.currentTimeMillisUnsafe()
-    if (left <= 0) return Effect.void
-    const timer = Effect.sleep(left)
-    const end = canJump(clock) ? Effect.raceFirst(timer, wallClockReaches(clock, untilMillis)) : timer
-    return Effect.flatMap(end, () =>
-      untilMillis - clock.currentTimeMillisUnsafe() > checkMillis ? Effect.void : sleepUntil(untilMillis)
+    const { capabilities } = backend
+    const left = () => untilMillis - storeMillis(capabilities, clock)
+    const millis = left()
+    if (millis <= 0) return Effect.void
+    const isOver = () => left() <= 0 || followedClock(capabilities, clock)?.hasJumped() === true
+    const timer = Effect.sleep(millis)
+    const end = canJump(clock) ? Effect.raceFirst(timer, untilChecked(clock, isOver)) : timer
+    // A timer may fire a little early.
+    return Effect.flatMap(Effect.andThen(end, storeNow(backend)), (now) =>
+      now >= untilMillis || untilMillis - now > checkMillis ? Effect.void : Effect.sleep(untilMillis - now)
     )
   })
 

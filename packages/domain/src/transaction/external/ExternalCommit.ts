@@ -132,7 +132,7 @@ export class ExternalCommit {
   commit<E>(send: (request: CommitRequest) => Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
     return Effect.suspend(() => {
       const { id, resolvedBelow } = this.ids.next()
-      const atMillis = this.attempt.transaction.clock().currentTimeMillisUnsafe()
+      const atMillis = this.attempt.engine.nowMillis(this.attempt.transaction.clock())
       const sent = send({ id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! })
       return Effect.onExit(this.settle(id, sent), () =>
         Effect.sync(() => this.failure === undefined && this.ids.resolve(id))

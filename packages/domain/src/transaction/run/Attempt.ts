@@ -26,6 +26,7 @@ import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { closedError } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
+import { askForTime, followedClock, storeMillis } from "../../backend/storeTime.ts"
 import type { TransactionHandle } from "../Transaction.ts"
 import { AttemptState, type CommitHook } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
@@ -77,12 +78,14 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   private parentChanges = -1
   /** The fibers of the body that have asked to wait for a change (`Tx.retry`). */
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
-  /** If this attempt waits for a change, the wait ends at this wall time at the latest (`wakeAt`). */
+  /** If this attempt waits for a change, the wait ends at this time of the store at the latest (`wakeAt`). */
   wakeMillis = Number.POSITIVE_INFINITY
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   private clockMillis = -1
+  /** Whether the attempt has asked the store for its time. */
+  declare private hasAskedTime: true | undefined
   /**
    * Set if the attempt was committed together with the user's SQL, and that commit took effect or may have. The body must
    * then not run again, because its writes could be applied twice.
@@ -593,7 +596,21 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   nowMillis(): number {
     if (this.parent !== undefined) return this.parent.nowMillis()
-    if (this.clockMillis < 0) this.clockMillis = this.transaction.clock().currentTimeMillisUnsafe()
-    return this.clockMillis
+    if (this.clockMillis >= 0) return this.clockMillis
+    const { backend } = this.engine
+    if (this.mustAskTime) this.suspend(Effect.map(askForTime(backend), () => void (this.hasAskedTime = true)))
+    return (this.clockMillis = storeMillis(backend.capabilities, this.transaction.clock()))
+  }
+
+  /** Whether `nowMillis` needs a round trip, because the process is in doubt about the store's time. */
+  get mustAskTime(): boolean {
+    const { capabilities } = this.engine.backend
+    if (capabilities.clock === undefined || this.hasAskedTime === true) return false
+    return followedClock(capabilities, this.transaction.clock())?.isInDoubt() === true
+  }
+
+  nowMillisAfter(limit: Key, storedMillis: number | undefined): number {
+    const stored = storedMillis ?? Number.NEGATIVE_INFINITY
+    return this.engine.futureTimes.after(limit, stored, this.nowMillis(), this.transaction.clock())
   }
 }

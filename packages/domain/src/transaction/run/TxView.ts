@@ -125,10 +125,19 @@ export interface TxView {
   readonly snapshotVersion: Version
   /** The newest epoch that the store has reported to this process. */
   readonly epoch: number
-  /** Returns the wall time in milliseconds since 1970. It is read once per attempt. */
+  /**
+   * Returns the store's time in milliseconds since 1970 (`storeTime.ts`). It is read once per attempt. Like a read, it
+   * may make the operation run again.
+   */
   readonly nowMillis: () => number
   /**
-   * If this attempt waits (`retry`), it wakes at this wall time at the latest, in milliseconds since 1970. For items
+   * Returns the time by which a rate limit or a hold counts. `storedMillis` is the latest time that this limit has stored
+   * as the present, and the result is never before it (`FutureTimes.ts`). So the result may be ahead of `nowMillis`, to
+   * which `wakeAt` refers.
+   */
+  readonly nowMillisAfter: (limit: Key, storedMillis: number | undefined) => number
+  /**
+   * If this attempt waits (`retry`), it wakes at the latest when `nowMillis` reaches this time. For items
    * that become visible at a certain time.
    */
   readonly wakeAt: (millis: number) => void
@@ -141,7 +150,7 @@ export interface TxView {
    */
   readonly waitInQueue: (waitsFor: object) => never
   /**
-   * Tells the engine that a value expires at this wall time, in milliseconds since 1970. This process then evicts the
+   * Tells the engine that a value expires at this time of the store. This process then evicts the
    * value soon after that time. `cause` says whether this transaction writes the value, or another process may have
    * written it.
    */

@@ -75,7 +75,7 @@ export const submit = (
       return undefined
     }
     const clock = transaction.clock()
-    const atMillis = isSameClock(clock, engine.clock) ? -1 : clock.currentTimeMillisUnsafe()
+    const atMillis = isSameClock(clock, engine.clock) ? -1 : engine.nowMillis(clock)
     const pending = groupCommit.enqueue(attempt, writes, atMillis)
     // From here on, other transactions can read this commit's writes speculatively. So those that queue for its keys
     // need not wait for its outcome.

@@ -1,5 +1,4 @@
 /** Plays one random history of two job queues against `Reference`: a caller, and workers that are killed and interrupted. */
-import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -9,11 +8,11 @@ import type * as Scope from "effect/Scope"
 import { DJobs, DMap, type Store, Tx } from "../../../src/index.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
 import { Prng } from "../../../testing/Prng.ts"
-import { makeProcesses, type Process } from "./processes.ts"
+import { Conditions } from "./Conditions.ts"
+import { makeProcesses, type Process, trueMillis } from "./processes.ts"
 import { backoffMillis, concurrencyOf, type Entry, type Planned, Reference, type Script } from "./Reference.ts"
 
 const scripts: ReadonlyArray<Script> = ["succeeds", "succeeds", "succeeds", "flaky", "postpones", "hangs", "fails"]
-const timeoutMillis = 80
 /** A job backs off for seconds after its second crash, and for minutes after its fourth. */
 const maxKills = 2
 
@@ -41,9 +40,9 @@ const advance = Tx.fn("advance")(function* (n: number, run: DJobs.Run<number>) {
 })
 
 /** With conflicts, `record` can take so long that the time limit of its job ends it. */
-const noteTimeout = (job: Entry, startMillis: number) =>
-  Effect.map(Clock.currentTimeMillis, (now) => {
-    job.wasTooSlow ||= job.script === "hangs" && now - startMillis >= timeoutMillis
+const noteTimeout = (job: Entry, untilMillis: number) =>
+  Effect.map(trueMillis, (now) => {
+    job.wasTooSlow ||= job.script === "hangs" && now >= untilMillis
   })
 
 interface Worker {
@@ -58,18 +57,23 @@ export class History {
   readonly reference: Reference
   readonly #random: Prng
   readonly #queues: ReadonlyArray<DJobs.DJobs<number, number>>
-  readonly #processes = makeProcesses()
+  readonly #conditions: Conditions
+  readonly #processes: ReturnType<typeof makeProcesses>
+  readonly #timeoutMillis: number
   readonly #workers: Array<Worker> = []
   #kills = 0
 
   constructor(seed: number) {
     const random = (this.#random = new Prng(seed))
+    const conditions = (this.#conditions = new Conditions(seed))
+    this.#processes = makeProcesses(conditions)
+    this.#timeoutMillis = 2 * conditions.slackMillis
     const limits = [0, 1].map(() => ({
       maxActive: random.pick([1, 2, Infinity, Infinity, Infinity]),
-      rateMillis: random.chance(0.1) ? 100 : 0
+      rateMillis: random.chance(conditions.hasTrueTime ? 0.1 : 0.4) ? 10 * conditions.slackMillis : 0
     }))
-    this.reference = new Reference(limits)
-    this.log.push(JSON.stringify(limits))
+    this.reference = new Reference(limits, conditions)
+    this.log.push(JSON.stringify(limits), JSON.stringify(conditions))
     this.#queues = limits.map(({ maxActive, rateMillis }, i) =>
       DJobs.make(`q${i}`, {
         value: Schema.Int,
@@ -83,17 +87,25 @@ export class History {
   }
 
   readonly play = Effect.gen({ self: this }, function* () {
-    const caller = yield* this.#processes.open
+    const caller = yield* this.#open()
     yield* Effect.replicateEffect(this.#startWorker(), this.#random.between(1, 2))
     for (let steps = this.#random.between(6, 16); steps > 0; steps--) {
       yield* caller.run(this.#step())
+      const jump = this.#conditions.jump()
+      if (jump !== undefined) yield* this.#note(jump)
       yield* Effect.sleep(this.#random.pick([0, 0, 2, 5, 20]))
     }
     yield* caller.run(Effect.andThen(this.#finish(), this.#checkEnds()))
   }).pipe(Effect.ensuring(Effect.suspend(() => this.#processes.revive)), Effect.scoped)
 
+  #open() {
+    return Effect.tap(this.#processes.openWith(this.#conditions.drawSkew()), ({ state }) =>
+      this.#note(this.#conditions.add(state))
+    )
+  }
+
   #note(text: string): Effect.Effect<number> {
-    return Effect.tap(Clock.currentTimeMillis, (now) => Effect.sync(() => this.log.push(`${now % 100_000} ${text}`)))
+    return Effect.tap(trueMillis, (now) => Effect.sync(() => this.log.push(`${now % 100_000} ${text}`)))
   }
 
   // The caller ---------------------------------------------------------------------------------------------------------
@@ -122,7 +134,7 @@ export class History {
       delay,
       priority: random.below(2),
       group: group === undefined ? undefined : { key: group, concurrency: concurrencyOf(group) },
-      timeout: script === "hangs" ? timeoutMillis : undefined,
+      timeout: script === "hangs" ? this.#timeoutMillis : undefined,
       children: rest.children.map((child) => this.#queues[child.queue]!.ref(child.id)),
       onChildFailure: rest.needsChildren ? "wait" : "continue"
     }
@@ -183,7 +195,7 @@ export class History {
       pausedAt[queue] = undefined
       yield* this.#note(`${isPaused ? "resume" : "pause"} q${queue}`)
       yield* this.#queues[queue]![isPaused ? "resume" : "pause"]
-      if (!isPaused) pausedAt[queue] = yield* Clock.currentTimeMillis
+      if (!isPaused) pausedAt[queue] = yield* trueMillis
     })
   }
 
@@ -191,7 +203,7 @@ export class History {
 
   #startWorker() {
     return Effect.gen({ self: this }, function* () {
-      const process = yield* this.#processes.open
+      const process = yield* this.#open()
       const runs = new Set<() => void>()
       const options = { concurrency: this.#random.between(1, 3), grace: this.#random.pick([0, 10]) }
       const work = this.#queues.map((jobs) => jobs.worker((n, run) => this.#handle({ process, runs }, n, run), options))
@@ -240,14 +252,15 @@ export class History {
         )
       job.hasSucceeded = true
       // The others are completed by their worker, together with its next take.
-      if (n % 2 === 0) yield* Effect.onInterrupt(record(n, run), () => noteTimeout(job, startMillis))
+      if (n % 2 === 0)
+        yield* Effect.onInterrupt(record(n, run), () => noteTimeout(job, startMillis + this.#timeoutMillis))
       return n
     }).pipe(Effect.onExit(() => Effect.map(this.#note(`end ${job.id}`), end)))
   }
 
   #postpone(job: Entry, run: DJobs.Run<number>) {
     return Effect.gen(function* () {
-      const now = yield* Clock.currentTimeMillis
+      const now = yield* trueMillis
       yield* run.postpone(backoffMillis)
       job.notBefore = now + backoffMillis
     })
@@ -260,7 +273,7 @@ export class History {
     const counts = Tx.transact(Effect.forEach(this.#queues, (jobs) => jobs.counts))
     return Effect.gen({ self: this }, function* () {
       for (const queue of [0, 1]) if (this.reference.pausedAt[queue] !== undefined) yield* this.#togglePause(queue)
-      for (let millis = 50; millis < 60_000; millis *= 1.5) {
+      for (let millis = 50; millis < 60_000 + 200 * this.#conditions.slackMillis; millis *= 1.5) {
         yield* Effect.sleep(millis)
         if ((yield* counts).every(({ active, delayed, waiting }) => active + delayed + waiting === 0)) return
       }

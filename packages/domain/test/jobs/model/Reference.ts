@@ -3,12 +3,10 @@
  * of cells or slots. At each start of a handler it checks that the job may start.
  */
 import type { Child, State } from "../../../src/jobs/DJobs.ts"
+import type { Conditions } from "./Conditions.ts"
 
 /** How the handler of a job behaves. `flaky`, `postpones` and `hangs` (beyond its time limit) succeed from the second run on. */
 export type Script = "succeeds" | "flaky" | "postpones" | "hangs" | "fails"
-
-/** The time from a commit to what follows from it in another process, with a few conflicts. In milliseconds. */
-const slackMillis = 40
 
 /** The time between two attempts, and by which a handler postpones its job. In milliseconds. */
 export const backoffMillis = 25
@@ -60,7 +58,10 @@ export class Reference {
   readonly #starts: ReadonlyArray<Array<number>> = [[], []]
   readonly #limits: ReadonlyArray<Limits>
 
-  constructor(limits: ReadonlyArray<Limits>) {
+  readonly #conditions: Conditions
+
+  constructor(limits: ReadonlyArray<Limits>, conditions: Conditions) {
+    this.#conditions = conditions
     this.#limits = limits
   }
 
@@ -76,17 +77,20 @@ export class Reference {
   }
 
   start(job: Entry, now: number): void {
+    const { errorMillis, hasTrueTime, slackMillis } = this.#conditions
     const isAfter = (millis: number | undefined) => millis !== undefined && now > millis + slackMillis
     const running = this.jobs.filter((other) => other.queue === job.queue && other.running > 0)
     const { maxActive, rateMillis } = this.#limits[job.queue]!
     const starts = this.#starts[job.queue]!
-    this.require(now >= Math.floor(job.notBefore), job, `started at ${now}, before ${job.notBefore}`)
+    const isDue = hasTrueTime ? now + errorMillis >= Math.floor(job.notBefore) : job.notBefore < Infinity
+    this.require(isDue, job, `started at ${now}, before ${job.notBefore}`)
     this.require(!isAfter(job.stoppedAt), job, "started after it was cancelled or removed")
     this.require(!isAfter(job.droppedAt), job, "started after its value was dropped")
     this.require(!isAfter(this.pausedAt[job.queue]), job, "started while its queue was paused")
     this.require(!running.some(({ id }) => id === job.id), job, "started beside a job with its id")
     this.require(running.length < maxActive, job, "started beyond maxActive")
-    this.require(now - (starts.at(-2) ?? -Infinity) >= rateMillis - slackMillis, job, "started beyond the rate limit")
+    const earlier = starts.at(-this.#conditions.maxStarts(2)) ?? -Infinity
+    this.require(now - earlier >= rateMillis - slackMillis, job, "started beyond the rate limit")
     for (const child of job.children) {
       // The retry of a dead child does not hold back a parent that has gone on without it.
       const wasDead = child.wasRetried && child.failures >= 2

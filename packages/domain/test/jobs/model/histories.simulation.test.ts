@@ -1,6 +1,7 @@
 /**
  * Random histories of jobs with delays, priorities, groups, flows, shared ids, limits, time limits, cancels and pauses,
- * while workers are killed and interrupted. The short form plays 100, `WEFT_SCALE=full` 20,000.
+ * while workers are killed and interrupted, clocks are wrong and jump, and the store is slow. The short form plays 100,
+ * `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -8,6 +9,7 @@ import { expect, it } from "vitest"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { chooseSeed } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
+import { leaseMillis } from "./Conditions.ts"
 import { History } from "./History.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 100))
@@ -19,7 +21,10 @@ it(
   async () => {
     for (let seed = first; seed < first + count; seed++) {
       const history = new History(seed)
-      const played = history.play.pipe(Effect.provideService(Sessions.Lease, 600), Effect.provide(Logger.layer([])))
+      const played = history.play.pipe(
+        Effect.provideService(Sessions.Lease, leaseMillis),
+        Effect.provide(Logger.layer([]))
+      )
       const { faults } = history.reference
       await new Sim({ seed }).run(played).catch((error: unknown) => faults.push(String(error)))
       const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run jobs/model`

@@ -139,7 +139,7 @@ const writeBody = (writer: Writer, message: Message): void => {
       return writer.uint(message.runId)
     case "ReadIndexReply":
       for (const value of [message.batch, message.runId, message.index]) writer.uint(value)
-      return
+      return writer.float(message.wallMillis ?? -1)
     case "EntriesWanted":
       writer.uint(message.fromIndex)
       return writer.uint(message.toIndex)
@@ -200,8 +200,11 @@ const readBody = (reader: Reader, _tag: Message["_tag"], head: Head): Message =>
     }
     case "ReadIndex":
       return { _tag, ...head, batch: reader.uint(), runId: reader.uint() }
-    case "ReadIndexReply":
-      return { _tag, ...head, batch: reader.uint(), runId: reader.uint(), index: reader.uint() }
+    case "ReadIndexReply": {
+      const reply = { _tag, ...head, batch: reader.uint(), runId: reader.uint(), index: reader.uint() }
+      const wallMillis = reader.float()
+      return wallMillis < 0 ? reply : { ...reply, wallMillis }
+    }
     case "EntriesWanted":
       return { _tag, ...head, fromIndex: reader.uint(), toIndex: reader.uint() }
     case "EntriesFound": {

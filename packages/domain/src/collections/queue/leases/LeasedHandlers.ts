@@ -10,6 +10,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { monotonicMillis } from "../../../backend/StoreClock.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { releaseInBackground } from "../../../transaction/run/eventually.ts"
 import * as Sessions from "../../../sessions/Sessions.ts"
@@ -27,7 +28,7 @@ export interface LeasedItem {
   readonly session: Sessions.Session
   /** The item's name in messages, such as `item 12.0`. */
   readonly label: string
-  /** Wall time at which it was taken, in milliseconds since 1970. */
+  /** The store's time at which it was taken, in milliseconds since 1970. */
   readonly sinceMillis: number
 }
 
@@ -176,7 +177,8 @@ export class LeasedHandlers<H extends LeasedItem> {
     // The session has ended. `renew` makes the next take use a new session, unless another fiber has replaced it
     // already.
     if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
-    return Effect.flatMap(Clock.currentTimeMillis, (now) => {
+    return Clock.clockWith((clock) => {
+      const now = monotonicMillis(clock)
       if (now - this.#warnedMillis < unreadableIntervalMillis) return Effect.void
       this.#warnedMillis = now
       return Effect.logWarning(
@@ -255,7 +257,7 @@ export class LeasedHandlers<H extends LeasedItem> {
         )
         return false
       }
-      const millis = (yield* Clock.currentTimeMillis) - sinceMillis
+      const millis = (yield* base.now) - sinceMillis
       const blockedMillis = Math.round(yield* session.longestBlock)
       yield* Effect.logWarning(
         `${this.#provider.label}: the handler of ${label} ran for ${millis} ms and lost its lease of ${session.leaseMillis} ms. ` +

@@ -1,0 +1,110 @@
+/** Estimates the clock of a store from the times in its responses. `storeTime.ts` has the functions that use it. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import { isFirstWarning, maxSkewMillis, skewInWords } from "./clockWarnings.ts"
+
+/** Returns the time for leases and other durations within a process, in milliseconds. It never jumps. */
+export const monotonicMillis = (clock: Clock.Clock): number => Number(clock.monotonicTimeNanosUnsafe()) / 1e6
+
+/** The wall clock of a process counts as right if it is this close to the estimate, in milliseconds. */
+const roundingMillis = 2
+
+/** The estimate stands still rather than go back by less than this, in milliseconds. More than this is a jump. */
+const jumpMillis = 1_000
+
+/** Clocks drift apart by up to 60 ms in this time, so an older estimate is renewed. In milliseconds. */
+const maxAgeMillis = 600_000
+
+/** Whether a clock is a `TestClock`, or a copy of one. */
+const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
+
+/**
+ * What a process knows of the clock of its store. A store puts it into `capabilities.clock`. Before each call it takes a
+ * `mark`, and it passes the time in the response to `observe`. The store must have had one response before it opens.
+ *
+ * The estimate is an offset from the monotonic clock, so a jump of the process's own wall clock does not move it.
+ */
+export class StoreClock {
+  readonly #own: Clock.Clock
+  readonly #warn: (message: string) => void
+  readonly #isFollowedBy = new WeakMap<Clock.Clock, boolean>()
+  /** The store's time minus the monotonic time. */
+  #offset: number
+  /** The process's wall time minus the monotonic time, and the monotonic time, both at the last response. */
+  #ownOffset: number
+  #observedMillis: number
+  #lastMillis = Number.NEGATIVE_INFINITY
+
+  /** Makes one for the clock and the logger of the caller. `label` names the store in the warning of a wrong clock. */
+  static readonly make = (label: string): Effect.Effect<StoreClock> =>
+    Effect.map(Effect.all([Clock.Clock, Effect.context<never>()]), ([own, context]) => {
+      const warn = (skew: string) =>
+        Effect.logWarning(
+          `The clock of this process is ${skew} that of ${label}. Weft uses the store's clock for delays, limits, schedules and expiry. Find out which of the two is wrong, and synchronize it`
+        )
+      return new StoreClock(own, (skew) => void Effect.runForkWith(context)(warn(skew)))
+    })
+
+  private constructor(own: Clock.Clock, warn: (skew: string) => void) {
+    this.#own = own
+    this.#warn = warn
+    this.#observedMillis = this.mark()
+    this.#offset = this.#ownOffset = own.currentTimeMillisUnsafe() - this.#observedMillis
+  }
+
+  /** Returns the moment at which a call is sent, for `observe`. */
+  mark(): number {
+    return monotonicMillis(this.#own)
+  }
+
+  /** Takes the time that the store has read after `mark`, in whole milliseconds since 1970. */
+  observe(millis: number, mark: number): void {
+    if (isTestClock(this.#own) || !Number.isFinite(millis)) return
+    const now = (this.#observedMillis = this.mark())
+    this.#ownOffset = this.#own.currentTimeMillisUnsafe() - now
+    // The store has read its clock at some moment of the round trip, so the response only gives bounds. An estimate
+    // within them stays. Otherwise the time would jitter with each slow response.
+    const least = millis - now
+    const most = millis + 1 - mark
+    const nearest = Math.min(most, Math.max(least, this.#offset))
+    this.#offset = Math.abs(nearest - this.#offset) > jumpMillis ? (least + most) / 2 : nearest
+    const isOff = this.#ownOffset > most + maxSkewMillis || this.#ownOffset < least - maxSkewMillis
+    if (isOff && isFirstWarning(this.#own, "store")) this.#warn(skewInWords(this.#ownOffset - this.#offset))
+  }
+
+  /**
+   * Whether a fiber with this clock uses the store's time. A test that brings a time of its own does not. A clock that
+   * only shifts the wall time does, because it is what a machine with a wrong clock has.
+   */
+  isFollowedBy(clock: Clock.Clock): boolean {
+    let isFollowed = this.#isFollowedBy.get(clock)
+    if (isFollowed === undefined) {
+      const [before, given, after] = [this.#own, clock, this.#own].map((each) => each.monotonicTimeNanosUnsafe())
+      isFollowed = !isTestClock(clock) && !isTestClock(this.#own) && before! <= given! && given! <= after!
+      this.#isFollowedBy.set(clock, isFollowed)
+    }
+    return isFollowed
+  }
+
+  /** Returns the store's time, in whole milliseconds since 1970. */
+  nowMillis(): number {
+    const estimate = Math.floor(this.mark() + this.#offset)
+    const own = this.#own.currentTimeMillisUnsafe()
+    const now = Math.abs(estimate - own) <= roundingMillis ? own : estimate
+    if (now > this.#lastMillis || now < this.#lastMillis - jumpMillis) this.#lastMillis = now
+    return this.#lastMillis
+  }
+
+  /**
+   * Whether the process's wall clock has jumped since the last response. That may have been a sleep of the machine,
+   * during which the monotonic clock stands still. Only the store can tell.
+   */
+  hasJumped(): boolean {
+    return Math.abs(this.#own.currentTimeMillisUnsafe() - this.mark() - this.#ownOffset) > jumpMillis
+  }
+
+  /** Whether the estimate needs a new response. */
+  isInDoubt(): boolean {
+    return this.hasJumped() || this.mark() - this.#observedMillis > maxAgeMillis
+  }
+}

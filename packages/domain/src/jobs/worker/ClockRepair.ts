@@ -1,0 +1,109 @@
+/**
+ * Corrects the times that a clock has stored while it was ahead. After that clock has come back, a schedule, a backoff or
+ * a hold would otherwise last as much longer as the clock was ahead: hours, or years.
+ *
+ * The scheduler does this. It sees the first delayed job and the controls in each round anyway, so a queue whose clocks
+ * are right pays nothing. If that job has a wrong time, it goes through the delayed list until it finds a page without
+ * one. If it has seen the time go back, it goes through the whole list.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import { maxSkewMillis } from "../../backend/clockWarnings.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import type { Cell, Entry } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { controlsKey, controlsOf, storedControls, writeControls } from "../stored/controls.ts"
+import type { JobStates } from "../stored/JobStates.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import { timeAfter, unlessFarAhead } from "../stored/StoredSchedule.ts"
+import { inSmallerBatches } from "./inSmallerBatches.ts"
+
+/** What a round of the scheduler has read. */
+export interface Seen {
+  readonly firstDelayed: Entry | undefined
+  readonly controls: Cell | undefined
+}
+
+/** Returns the record of a delayed job with its right time, or `undefined` if it has that time already. */
+const corrected = (record: JobRecord, now: number): JobRecord | undefined => {
+  const { delayedAt = now, ready, schedule } = record
+  if (ready <= now + maxSkewMillis) return undefined
+  // Nobody knows how much of the delay has passed. It begins again, so that the job can't start early.
+  if (delayedAt > now + maxSkewMillis) return { ...record, ready: ready - (delayedAt - now), delayedAt: now }
+  const next = schedule && timeAfter(schedule, now)
+  if (next === undefined) return undefined
+  // A clock that is ahead by a moment may have given several times of a frequent schedule their jobs.
+  const first = timeAfter(schedule!, now + maxSkewMillis) ?? next
+  return unlessFarAhead(schedule!, ready, first) === ready ? undefined : { ...record, ready: next }
+}
+
+/** The repairs of one worker. */
+export class ClockRepair {
+  readonly #base: Collection<any>
+  readonly #cells: JobStates
+  #lastMillis = Number.NEGATIVE_INFINITY
+  /** The first delayed job of the last round. The times of a `Cron` are slow to compute, so it is checked once. */
+  #checked: Key | undefined
+  /** Where the pass through the delayed list goes on, and whether it goes to the end. */
+  #pass: { readonly from: Key; readonly isWhole: boolean } | undefined
+
+  constructor(base: Collection<any>, cells: JobStates) {
+    this.#base = base
+    this.#cells = cells
+  }
+
+  /** Called in each round of a worker, also while it stands by, because it may be the next scheduler. */
+  notice({ firstDelayed }: Seen, now: number): void {
+    const from = this.#cells.lists.delayed
+    if (now < this.#lastMillis - maxSkewMillis) this.#pass = { from, isWhole: true }
+    else if (firstDelayed !== undefined && firstDelayed.key !== this.#checked && this.#isWrong(firstDelayed, now))
+      this.#pass ??= { from, isWhole: false }
+    this.#checked = firstDelayed?.key
+    this.#lastMillis = now
+  }
+
+  #isWrong({ cell: { value }, key }: Entry, now: number): boolean {
+    return corrected(this.#cells.jobAt({ key, value }).record, now) !== undefined
+  }
+
+  /** Corrects the hold, and one page of delayed jobs, as far as needed. Returns whether it has had work. */
+  step({ controls }: Seen, now: number): Effect.Effect<boolean, StoreError, any> {
+    const key = controlsKey(this.#base.name)
+    const hasWrongHold =
+      controls !== undefined && (storedControls(controls.value).writtenMillis ?? 0) > now + maxSkewMillis
+    if (hasWrongHold)
+      return Effect.as(
+        this.#base.operation("repair", (tx) => writeControls(tx, key, controlsOf(tx, key))),
+        true
+      )
+    const pass = this.#pass
+    if (pass === undefined) return Effect.succeed(false)
+    return Effect.gen({ self: this }, function* () {
+      const page = (max: number) => this.#base.operation("repair", (tx) => this.#correctPage(tx, pass.from, max))
+      const { aheadMillis, next } = yield* inSmallerBatches(page)
+      const goesOn = next !== undefined && (pass.isWhole || aheadMillis > 0)
+      this.#pass = goesOn ? { ...pass, from: next } : undefined
+      const { engine }: StoreShape = yield* this.#base.store
+      engine.futureTimes.report(now + aheadMillis, yield* Clock.Clock)
+      return true
+    })
+  }
+
+  /** Returns where the next page begins, and the largest correction. */
+  #correctPage(tx: TxView, from: Key, max: number) {
+    const cells = this.#cells
+    const { isMore, jobs } = cells.listBatch(tx, "delayed", from, prefixEnd(cells.lists.delayed), max)
+    const last = jobs.at(-1)
+    let aheadMillis = 0
+    for (const job of jobs) {
+      const record = corrected(job.record, tx.nowMillis())
+      if (record === undefined) continue
+      aheadMillis = Math.max(aheadMillis, job.record.ready - record.ready)
+      cells.move(tx, job, record)
+    }
+    return { aheadMillis, next: isMore ? successor(cells.listKey(last!.id, last!.record)) : undefined }
+  }
+}

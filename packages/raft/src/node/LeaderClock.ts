@@ -1,0 +1,72 @@
+/**
+ * Tells a node the time of day of its leader. The leader adds its time to the reply to each read index, so a node that
+ * reads learns it without a further message. Other nodes ask when the leader changes, and every few seconds.
+ */
+import type { Message, NodeId } from "../core/Types.ts"
+import type { Driver } from "../Driver.ts"
+import type { NetPort } from "../driver/Ports.ts"
+
+/** Learns the time of day of the leader. */
+export interface ClockObserver {
+  /** Called before the node asks. */
+  readonly mark: () => number
+  /** The leader had this time, in milliseconds since 1970, at some moment since `mark`. */
+  readonly observe: (wallMillis: number, mark: number) => void
+}
+
+/** A follower that does not read asks this often, in milliseconds. */
+const intervalMillis = 5_000
+
+export class LeaderClock {
+  private readonly observer: ClockObserver | undefined
+  /** The oldest request without a reply. The reply to any later one was sent after its mark, too. */
+  private asked: { readonly batch: number; readonly runId: number; readonly mark: number } | undefined
+  private lastLeader: NodeId | undefined
+  private askedMillis = -Infinity
+
+  constructor(observer: ClockObserver | undefined) {
+    this.observer = observer
+  }
+
+  /** Returns a network that adds this node's time to its replies, and notes its requests. */
+  around(net: NetPort): NetPort {
+    return {
+      flush: () => net.flush(),
+      send: (message) => {
+        if (message._tag === "ReadIndex") this.noteRequest(message)
+        const isReply = message._tag === "ReadIndexReply" && message.index > 0
+        return net.send(isReply ? { ...message, wallMillis: Date.now() } : message)
+      }
+    }
+  }
+
+  private noteRequest({ batch, runId, to }: Extract<Message, { readonly _tag: "ReadIndex" }>): void {
+    if (this.observer === undefined) return
+    if (to !== this.lastLeader) this.asked = undefined
+    this.asked ??= { batch, runId, mark: this.observer.mark() }
+    this.lastLeader = to
+    this.askedMillis = performance.now()
+  }
+
+  receive(message: Message): void {
+    const { asked } = this
+    if (message._tag !== "ReadIndexReply" || message.runId !== asked?.runId || message.batch < asked.batch) return
+    this.asked = undefined
+    if (message.wallMillis !== undefined) this.observer!.observe(message.wallMillis, asked.mark)
+  }
+
+  tick(driver: Driver): void {
+    const { observer } = this
+    const { leader, role } = driver.raft
+    if (observer === undefined || leader === undefined) return
+    if (role === "leader") {
+      const mark = observer.mark()
+      observer.observe(Date.now(), mark)
+    } else if (leader !== this.lastLeader || performance.now() - this.askedMillis >= intervalMillis) {
+      this.asked = undefined
+      this.askedMillis = performance.now()
+      driver.read("readIndex", () => {})
+    }
+    this.lastLeader = leader
+  }
+}
