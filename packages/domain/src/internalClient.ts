@@ -12,6 +12,7 @@ export {
 export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./jobs/types/JobSchemas.ts"
+export { BulkAction, bulkActions, BulkStep, Criteria, type Search, searchOf } from "./jobs/operations/bulkSteps.ts"
 export { CancelWatch } from "./jobs/worker/CancelWatch.ts"
 export { Controls, type QueueControls } from "./jobs/types/ControlTypes.ts"
 export { withTimeLimit } from "./jobs/worker/timeLimit.ts"

@@ -36,6 +36,7 @@ import { checkpointLaws } from "./jobs/checkpointLaws.ts"
 import { reportLaws } from "./jobs/reportLaws.ts"
 import { failureLaws } from "./jobs/failureLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
+import { filterLaws } from "./jobs/filterLaws.ts"
 import { finishedLaws } from "./jobs/finishedLaws.ts"
 import { identityLaws } from "./jobs/identityLaws.ts"
 import { idLaws } from "./jobs/idLaws.ts"
@@ -141,6 +142,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...identityLaws,
       ...scheduleLaws,
       ...finishedLaws,
+      ...filterLaws,
       ...groupLaws,
       ...failureLaws,
       ...reportLaws,

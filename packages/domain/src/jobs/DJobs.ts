@@ -43,6 +43,7 @@ import { KeyOf } from "../schema/Key.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 
 export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate } from "./types/AddTypes.ts"
+export type { BulkOptions, BulkProgress, Filter } from "./types/BulkTypes.ts"
 export { NoJobResult } from "./types/NoJobResult.ts"
 export type { JobSchedule, Overlap, RepeatOptions } from "./types/ScheduleTypes.ts"
 export {

@@ -45,7 +45,10 @@ import { unreadableCheckpoint, withCheckpoint } from "./stored/checkpoints.ts"
 import { finiteMillis, invalidJobInput, startMillis } from "./stored/newJob.ts"
 import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
 import type { AddOptions, NewJob } from "./types/AddTypes.ts"
-import { removeAll, retryAll } from "./operations/allFinished.ts"
+import { bulkStep } from "./operations/bulk.ts"
+import { type BulkAction, bulkActions, type BulkStep, type Criteria, searchOf } from "./operations/bulkSteps.ts"
+import { findJobs } from "./operations/findJobs.ts"
+import type { RequireQueues } from "./operations/wholeFlow.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
 import { decodeValue, findJob, type JobQueue, noteValueRemoval, shownValue } from "./operations/JobQueue.ts"
@@ -109,6 +112,13 @@ export interface JobsForClients<A, B> {
   readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
   /** Runs the scheduler's rounds (`Maintenance.ts`) for a client's worker, as each local worker does. */
   readonly schedule: Effect.Effect<never, StoreError, any>
+  /** Runs one step of `retryAll`, `cancelAll` or `removeAll`. */
+  readonly bulkStep: (
+    action: BulkAction,
+    criteria: Criteria,
+    cursor: string | undefined,
+    requireQueues: RequireQueues
+  ) => Effect.Effect<BulkStep, StoreError, any>
 }
 
 export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
@@ -172,6 +182,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
+      bulkStep: (action, criteria, ...rest) => bulkStep(this.#queue, action, { criteria, where: undefined }, ...rest),
       use: (id, step) =>
         Effect.catchTag(
           leases.use(id, (job) => step(this.#runOf(job))),
@@ -558,13 +569,17 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       return Option.some(this.#toJob(tx, this.#cells.nextOf(tx, first) ?? first))
     })
 
-  readonly list = (
-    state: JobTypes.State,
-    {
-      after,
-      limit = defaultPageJobs
-    }: { readonly after?: JobTypes.Job<A, B> | undefined; readonly limit?: number | undefined } = {}
-  ) =>
+  readonly list: JobTypes.DJobs<A, B, any>["list"] = (filter, { after, limit = defaultPageJobs } = {}) => {
+    if (typeof filter === "string") return this.#listState(filter, after, limit)
+    const show = (tx: TxView, jobs: ReadonlyArray<StoredJob>) =>
+      this.#base.values.convertAll(jobs, (job) => this.#toJob(tx, job))
+    const checked = this.#base.operation("list", () => wholeNumber("The limit", limit, 1, maxPageJobs))
+    return Effect.flatMap(Effect.andThen(checked, searchOf(filter)), (search) =>
+      findJobs(this.#queue, search, { after, limit }, show)
+    )
+  }
+
+  readonly #listState = (state: JobTypes.State, after: JobTypes.Job<A, B> | undefined, limit: number) =>
     this.#base.operation("list", (tx): ReadonlyArray<JobTypes.Job<A, B>> => {
       const cells = this.#cells
       wholeNumber("The limit", limit, 1, maxPageJobs)
@@ -640,7 +655,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       return true
     })
 
-  readonly retryAll = (state: JobTypes.FinishedState) => retryAll(this.#queue, state)
-
-  readonly removeAll = (state: JobTypes.FinishedState) => removeAll(this.#queue, state)
+  readonly #bulk = bulkActions<A, any>((action, search, cursor) => bulkStep(this.#queue, action, search, cursor))
+  readonly retryAll = this.#bulk.retryAll
+  readonly cancelAll = this.#bulk.cancelAll
+  readonly removeAll = this.#bulk.removeAll
 }

@@ -68,8 +68,7 @@ export const finishedLaws: ReadonlyArray<Law> = [
       yield* Effect.flip(Tx.transact(Effect.andThen(jobs.removeAll("dead"), Effect.fail("undone"))))
       assert.equal(yield* jobs.retryAll("dead"), 3)
       assert.equal((yield* drain(jobs, () => 0)).join(), "dead -1,new 0,dead 1,new 2,dead 3")
-      // Callers without types may pass anything.
-      yield* expectRefusal(jobs.removeAll("active" as "dead"), "InvalidInput", /The state must be/)
+      yield* expectRefusal(jobs.retryAll("active"), "InvalidInput", /The state must be/)
     })
   },
   {

@@ -7,15 +7,17 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import type * as Changes from "@weft/domain/Changes"
-import type { DJobs, Job, JobEvent, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
+import type { DJobs, Job, JobEvent, JobTimedOut, Run, State, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import {
   CancelWatch,
+  Criteria,
   JobLost,
   JobSchemas,
   NoJobResult,
   RunObserver,
   runWorker,
+  searchOf,
   withTimeLimit
 } from "@weft/domain/internal/client"
 import type { JobsForClients } from "@weft/domain/internal"
@@ -29,6 +31,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { limitPayload } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { addingHandle, addingTable } from "./jobs/adding.ts"
+import { bulkHandle, bulkTable, sentCriteria } from "./jobs/bulk.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type ServerCall, type Types } from "./Kind.ts"
 import { endIfPermitted, ending, endOf, type Lease, LeaseId, leasing, remoteHandlers } from "./leases.ts"
 
@@ -129,21 +132,27 @@ export const jobsTable = <A, B>(
   const result = kept ?? wire<B>(Dropped)
   const job = JobSchemas.jobOf(value, result)
   const id = { id: Schema.String }
-  const finished = { state: JobSchemas.FinishedState }
   return {
     ...controlsTable(h),
     ...workerTable(h, value, result, error, checkpoint),
     ...addingTable(h, value),
+    ...bulkTable(h),
     awaitResult: rpc("wait", id, result, (p) => h.awaitResult(p.id), { error: NoJobResult }),
     get: rpc("read", id, Schema.Option(job), (p, server) =>
       Effect.zipWith(h.get(p.id), shownBy<A, B>(server), (found, shown) => Option.map(found, shown))
     ),
     list: rpc(
       "read",
-      { state: JobSchemas.State, after: Schema.optional(job), limit: Schema.optionalKey(Schema.Int) },
+      {
+        filter: Schema.Union([JobSchemas.State, Criteria]),
+        after: Schema.optional(job),
+        limit: Schema.optionalKey(Schema.Int)
+      },
       Schema.Array(job),
-      ({ state, ...page }, server) =>
-        Effect.zipWith(h.list(state, page), shownBy<A, B>(server), (all, shown) => all.map(shown))
+      ({ filter, ...page }, server) =>
+        Effect.zipWith(h.list(filter, page), shownBy<A, B>(server), (all, shown) => all.map(shown)),
+      // A long search in one transaction would keep conflicting with the workers.
+      { runs: "standalone" }
     ),
     failures: rpc("read", id, Schema.Array(JobSchemas.failureOf(error)), (p) => h.failures(p.id)),
     events: changesFeed(wire<JobEvent | Changes.Gap>(Schema.Union([JobSchemas.JobEvent, Gap])), (p) => h.events(p)),
@@ -154,9 +163,7 @@ export const jobsTable = <A, B>(
     ),
     cancel: rpc("write", id, Schema.Boolean, (p) => h.cancel(p.id)),
     remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
-    retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id)),
-    retryAll: rpc("write", finished, Schema.Int, (p) => h.retryAll(p.state), { runs: "standalone" }),
-    removeAll: rpc("write", finished, Schema.Int, (p) => h.removeAll(p.state), { runs: "standalone" })
+    retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id))
   }
 }
 
@@ -265,9 +272,13 @@ export const jobsHandle = <A, B>(
   ...controlsHandle(send),
   name,
   ...addingHandle<A, B>(send),
+  ...bulkHandle<A>(send),
   awaitResult: (id) => send("awaitResult", { id }),
   get: (id) => send("get", { id }),
-  list: (state, { after, limit } = {}) => send("list", { state, after, ...limitPayload(limit) }),
+  list: (given, { after, limit } = {}) => {
+    const list = (filter: State | Criteria) => send("list", { filter, after, ...limitPayload(limit) })
+    return typeof given === "string" ? list(given) : Effect.flatMap(Effect.flatMap(searchOf(given), sentCriteria), list)
+  },
   failures: (id) => send("failures", { id }),
   events: (options = {}) => withoutStart(listen("events", { from: options.from })),
   oldestAgeMillis: send("oldestAgeMillis", {}),
@@ -276,9 +287,7 @@ export const jobsHandle = <A, B>(
   childrenOf: ({ id, queue }) => send("childrenOf", { queue, id }),
   cancel: (id) => send("cancel", { id }),
   remove: (id) => send("remove", { id }),
-  retry: (id) => send("retry", { id }),
-  retryAll: (state) => send("retryAll", { state }),
-  removeAll: (state) => send("removeAll", { state })
+  retry: (id) => send("retry", { id })
 })
 
 export interface JobsKind extends KindTypes {

@@ -49,3 +49,25 @@ it("shows the group and the flow of a job, and why it is dead without an attempt
       expect(printed).toMatch(/state +dead\ngroup +shop\nchildren +1\nparents .*root.*failure .*"child".*was removed/s)
     })
   ))
+
+it("lists, retries and cancels the jobs that match, and shortens long values for people", () =>
+  run(
+    Effect.gen(function* () {
+      const file = path.join(yield* directory, "desk.weft")
+      const fill = Effect.all([
+        mails.add("x".repeat(5_000), { id: "long", group: "shop" }),
+        Effect.flip(mails.process(sendMail)),
+        mails.addMany(["a", "b"].map((id) => ({ id, value: id, group: id })))
+      ])
+      yield* Effect.provide(fill, [Store.layer(FileBackend.layer({ path: file })), Logger.layer([])])
+      const job = (command: string, ...args: ReadonlyArray<string>) =>
+        Effect.promise(() => runWeft({ WEFT_STORE: `file:${file}` })("job", command, "mails", ...args))
+      expect((yield* job("list", "--failed")).printed).toMatch(/^id .*\nlong +dead +shop .* x{1,200}…$/)
+      expect(JSON.parse((yield* job("list", "--group", "shop", "--json")).printed).value).toHaveLength(5_000)
+      expect((yield* job("remove-all")).exitCode).toBe(1)
+      expect((yield* job("retry-all", "--state", "dead", "--finished-before", "2001-01-01")).printed).toBe("0")
+      expect((yield* job("retry-all", "--state", "dead", "--error", "Bounced", "--json")).printed).toBe("1")
+      expect((yield* job("cancel-all", "--group", "a")).printed).toBe("1")
+      expect((yield* job("retry-all", "--flow", "a")).printed).toBe("1")
+    })
+  ))

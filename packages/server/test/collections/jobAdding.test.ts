@@ -72,6 +72,28 @@ it("a user who may only read waits for a job, but changes none", () =>
     })
   ))
 
+it("a client finds and cancels jobs in steps, but sends no predicate, and changes no flow beyond its rights", () =>
+  run(
+    Effect.gen(function* () {
+      const { admin, user } = yield* serve
+      const addFlow = Effect.flatMap(plain.add(1), (id) => jobs.add(1, { id: "top", children: [plain.ref(id)] }))
+      yield* Effect.provide(addFlow, admin)
+      yield* Effect.gen(function* () {
+        yield* jobs.addMany(Array.from({ length: 40 }, (_, value) => ({ value, group: `g${value % 2}` })))
+        const steps: Array<number> = []
+        const onProgress = ({ changed }: DJobs.BulkProgress) => Effect.sync(() => steps.push(changed))
+        expect(yield* jobs.cancelAll({ group: "g1", added: { from: new Date(0) } }, { onProgress })).toBe(20)
+        expect(new Set(steps).size).toBeGreaterThan(2)
+        expect(yield* jobs.list({ group: "g1", state: "cancelled" })).toHaveLength(20)
+        const byValue = { state: "blocked", where: () => false } as const
+        for (const refused of [Effect.asVoid(jobs.list(byValue)), Effect.asVoid(jobs.removeAll(byValue))])
+          expect((yield* Effect.flip(refused)).reason._tag).toBe("InvalidInput")
+        yield* expectDenied(jobs.cancelAll({ flow: "top" }))
+      }).pipe(Effect.provide(user))
+      expect(yield* Effect.provide(jobs.cancelAll({ flow: "top" }), admin)).toBe(2)
+    })
+  ))
+
 it("a client sets and lists schedules", () =>
   run(
     Effect.flatMap(serve, ({ user }) =>

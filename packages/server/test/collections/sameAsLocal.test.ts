@@ -209,6 +209,7 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["cancel", "a"],
       ["list", "dead", { limit: 1 }],
       ["retryAll", "dead"],
+      ["cancelAll", { state: ["dead"], group: "g", added: { from: 1 } }],
       ["setLimits", { maxActive: 1, rateLimit: { max: 1, per: 1_000 } }],
       ["hold", 1_000]
     ]

@@ -38,6 +38,7 @@ const record = {
   crashes: optionalCount,
   failure: Schema.optionalKey(Schema.String),
   logged: optionalCount,
+  retried: optionalMillis,
   trace: Schema.optionalKey(Schema.String),
   progress: Schema.optionalKey(Schema.Json),
   result: Schema.optionalKey(Report),

@@ -301,6 +301,19 @@ export class JobStates extends JobCells {
     this.#stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
   }
 
+  /**
+   * Like `cancel` or `remove`, but spares another job with the same id. A next job is only marked, and ends when the job
+   * before it is done. If it left at once, its waiters would get the outcome of that job.
+   */
+  stopAlone(tx: TxView, job: StoredJob, cancel: "cancelled" | "removed"): void {
+    const { follows, hasNext, state, uniqueUntil } = job.record
+    if (follows === undefined && hasNext !== true)
+      return cancel === "removed" ? this.remove(tx, job) : this.cancel(tx, job)
+    const record = { ...job.record, cancel, uniqueUntil: cancel === "removed" ? undefined : uniqueUntil }
+    if (state === "active" || follows !== undefined) this.replace(tx, job, { ...job, record })
+    else this.#endAsDecided(tx, { ...job, record })
+  }
+
   #stop(tx: TxView, job: StoredJob, { hasNext: _, ...marked }: JobRecord): void {
     const next = this.#dropNext(tx, job, { state: marked.cancel! })
     const record = next === undefined ? marked : { ...marked, lastSerial: Outcomes.lastSerialOf(next.record) }
@@ -351,6 +364,10 @@ export class JobStates extends JobCells {
     if (next === undefined) return
     const { follows, ...rest } = next.record
     const record = { ...rest, children, parents: Flows.joinLinks(parents, rest.parents) }
+    if (record.cancel !== undefined) {
+      this.replace(tx, next, { ...next, record })
+      return this.#endAsDecided(tx, { ...next, record })
+    }
     if (record.position !== undefined) return this.replace(tx, next, { ...next, record })
     const isDelayed = follows?.isDelayed === true && Math.floor(record.ready) > tx.nowMillis()
     this.#enter(tx, next, { ...next, record: { ...record, state: isDelayed ? "delayed" : "waiting" } }, false)
@@ -371,7 +388,8 @@ export class JobStates extends JobCells {
    * was debounced during the run must not wait behind it, so it replaces that job now. Returns whether it did.
    */
   #givesWay(tx: TxView, job: StoredJob): boolean {
-    if (this.nextOf(tx, job)?.record.follows?.isDebounced !== true) return false
+    const next = this.nextOf(tx, job)?.record
+    if (next?.follows?.isDebounced !== true || next.cancel !== undefined) return false
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
     this.#startNext(tx, job, job.record)
     return true
@@ -458,8 +476,8 @@ export class JobStates extends JobCells {
     if (schedule === undefined) {
       const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
       const links = this.#recallParents(tx, job)
-      const { checkpoint } = job.record
-      return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, checkpoint, state: "waiting", ready })
+      const again = { checkpoint: job.record.checkpoint, state: "waiting", ready, retried: ready } as const
+      return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, ...again })
     }
     const isBusy = this.#isBusy(tx, job)
     this.#addScheduled(tx, job, ready)

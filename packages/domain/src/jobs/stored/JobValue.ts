@@ -45,6 +45,8 @@ export interface JobRecord {
   readonly failure?: string | undefined
   /** How many failures the job has logged, including those before a `retry` (`FailureLog.ts`). */
   readonly logged?: number | undefined
+  /** When the job was last retried. By this, `retryAll` knows the jobs that it has retried already. */
+  readonly retried?: number | undefined
   /** The ids of the span that added the job (`worker/observeRun.ts`). */
   readonly trace?: string | undefined
   readonly progress?: Schema.Json | undefined

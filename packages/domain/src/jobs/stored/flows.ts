@@ -164,7 +164,7 @@ const cellOf = (tx: TxView, link: ParentLink, isSettled: boolean, { id, queue }:
   return child?.queue === queue && child.id === id ? child : undefined
 }
 
-const isSameLink = (a: ParentLink, b: ParentLink): boolean =>
+export const isSameLink = (a: ParentLink, b: ParentLink): boolean =>
   a.queue === b.queue && a.id === b.id && a.index === b.index
 
 type Links = JobRecord["parents"]
@@ -208,6 +208,10 @@ export const readsOfRetries = (records: ReadonlyArray<JobRecord>): ReadonlyArray
 /** Whether the parent `link` still has an outcome of this child. */
 export const hasOutcome = (tx: TxView, link: ParentLink, child: JobRef): boolean =>
   cellOf(tx, link, true, child) !== undefined
+
+/** Whether the parent `link` has no outcome of this child yet. */
+export const isPending = (tx: TxView, link: ParentLink, child: JobRef): boolean =>
+  cellOf(tx, link, false, child) !== undefined
 
 /** Drops the outcome that the parent `link` has of a child, which is pending again. */
 export const reopen = (tx: TxView, link: ParentLink, child: JobRef): void => {
@@ -255,14 +259,14 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     failure ??= refusal
     ended.push([child, parent])
   }
-  const isPending = ended.length < jobs.length
+  const waits = ended.length < jobs.length
   // A child that has ended may be retried while its parent still waits. So it must know that parent.
-  for (const [child, parent] of isPending || mayWait || failure !== undefined ? ended : []) {
+  for (const [child, parent] of waits || mayWait || failure !== undefined ? ended : []) {
     const job = cellsOf(child.queue).getJob(tx, child.id)!
     const record = { ...job.record, told: toldAfter(job.record, [parent]) }
     if (record.state !== "used") cellsOf(child.queue).replace(tx, job, { ...job, record })
   }
-  return { isPending, failure }
+  return { isPending: waits, failure }
 }
 
 /** Makes a parent wait for the newest job with a child's id. If that job has ended, returns how instead. */
@@ -300,7 +304,7 @@ const stillWaiting = (
 ): ReadonlyArray<ParentLink> => {
   const others = parents.filter((link) => !isSameLink(link, added))
   if (others.length < maxParents) return others
-  return others.filter((link) => cellOf(tx, link, false, child) !== undefined)
+  return others.filter((link) => isPending(tx, link, child))
 }
 
 const cycle = (parent: JobRef, child: JobRef) =>

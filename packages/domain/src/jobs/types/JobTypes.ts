@@ -13,6 +13,7 @@ import type { Store } from "../../transaction/Store.ts"
 import type * as Changes from "../../collections/base/Changes.ts"
 import type { QueueControls } from "./ControlTypes.ts"
 import type { Added, AddOptions, NewJob } from "./AddTypes.ts"
+import type { BulkActions, Filter } from "./BulkTypes.ts"
 import type { NoJobResult } from "./NoJobResult.ts"
 import type * as JobSchemas from "./JobSchemas.ts"
 import type { JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
@@ -247,13 +248,8 @@ export interface WorkerOptions {
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
-export interface DJobs<
-  in out A,
-  in out B = unknown,
-  out R = Store,
-  out F = unknown,
-  out C = unknown
-> extends QueueControls<R> {
+export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown, out C = unknown>
+  extends QueueControls<R>, BulkActions<A, R> {
   readonly name: string
   /** Adds a job and returns its id. */
   readonly add: {
@@ -444,9 +440,12 @@ export interface DJobs<
    * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs keep
    * the order in which they waited. For the next page, pass the last job as `after`.
    *
+   * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes its
+   * state meanwhile may be missing, or appear twice. A job whose value `where` can't get is listed as `unreadable`.
+   *
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
-   * - Cost: 1 range, and 1 read for each value above 4 kB.
+   * - Cost: 1 range, and 1 read for each value above 4 kB. A filter also reads the jobs that don't match.
    *
    * @example
    * ```ts run
@@ -465,7 +464,7 @@ export interface DJobs<
    * ```
    */
   readonly list: (
-    state: State,
+    filter: State | Filter<A>,
     page?: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined }
   ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, R>
   /**
@@ -590,19 +589,4 @@ export interface DJobs<
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
    */
   readonly retry: (id: string) => Effect.Effect<boolean, StoreError, R>
-  /**
-   * Retries all jobs that are in this state now, in the order in which they ended. They keep their priorities. Returns how
-   * many. Outside of a transaction it commits up to 256 at a time, so after an error or an interruption call it again.
-   *
-   * - Conflicts: changes of these jobs.
-   * - Cost: reads and changes each job, with 1 commit per 256 jobs.
-   */
-  readonly retryAll: (state: FinishedState) => Effect.Effect<number, StoreError, R>
-  /**
-   * Removes all jobs that are in this state now, and frees their ids. Returns how many. It commits as `retryAll` does.
-   *
-   * - Conflicts: changes of these jobs.
-   * - Cost: reads and changes each job, with 1 commit per 256 jobs.
-   */
-  readonly removeAll: (state: FinishedState) => Effect.Effect<number, StoreError, R>
 }

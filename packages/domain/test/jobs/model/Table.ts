@@ -151,7 +151,7 @@ export class Table {
     if (mark === undefined && ++job.failures >= job.maxAttempts) return this.#end(job, "dead")
     job.phase = mark === "woken" ? "ready" : "delayed"
     const [, next] = this.#jobsOf(job.id)
-    if (job.phase === "ready" || !next?.isDebounced) return
+    if (job.phase === "ready" || !next?.isDebounced || next.mark !== undefined) return
     this.#byId.set(job.id, [next])
     this.#replace(job, next, false)
   }
@@ -171,11 +171,17 @@ export class Table {
     if (!stays) this.#links = this.#links.filter(({ parent }) => parent !== job)
     const isUsed = job.isGone && ending === "completed" && (job.isUnique || job.keepsResult)
     this.#byId.set(job.id, stays || isUsed ? [job] : others)
+    if (next?.mark === "cancelled") this.#endMarked(next)
     for (const { isOptional, parent } of told) {
       if (isDone(parent)) continue
       if (ending !== "completed" && !isOptional) this.#end(parent, "dead")
       else this.#join(parent)
     }
+  }
+
+  #endMarked(job: Job): void {
+    job.mark = undefined
+    this.#end(job, "cancelled")
   }
 
   // What callers do ----------------------------------------------------------------------------------------------------
@@ -192,6 +198,14 @@ export class Table {
     if (first.phase !== "active") this.#end(first, ending)
     else Object.assign(first, { mark: ending, isUnique: first.isUnique && ending !== "removed" })
     return !wasGone
+  }
+
+  /** `cancelAll` with a filter that only this job matches. A next job ends when the job before it has. */
+  cancelAlone(job: Job): boolean {
+    if (isDone(job) || job.mark === "cancelled" || job.mark === "removed") return false
+    if (job.phase === "active" || this.first(job.id) !== job) job.mark = "cancelled"
+    else this.#endMarked(job)
+    return true
   }
 
   retry(id: string): boolean {

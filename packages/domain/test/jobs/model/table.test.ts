@@ -52,6 +52,7 @@ class Steps {
       else if (draw < 58) yield* this.#start()
       else if (draw < 78) yield* this.#goOn()
       else if (draw < 90) yield* this.#change(id, draw < 85 ? "retry" : draw < 88 ? "cancel" : "remove")
+      else if (draw < 93) yield* this.#cancelByValue()
       else yield* this.#await(id)
       yield* this.#compare()
     }
@@ -134,6 +135,15 @@ class Steps {
     const table = this.#table
     const expected = how === "retry" ? table.retry(id) : table.stop(id, how === "cancel" ? "cancelled" : "removed")
     return Effect.map(this.#jobs[how](id), (isDone) => expect(isDone).toBe(expected))
+  }
+
+  #cancelByValue() {
+    if (this.#table.jobs.length === 0) return Effect.void
+    const job = this.#random.pick(this.#table.jobs)
+    this.log.push(`cancelAll ${job.value}`)
+    const expected = Number(this.#table.cancelAlone(job))
+    const cancelled = this.#jobs.cancelAll({ where: (text) => Number(text) === job.value })
+    return Effect.map(cancelled, (count) => expect(count).toBe(expected))
   }
 
   #await(id: string) {

@@ -13,10 +13,11 @@ import * as Tx from "@weft/domain/Tx"
 import { dateOf } from "../../admin/columns.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
-import { duration, limit, optional, printPage, toggle, withDefault } from "../flags.ts"
-import { printRows, printValue, type Row } from "../output.ts"
-import { removeAll, result, retryAll } from "./finished.ts"
+import { duration, optional, toggle, withDefault } from "../flags.ts"
+import { printRows, printValue } from "../output.ts"
+import { cancelAll, list, removeAll, retryAll } from "./bulk.ts"
 import { queues, show, watch } from "./inspect.ts"
+import { result } from "./result.ts"
 import { repeat, schedules } from "./schedules.ts"
 
 /** Without a slash, the job is in `queue`. An id may have further slashes. */
@@ -82,39 +83,6 @@ const add = Command.make(
     }
   }, inStore)
 ).pipe(Command.withDescription("Adds jobs and prints their ids"))
-
-const { states } = JobSchemas
-
-const list = Command.make(
-  "list",
-  {
-    ...target,
-    name,
-    state: optional(
-      Flag.Literals("state", states),
-      "Lists the jobs in this state. Without it, shows how many there are in each"
-    ),
-    limit
-  },
-  Effect.fnUntraced(function* ({ json, limit, name, state }) {
-    const { handle, toJson } = yield* open(name, "DJobs")
-    if (Option.isNone(state)) {
-      const counts = yield* handle.counts
-      const rows = states.map((state): Row => ({ state, jobs: counts[state] }))
-      return yield* printRows(json, rows)
-    }
-    const rows = (yield* handle.list(state.value, { limit })).map((job): Row => ({
-      id: job.id,
-      group: job.group?.key,
-      attempts: job.attempts,
-      since: dateOf(job.finishedMillis ?? job.startedMillis ?? job.readyMillis),
-      failure: job.failure,
-      value: Option.getOrUndefined(Option.map(job.value, toJson)),
-      ...(job.unreadable === undefined ? {} : { unreadable: job.unreadable })
-    }))
-    yield* printPage(json, rows, limit)
-  }, inStore)
-).pipe(Command.withDescription("Prints jobs, or how many there are"))
 
 /** A command for jobs with given ids. `missing` says what is wrong with jobs that it can't be used for. */
 const commandForIds = (command: "retry" | "cancel" | "remove", description: string, missing: (ids: string) => string) =>
@@ -212,6 +180,7 @@ export const job = Command.make("job").pipe(
     repeat,
     schedules,
     retryAll,
+    cancelAll,
     removeAll,
     commandForIds(
       "retry",

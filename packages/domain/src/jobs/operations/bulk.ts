@@ -1,0 +1,270 @@
+/**
+ * Runs one step of `retryAll`, `cancelAll` or `removeAll`. A step reads a stretch of a list (`findJobs.ts`). A second
+ * transaction then reads the jobs that matched by their keys, tests them again, and changes them. That set is fixed, and
+ * each job that a worker takes drops out of it. So the conflicts of a step come to an end.
+ *
+ * Cancels and removals go through a list backwards. They then move away from where jobs arrive, and meet the workers
+ * only at the end. They also reach a parent before its children, and a group's wait queue before its slots. Retries must
+ * keep the order of their jobs, so they go forwards, up to the key that was the last when the call began.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import { undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
+import { limitsOf } from "../../transaction/run/refusals.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { isDone, maxTimedJobs } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import { invalidJobInput, startMillis } from "../stored/newJob.ts"
+import { pageOf } from "../stored/pages.ts"
+import type { State } from "../types/JobTypes.ts"
+import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
+import type { BulkAction, BulkStep, Search } from "./bulkSteps.ts"
+import { type Found, foundAt, rangeOf, readStretch, stretchEntries, testValues } from "./findJobs.ts"
+import { type JobQueue, noteValueRemoval } from "./JobQueue.ts"
+import { changeFlow, type RequireQueues } from "./wholeFlow.ts"
+
+/** The states to which each action applies. They are in the order in which jobs pass them, so few jobs slip past. */
+const statesOf: Record<BulkAction, ReadonlyArray<State>> = {
+  retry: ["delayed", "completed", "dead", "cancelled"],
+  cancel: ["delayed", "blocked", "waiting", "active"],
+  remove: ["delayed", "blocked", "waiting", "active", "completed", "dead", "cancelled"]
+}
+
+const Count = Schema.Int.check(Schema.isGreaterThanOrEqualTo(0))
+const StoredKey = Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/))
+
+/** Where a call is. A client may forge a cursor, so its keys lack the prefix of their list, and can't lead out of it. */
+const Cursor = Schema.Struct({
+  /** A hash of the queue, the action and the filter. */
+  call: Schema.Int,
+  /** The time and the store's version at which the call began. */
+  since: Schema.Finite,
+  version: Schema.Int,
+  /** For a retry: the last key of each list at that time. */
+  ends: Schema.Array(StoredKey),
+  /** The index of the list that is being read, and the last key that was handled in it. */
+  list: Count,
+  after: Schema.optional(StoredKey),
+  /** How many entries the next stretch has. */
+  limit: Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: stretchEntries.max })),
+  examined: Count,
+  changed: Count,
+  /** `changed` when this pass through the lists began. */
+  changedBefore: Count,
+  /** How many values this pass could not read, and the id of the first. */
+  unreadable: Count,
+  firstUnreadable: Schema.optional(Schema.String)
+})
+type Cursor = typeof Cursor.Type
+
+const CursorText = Schema.StringFromBase64Url.pipe(Schema.decodeTo(Schema.fromJsonString(Cursor)))
+
+/**
+ * A child that ends reads the last pending child of its parent (`flows.ts`). Backwards, each child would have to read
+ * past all those that the step has ended, in one more round trip. So the children of a step end last, in their order.
+ */
+const childrenForwards = <J extends { readonly job: StoredJob }>(backwards: ReadonlyArray<J>): ReadonlyArray<J> => {
+  const isLeaf = ({ job: { record } }: J) => record.parents !== undefined && record.children === undefined
+  return [...backwards.filter((each) => !isLeaf(each)), ...backwards.filter(isLeaf).toReversed()]
+}
+
+class Bulk<A> {
+  readonly #queue: JobQueue<A>
+  readonly #action: BulkAction
+  readonly #search: Search<A>
+  readonly #states: ReadonlyArray<State>
+  readonly #call: number
+
+  constructor(queue: JobQueue<A>, action: BulkAction, search: Search<A>) {
+    const { criteria, where } = search
+    this.#queue = queue
+    this.#action = action
+    this.#search = search
+    this.#states = statesOf[action].filter((state) => criteria.state?.includes(state) !== false)
+    this.#call = murmur3(JSON.stringify([queue.cells.name, action, criteria, where === undefined]))
+  }
+
+  #operation<B>(run: (tx: TxView) => B) {
+    return this.#queue.base.operation(`${this.#action}All`, run)
+  }
+
+  /** The first step changes nothing. So a client that repeats it after a lost response retries no job twice. */
+  begin(): Effect.Effect<Cursor, StoreError, any> {
+    const { cells } = this.#queue
+    const states = this.#action === "retry" ? this.#states : this.#states.slice(0, 1)
+    const lasts = states.map((state) => ({ ...rangeOf(cells, state, {}), reverse: true, limit: 1 }))
+    return this.#operation((tx) => {
+      tx.prefetch([], lasts)
+      const ends = lasts.map((range) => tx.range(range)[0]?.key.slice(range.start.length) ?? "")
+      const counts = { examined: 0, changed: 0, changedBefore: 0, unreadable: 0 }
+      const began = { since: startMillis(tx), version: tx.snapshotVersion, ends: this.#action === "retry" ? ends : [] }
+      return { call: this.#call, ...began, list: 0, limit: stretchEntries.first, ...counts }
+    })
+  }
+
+  resume(text: string): Effect.Effect<Cursor, StoreError> {
+    const refusal = () => invalidJobInput("The cursor comes from no call with this queue, method and filter")
+    return Schema.decodeEffect(CursorText)(text).pipe(
+      Effect.mapError(refusal),
+      Effect.filterOrFail(({ call }) => call === this.#call, refusal)
+    )
+  }
+
+  /** Returns what is left of the list that the cursor is in. */
+  #rest({ after, ends, list }: Cursor, state: State) {
+    const { cells } = this.#queue
+    const prefix = cells.lists[state]
+    const { end, start } = rangeOf(cells, state, this.#search.criteria)
+    const lower = (one: Key, other: Key) => (one < other ? one : other)
+    if (this.#action !== "retry")
+      return { start, end: after === undefined ? end : lower(end, prefix + after), reverse: true }
+    return {
+      start: after === undefined ? start : successor(prefix + after),
+      end: lower(end, successor(prefix + (ends[list] ?? "")))
+    }
+  }
+
+  /**
+   * Whether a job has arrived after the call began. That includes a job that this call has retried, and that has failed
+   * again. It also includes a job that has entered the filter's states from outside, perhaps because of this call, such as
+   * the next job of a group. A clock may be ahead, so the times count only if the entry was written since.
+   */
+  #isLate(tx: TxView, { since, version }: Cursor, key: Key, { record }: StoredJob): boolean {
+    const { added, finished = since, ready, retried = -Infinity, state } = record
+    const isNewlyWaiting = state === "waiting" && ready > since && !this.#states.includes("blocked")
+    const isNewlyDone = finished > since && !this.#states.includes("active")
+    const seemsLate = added > since || retried >= since || isNewlyWaiting || isNewlyDone
+    return seemsLate && (tx.hasWritten(key) || tx.versionOf(key) > version)
+  }
+
+  /** Whether the action would do anything to a job. */
+  #applies({ record: { cancel, schedule } }: StoredJob): boolean {
+    return schedule === undefined && (cancel === undefined || (cancel === "cancelled" && this.#action === "remove"))
+  }
+
+  /** Changes up to `max` of the jobs that a stretch has found. `last` is the last key handled, if some are left. */
+  #change(tx: TxView, cursor: Cursor, found: ReadonlyArray<Found>, max: number) {
+    const queue = this.#queue
+    const { cells } = queue
+    const { criteria, where } = this.#search
+    const some = pageOf(found, max < maxTimedJobs ? max : found.length, ({ bytes, job }) =>
+      where === undefined ? bytes - (job.record.valueBytes ?? 0) : bytes
+    )
+    const keys = some.map(({ key }) => key)
+    tx.prefetch([...keys, ...(where === undefined ? [] : cells.valueKeys(some.map(({ job }) => job)))], [])
+    const present = keys.flatMap((key) => {
+      const job = foundAt(tx, cells, criteria, key)
+      return job === undefined || !this.#applies(job) || this.#isLate(tx, cursor, key, job) ? [] : [{ key, job }]
+    })
+    const jobs = present.map(({ job }) => job)
+    const verdicts = testValues(queue, tx, jobs, where)
+    const matches = present.filter((_, i) => verdicts[i] === true)
+    const chosen = this.#fitting(tx, matches, max)
+    const last = chosen.length < matches.length ? chosen.at(-1)!.key : keys.at(-1)!
+    const handled = chosen.length < matches.length ? present.indexOf(chosen.at(-1)!) : present.length
+    const unreadable = jobs.filter((_, i) => i < handled && typeof verdicts[i] !== "boolean")
+    const changing = chosen.map(({ job }) => job)
+    if (this.#action === "retry") cells.prefetchStarts(tx, changing)
+    else cells.prefetchEnds(tx, changing)
+    let changed = 0
+    for (const { key } of this.#action === "retry" ? chosen : childrenForwards(chosen)) {
+      // The change of an earlier job may have moved or rewritten this one.
+      const job = cells.jobWithKey(tx, key)
+      if (job === undefined) continue
+      changed++
+      if (this.#action === "remove") noteValueRemoval(queue, tx, job.id)
+      if (this.#action === "retry") cells.restart(tx, job, Math.max(startMillis(tx), cursor.since))
+      else cells.stopAlone(tx, job, this.#action === "cancel" ? "cancelled" : "removed")
+    }
+    return { changed, unreadable, last: last === found.at(-1)!.key ? undefined : last }
+  }
+
+  /** Returns the first jobs, as many as one commit can write. A job that ends also rewrites others, hence the margin. */
+  #fitting<J extends { readonly job: StoredJob }>(tx: TxView, jobs: ReadonlyArray<J>, max: number): ReadonlyArray<J> {
+    let left = limitsOf(tx).requestBytes / 4
+    const count = jobs.findIndex(({ job }, i) => i === max || (i > 0 && (left -= job.value?.size ?? 0) < 0))
+    return count < 0 ? jobs : jobs.slice(0, count)
+  }
+
+  next(cursor: Cursor): Effect.Effect<Cursor, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const state = this.#states[cursor.list]
+      if (state === undefined) return cursor
+      const { cells } = this.#queue
+      const read = (limit: number) =>
+        this.#operation((tx) => readStretch(tx, cells, this.#search.criteria, { ...this.#rest(cursor, state), limit }))
+      const stretch = yield* inSmallerBatches(read, cursor.limit)
+      const found = stretch.found.filter(({ job }) => this.#applies(job))
+      const { changed, last, unreadable } =
+        found.length === 0
+          ? { changed: 0, unreadable: [], last: undefined }
+          : yield* inSmallerBatches((max) => this.#operation((tx) => this.#change(tx, cursor, found, max)))
+      const after = (last ?? stretch.last)?.slice(cells.lists[state].length)
+      const next: Cursor = {
+        ...cursor,
+        list: cursor.list + Number(after === undefined),
+        after,
+        // The entries of the next list may be much larger.
+        limit:
+          after === undefined
+            ? stretchEntries.first
+            : Math.min(stretch.nextLimit, changed > 0 ? maxTimedJobs : stretchEntries.max),
+        examined: cursor.examined + stretch.examined,
+        changed: cursor.changed + changed,
+        unreadable: cursor.unreadable + unreadable.length,
+        firstUnreadable: cursor.firstUnreadable ?? unreadable[0]?.id
+      }
+      return this.isDone(next) && this.#needsAnotherPass(next)
+        ? { ...next, list: 0, changedBefore: next.changed, unreadable: 0, firstUnreadable: undefined }
+        : next
+    })
+  }
+
+  /** A job may have moved to a list that was read already, for example after a failure. */
+  #needsAnotherPass({ changed, changedBefore }: Cursor): boolean {
+    return changed > changedBefore && this.#states.filter((state) => !isDone({ state })).length > 1
+  }
+
+  isDone({ list }: Cursor): boolean {
+    return list >= this.#states.length
+  }
+}
+
+/** Returns why an action can't take a filter, if it can't. */
+const refusalOf = (action: BulkAction, { criteria, where }: Search<never>): string | undefined => {
+  const { flow, state } = criteria
+  const isSet = (given: unknown): boolean =>
+    typeof given === "object" && !Array.isArray(given) ? Object.values(given!).some(isSet) : given !== undefined
+  const conditions = [...Object.values(criteria), where].filter(isSet).length
+  if (conditions === 0) return `The filter of \`${action}All\` has no condition. To select all jobs, name their states`
+  if (flow !== undefined && action === "remove") return "`removeAll` takes no flow. `cancelAll` ends one"
+  if (flow !== undefined) return conditions > 1 ? "A flow can't be combined with other conditions" : undefined
+  const isValid = state?.every((each) => statesOf[action].includes(each)) ?? action !== "retry"
+  return isValid ? undefined : `The state must be "${statesOf[action].join('" or "')}" for \`${action}All\``
+}
+
+export const bulkStep = Effect.fnUntraced(function* <A>(
+  queue: JobQueue<A>,
+  action: BulkAction,
+  search: Search<A>,
+  text: string | undefined,
+  requireQueues?: RequireQueues
+): Effect.fn.Return<BulkStep, StoreError, any> {
+  const refusal = refusalOf(action, search)
+  if (refusal !== undefined) return yield* invalidJobInput(refusal)
+  const { flow } = search.criteria
+  if (flow !== undefined)
+    return { ...(yield* changeFlow(queue, action === "retry", flow, requireQueues)), cursor: "", isLast: true }
+  const bulk = new Bulk(queue, action, search)
+  const cursor = yield* text === undefined ? bulk.begin() : Effect.flatMap(bulk.resume(text), (at) => bulk.next(at))
+  const { changed, examined, firstUnreadable, unreadable } = cursor
+  const isLast = bulk.isDone(cursor)
+  if (isLast && firstUnreadable !== undefined) {
+    const message = `This process cannot read the values of ${unreadable} jobs of ${JSON.stringify(queue.cells.name)}, such as ${JSON.stringify(firstUnreadable)}, so \`where\` could not test them. They are unchanged, and \`${action}All\` has changed ${changed} others. \`list\` with the same filter shows them, and says why`
+    return yield* undecodable(message, { key: firstUnreadable })
+  }
+  return { changed, examined, cursor: yield* Effect.orDie(Schema.encodeEffect(CursorText)(cursor)), isLast }
+})

@@ -1,0 +1,132 @@
+/** The commands of `weft job` that take a filter: `list`, `retry-all`, `cancel-all` and `remove-all`. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import type * as DJobs from "@weft/domain/DJobs"
+import { JobSchemas } from "@weft/domain/internal/client"
+import { cut, dateOf } from "../../admin/columns.ts"
+import { name, open } from "../collections.ts"
+import { inStore, onStore, refuse, showStoreError, target } from "../common.ts"
+import { limit, optional, printPage, toggle } from "../flags.ts"
+import { printRows, printValue, type Row } from "../output.ts"
+import { progress } from "../progress.ts"
+
+const { states } = JobSchemas
+
+const text = (flag: string, description: string) =>
+  Flag.map(optional(Flag.String(flag), description), Option.getOrUndefined)
+
+const period = (flag: string, which: string) => ({
+  from: text(`${flag}-from`, `Only jobs that ${which} at or after this time, such as 2030-01-31T07:00Z`),
+  before: text(`${flag}-before`, `Only jobs that ${which} before this time`)
+})
+
+const conditions = {
+  states: Flag.Literals("state", states).pipe(
+    Flag.withDescription("Only jobs in this state. Repeat it for several"),
+    Flag.atLeast(0)
+  ),
+  group: text("group", "Only jobs of this group"),
+  error: text("error", "Only jobs whose last error contains this text"),
+  failed: toggle("failed", "Only jobs that have failed at least once"),
+  added: period("added", "were added"),
+  ready: period("ready", "can start"),
+  finished: period("finished", "have ended")
+}
+
+type Conditions = Command.Command.Config.Infer<typeof conditions>
+
+/** Returns the filter of the flags, without the conditions that were not given. */
+const filterOf = ({ added, error, failed, finished, group, ready, states }: Conditions): DJobs.Filter<unknown> => {
+  const given = (times: Conditions["added"]) => ((times.from ?? times.before) === undefined ? undefined : times)
+  const filter = {
+    state: states.length === 0 ? undefined : states,
+    group,
+    error: error ?? (failed || undefined),
+    added: given(added),
+    ready: given(ready),
+    finished: given(finished)
+  }
+  return Object.fromEntries(Object.entries(filter).filter(([, condition]) => condition !== undefined))
+}
+
+/** Most jobs that `list` asks for at a time. */
+const pageJobs = 1_000
+
+export const list = Command.make(
+  "list",
+  { ...target, name, conditions, limit },
+  Effect.fnUntraced(function* ({ conditions, json, limit, name }) {
+    const { handle, toJson } = yield* open(name, "DJobs")
+    const filter = filterOf(conditions)
+    if (Object.keys(filter).length === 0) {
+      const counts = yield* handle.counts
+      const rows = states.map((state): Row => ({ state, jobs: counts[state] }))
+      return yield* printRows(json, rows)
+    }
+    const shown = (value: Parameters<typeof cut>[0]) => (json ? value : cut(value))
+    const rowOf = (job: DJobs.Job<unknown>): Row => ({
+      id: job.id,
+      state: conditions.states.length === 1 ? undefined : job.state,
+      group: job.group?.key,
+      attempts: job.attempts,
+      since: dateOf(job.finishedMillis ?? job.startedMillis ?? job.readyMillis),
+      failure: job.failure && shown(job.failure),
+      value: Option.getOrUndefined(Option.map(job.value, (value) => shown(toJson(value)))),
+      unreadable: job.unreadable
+    })
+    const rows: Array<Row> = []
+    let after: DJobs.Job<unknown> | undefined
+    do {
+      const page = yield* handle.list(filter, { after, limit: Math.min(pageJobs, limit - rows.length) })
+      rows.push(...page.map(rowOf))
+      after = page.at(-1)
+    } while (after !== undefined && rows.length < limit)
+    yield* printPage(json, rows, limit)
+  }, inStore)
+).pipe(Command.withDescription("Prints the jobs that match. Without a condition, prints how many are in each state"))
+
+const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
+  Command.make(
+    `${verb}-all`,
+    {
+      ...target,
+      name,
+      conditions,
+      ...(verb === "remove" ? {} : { flow: text("flow", "This job and all jobs below it, in any queue") }),
+      from: text("resume", "Goes on at the cursor that an interrupted command has printed")
+    },
+    Effect.fnUntraced(
+      function* ({ conditions, flow, from, json, name, ...options }) {
+        const filter = { ...filterOf(conditions), ...(flow !== undefined && { flow }) }
+        if (Object.keys(filter).length === 0)
+          return yield* refuse("Say which jobs, for example with --state or --group. Nothing was done.")
+        const count = yield* progress("jobs")
+        let last: DJobs.BulkProgress | undefined
+        const onProgress = (step: DJobs.BulkProgress) => {
+          const more = step.changed - (last?.changed ?? 0)
+          last = step
+          return json ? Console.error(JSON.stringify(step)) : count(more)
+        }
+        const offerCursor = () =>
+          last === undefined || json
+            ? Effect.void
+            : Console.error(`\nStopped after ${last.changed} jobs. To go on, add --resume ${last.cursor}`)
+        const change = Effect.flatMap(open(name, "DJobs"), ({ handle }) =>
+          // The cast is harmless, because the method checks its filter.
+          handle[`${verb}All`](filter as { state: DJobs.State }, { from, onProgress })
+        )
+        yield* printValue(json, yield* Effect.onError(onStore(options, change), offerCursor))
+      },
+      Effect.scoped,
+      showStoreError
+    )
+  ).pipe(Command.withDescription(`${description} the jobs that match, and prints how many`))
+
+export const retryAll = commandFor("retry", "Retries")
+
+export const cancelAll = commandFor("cancel", "Cancels")
+
+export const removeAll = commandFor("remove", "Removes")

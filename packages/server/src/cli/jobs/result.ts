@@ -1,0 +1,19 @@
+/** The command `weft job result`. */
+import * as Effect from "effect/Effect"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import { name, open } from "../collections.ts"
+import { inStore, NothingThere, target } from "../common.ts"
+import { printValue } from "../output.ts"
+
+export const result = Command.make(
+  "result",
+  { ...target, name, id: Argument.String("id") },
+  Effect.fnUntraced(function* ({ id, json, name }) {
+    const { handle } = yield* open(name, "DJobs")
+    const found = yield* Effect.catchTag(handle.awaitResult(id), "NoJobResult", ({ message }) =>
+      Effect.fail(new NothingThere({ message }))
+    )
+    yield* printValue(json, found ?? null)
+  }, inStore)
+).pipe(Command.withDescription("Waits until a job is done, and prints its result"))

@@ -1,0 +1,41 @@
+/**
+ * Changes many jobs over RPC. The client asks for one step after the other. So no call lasts long, the right is checked
+ * for each step, and another server can go on after a lost connection.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import type { JobsForClients } from "@weft/domain/internal"
+import { BulkAction, bulkActions, BulkStep, Criteria, type Search } from "@weft/domain/internal/client"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Remote } from "../../client/Remote.ts"
+import { type Caller, rpc, type ServerCall } from "../Kind.ts"
+
+/** A flow may reach into other queues. The error does not name a queue of which the caller may not know. */
+const requireFlow = (server: ServerCall) => (queues: ReadonlyArray<string>) =>
+  Effect.flatMap(server.offersQueue, (offers) =>
+    queues.every(offers)
+      ? server.requireWrite(queues)
+      : Effect.fail(denied("The flow has jobs in a queue that this server does not offer. Nothing was changed"))
+  )
+
+export const bulkTable = (h: { readonly forClients: Pick<JobsForClients<unknown, unknown>, "bulkStep"> }) => ({
+  bulk: rpc(
+    "write",
+    { action: BulkAction, criteria: Criteria, cursor: Schema.optional(Schema.String) },
+    BulkStep,
+    (p, server) => h.forClients.bulkStep(p.action, p.criteria, p.cursor, requireFlow(server)),
+    { runs: "standalone" }
+  )
+})
+
+/** Returns what a client sends of a filter. To drop a predicate would select too many jobs. */
+export const sentCriteria = ({ criteria, where }: Search<never>): Effect.Effect<Criteria, StoreError> => {
+  const message = "A client cannot send `where` to its server. Nothing was sent. Use it in a `ServerFunction`"
+  return where === undefined ? Effect.succeed(criteria) : Effect.fail(invalidInput(message))
+}
+
+export const bulkHandle = <A>(send: Caller<ReturnType<typeof bulkTable>>["send"]) =>
+  bulkActions<A, Remote>((action, search, cursor) =>
+    Effect.flatMap(sentCriteria(search), (criteria) => send("bulk", { action, criteria, cursor }))
+  )
