@@ -19,6 +19,7 @@ import { hasMetadata, withoutMetadata } from "../core/values/ValueMetadata.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format } from "../core/keys/KeyDecode.ts"
 import { findLoss, formatLoss, mayLose } from "./readBack.ts"
+import { withStrictRecords } from "./strictRecords.ts"
 import * as Shape from "../core/values/Shape.ts"
 import { Layouts } from "../core/values/ShapeLayout.ts"
 import { type Encoder, encoderOf, quickTestOf } from "../core/values/PlainCodec.ts"
@@ -299,7 +300,7 @@ const formatOf = (schema: Schema.Constraint, shape: Shape.Shape): Format => {
       return { schema, toBytes: Bytes.encodeBigint, fromBytes: Bytes.decodeBigint }
     default:
       return {
-        schema: binaryOf(schema),
+        schema: binaryOf(withStrictRecords(schema, shape)),
         toBytes: (bytes: Uint8Array, number) => Bytes.withHeader(Bytes.codecBytes.binary, number, bytes),
         fromBytes: binaryBody
       }

@@ -4,6 +4,7 @@
  */
 import { readFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
+import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
@@ -265,6 +266,31 @@ describe("value codec", () => {
       const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))
       expect(reason._tag).toBe("InvalidInput")
       expect(reason.message).toContain(why)
+    }
+  })
+
+  it("fails for an entry of a record whose key misses a custom check that has become stricter", () => {
+    const shorterThan = (length: number) => Schema.makeFilter((each: string | number) => String(each).length < length)
+    const text = (length: number) => Schema.String.check(shorterThan(length))
+    const record = (key: Schema.Record.Key) => Schema.Record(key, Schema.Int)
+    const entries = { 1: 1, 1234: 2 }
+    for (const [make, value] of [
+      [(n: number) => record(text(n)), entries],
+      [(n: number) => record(Schema.Number.check(shorterThan(n))), entries],
+      [(n: number) => record(Schema.Union([Schema.TemplateLiteral(["x", Schema.String]), text(n)])), entries],
+      [(n: number) => record(Schema.TemplateLiteral(["1", text(n)])), entries],
+      [(n: number) => record(text(n).pipe(Schema.decodeTo(Schema.String))), entries],
+      [(n: number) => Schema.Array(Schema.Struct({ a: Schema.optional(record(text(n))) })), [{ a: entries }]],
+      [(n: number) => Schema.Option(Schema.suspend(() => record(text(n)))), Option.some(entries)],
+      [(n: number) => Schema.OptionFromNullOr(record(text(n))), Option.some(entries)],
+      [(n: number) => Schema.Array(Schema.fromJsonString(record(text(n)))), [entries]]
+    ] as const) {
+      const { bytes } = new Codec(make(9), true).encode(value, 1, key)
+      const read = (length: number) => new Codec(make(length), true).decode(new Value(bytes), key)
+      const unchanged = SchemaBinary.toCodec(Schema.make<Schema.Codec<unknown>>(make(9).ast))
+      expect(bytes.subarray(3)).toEqual(Schema.encodeSync(unchanged)(value))
+      expect(read(9)).toEqual(value)
+      expect(reasonOf(() => read(3))).toMatchObject({ _tag: "Undecodable", message: expect.stringContaining("1234") })
     }
   })
 

@@ -262,6 +262,11 @@ const representationOf = (annotations: { readonly [key: string]: unknown } | und
 
 export const isInt = "effect/schema/isInt"
 
+const customPrefix = "custom "
+
+/** Whether a shape has a check whose code it does not show, at any depth. A name that only looks like one counts, too. */
+export const hasCustomCheck = (shape: Shape): boolean => JSON.stringify(shape).includes(`"${customPrefix}`)
+
 const checkText = (check: SchemaAST.Check<never>): ReadonlyArray<string> => {
   const annotations = check.annotations as { readonly [key: string]: unknown } | undefined
   const name = representationOf(annotations)
@@ -269,7 +274,9 @@ const checkText = (check: SchemaAST.Check<never>): ReadonlyArray<string> => {
   // `isInt` decides the bytes, also inside a group that has a name.
   if (name !== undefined) return inner?.includes(isInt) === true ? [name, isInt] : [name]
   if (inner !== undefined) return inner
-  return [`custom ${String(annotations?.["identifier"] ?? annotations?.["title"] ?? annotations?.["expected"] ?? "")}`]
+  return [
+    `${customPrefix}${String(annotations?.["identifier"] ?? annotations?.["title"] ?? annotations?.["expected"] ?? "")}`
+  ]
 }
 
 const withChecks = (shape: Shape, ast: SchemaAST.AST, more: ReadonlyArray<string> = []): Shape => {

@@ -11,6 +11,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaTransformation from "effect/SchemaTransformation"
+import { changed, copy, mapOrSame } from "../astCopies.ts"
 import { type Form, formsOf, isMistakenFor, markForm, markKey } from "./forms.ts"
 import { isPlain, unknownFromJson } from "./unknownJson.ts"
 import { zonedJson } from "./zonedJson.ts"
@@ -326,20 +327,3 @@ const encodedAs = (ast: AST, to: AST, transformation: SchemaAST.Link["transforma
  */
 const inPlaceOf = ({ context }: AST, next: AST): AST =>
   copy(next, { context: context && copy(context, { constructorDefault: undefined }) })
-
-type Changes<A> = { readonly [K in keyof A]?: unknown }
-
-/**
- * Copies a node of a Schema's AST with some properties changed. Effect exports no function for that, and does the same
- * internally.
- */
-const copy = <A extends object>(node: A, changes: Changes<A>): A =>
-  Object.assign(Object.create(Object.getPrototypeOf(node)), node, changes)
-
-const changed = <A extends object>(node: A, changes: Changes<A>): A =>
-  Object.entries(changes).every(([name, value]) => node[name as keyof A] === value) ? node : copy(node, changes)
-
-const mapOrSame = <A>(all: ReadonlyArray<A>, f: (each: A) => A): ReadonlyArray<A> => {
-  const mapped = all.map((each) => f(each))
-  return mapped.every((each, i) => each === all[i]) ? all : mapped
-}
