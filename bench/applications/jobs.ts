@@ -33,13 +33,20 @@ const startWork = ({ workers }: Processes) => Promise.all(workers.map((worker) =
 const countsOf = async ({ producer, serverCounts, workers }: Processes): Promise<Counts> =>
   sum(await Promise.all([...[producer, ...workers].map((child) => child.call("counts")), serverCounts()]))
 
+/** On a slow machine, a queue on PostgreSQL needs minutes for the largest backlog. */
+const BACKLOG_SECONDS = 600
+
 /** Waits until at least `count` jobs have started. Returns how many have, and when. */
 const untilStarted = ({ workers }: Processes, count: number) =>
-  until(`the start of ${count} jobs`, async () => {
-    const each = await Promise.all(workers.map((worker) => worker.call("startedCount")))
-    const jobs = each.reduce((a, b) => a + b)
-    return jobs >= count ? { jobs, at: now() } : undefined
-  })
+  until(
+    `the start of ${count} jobs`,
+    async () => {
+      const each = await Promise.all(workers.map((worker) => worker.call("startedCount")))
+      const jobs = each.reduce((a, b) => a + b)
+      return jobs >= count ? { jobs, at: now() } : undefined
+    },
+    BACKLOG_SECONDS
+  )
 
 /** Waits for the last job, and checks that each ran once. Returns the jobs in the order in which they were added. */
 const finish = async ({ producer, workers }: Processes) => {
