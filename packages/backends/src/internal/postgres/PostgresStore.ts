@@ -41,9 +41,15 @@ type Statement = readonly [sql: string, params: ReadonlyArray<unknown>]
 
 type Column<A> = ReadonlyArray<A> | null
 
-/** What each function returns for the read cache. */
-interface Update {
+/** What each response has. */
+interface Stamp {
   readonly store_version: Version
+  /** The server's time after the call, in seconds since 1970. */
+  readonly seconds: number
+}
+
+/** What each function returns for the read cache. */
+interface Update extends Stamp {
   readonly missed_keys: Column<Uint8Array>
   readonly missed_versions: Column<Version>
 }
@@ -63,8 +69,7 @@ interface CellsRow extends Update {
 }
 
 /** A result of `read_log`. */
-interface LogRow {
-  readonly store_version: Version
+interface LogRow extends Stamp {
   readonly log_start: Version
   readonly last_version: Version
   readonly clients: Column<Uint8Array>
@@ -99,6 +104,8 @@ export class PostgresStore {
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
   /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */
   private seen: Version = -1
+  /** When the server has last reported `seen`, by its own clock. */
+  private seenSeconds = 0
 
   constructor(options: Options) {
     const { limits, recentBytes, restartEpochs } = options
@@ -156,10 +163,16 @@ export class PostgresStore {
     }
   }
 
-  /** The text and the parameters of a call. Its rows also have the server's time. */
+  /** The text and the parameters of a call. The first two parameters are the namespace and the version that was seen. */
   statement(name: string, params: ReadonlyArray<unknown>): Statement {
-    const call = `${this.schema}.${name}(${params.map((_, i) => `$${i + 1}`).join(", ")})`
-    return [`select *, date_part('epoch', clock_timestamp()) as seconds from ${call}`, params]
+    const seconds = `$${params.length + 1}::text::float8`
+    const isSinceStart = `${seconds} >= date_part('epoch', pg_postmaster_start_time())`
+    const seen = `case when ${isSinceStart} then $2::bigint else ${this.schema}.seen_before_start($1, $2, ${seconds}) end`
+    const call = `${this.schema}.${name}(${params.map((_, i) => (i === 1 ? seen : `$${i + 1}`)).join(", ")})`
+    return [
+      `select *, date_part('epoch', clock_timestamp()) as seconds from ${call}`,
+      [...params, String(this.seenSeconds)]
+    ]
   }
 
   /** Sends a call, and learns the server's time from its response. */
@@ -278,7 +291,7 @@ export class PostgresStore {
     const channels = new Set(own.flat().flatMap(channelsOf))
     if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")
     else if (own.length > 0) announce(this.namespace, version, channels)
-    this.see(version, channels)
+    this.see(row, channels)
   }
 
   /** For `ReadBatcher`. */
@@ -312,8 +325,7 @@ export class PostgresStore {
         if (position > 0) cells[position - 1] = cell
         else found[-position - 1]!.push({ key: keyOf(row.found_keys[i]!), cell })
       })
-      const { store_version: version } = row
-      this.see(version)
+      this.see(row)
       const reply = { ...updateOf(row, asked, []), cells, ranges: found }
       this.fronts.addRead(ranges, reply)
       return reply
@@ -328,7 +340,7 @@ export class PostgresStore {
     return Effect.map(this.call<LogRow>("read_log", [String(from), ...channels]), (rows) => {
       const { last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
       const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
-      this.seen = Math.max(this.seen, version)
+      this.note(rows.at(-1)!)
       return { version, logStart, upTo, records: rows.flatMap(recordsOf) }
     })
   }
@@ -349,11 +361,17 @@ export class PostgresStore {
     })
   }
 
-  private see(version: Version, own: ReadonlySet<Channel> = new Set()): void {
-    const { seen } = this
+  private note({ seconds, store_version: version }: Stamp): void {
+    if (version < this.seen) return
+    this.seen = version
+    this.seenSeconds = seconds
+  }
+
+  private see(stamp: Stamp, own: ReadonlySet<Channel> = new Set()): void {
+    const [{ seen }, { store_version: version }] = [this, stamp]
+    this.note(stamp)
     // The response to a read may have overtaken that of a commit.
     if (version <= seen && own.size === 0) return
-    this.seen = Math.max(seen, version)
     this.onNewVersion(epochOf(version) === epochOf(seen) ? own : "all")
   }
 

@@ -92,6 +92,20 @@ const startEpoch = (schema: string): string => `if head.has_log then
       restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
     where id = head.id;`
 
+const seenBeforeStart = (schema: string): string => `
+-- For a process that has seen a version at a time before the server has started. The server may be an old copy, where
+-- others have since made other commits under the same versions. Returns "seen" if the store has the commit that the
+-- process has seen. Otherwise it returns the last version of that epoch, which the store lacks.
+create or replace function ${schema}.seen_before_start(namespace text, seen bigint, seen_seconds float8)
+returns bigint language sql ${readSettings} as $$
+  select case when exists (
+    select from ${schema}.stores s where s.name = namespace and seen >= s.log_start and coalesce((
+      select date_part('epoch', written) > seen_seconds from ${schema}.log
+      where store = s.id and version >= seen order by version limit 1
+    ), true)
+  ) then seen | ${maxNumber} else seen end
+$$;`
+
 export const openSql = (schema: string): string => `
 -- Changes with a promotion, a point-in-time recovery, a copy of the database, or a copy of the rows of a store.
 create or replace function ${schema}.timeline(namespace text) returns text language plpgsql as $$
@@ -104,6 +118,7 @@ exception when insufficient_privilege or feature_not_supported or object_not_in_
   -- Some hosted services don't show their write-ahead log.
   return place;
 end $$;
+${seenBeforeStart(schema)}
 
 -- Takes the lock of a store until the transaction ends, and returns its head. "seen" is the highest version that the
 -- caller knows, or -1.

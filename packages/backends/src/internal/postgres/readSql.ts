@@ -81,6 +81,10 @@ begin
   end if;
   store_version := head.version;
   ${loadMissedKeys(schema)}
+  -- The process may have a cell of a lost commit, whose version another commit has got since.
+  if cached < head.epoch_start then
+    known_versions := null;
+  end if;
   if cardinality(wanted) > 0 then
     select array_agg(w.position), array_agg(null::bytea), array_agg(c.version),
       array_agg(case when c.version is distinct from known_versions[w.position] then ${valueOf(schema, "c.value")} end)

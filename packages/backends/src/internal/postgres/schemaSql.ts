@@ -121,6 +121,7 @@ create table ${schema}.log (
   old_values bytea[] not null,
   new_values bytea[] not null,
   freed bytea[],               -- the references of the large values that no cell has after this batch
+  written timestamptz not null default clock_timestamp(),
   primary key (store, version)
 ) with (${vacuumOften});
 ${compressionSql(schema)}

@@ -159,15 +159,24 @@ const losses = (): void => {
     Effect.gen(function* () {
       const { client, network, server } = yield* setUp()
       const other = yield* open(network.url, { namespace: "other" })
-      yield* other.set("kept", "1")
+      const idle = yield* open(network.url, { namespace: "overtaken" })
+      for (const each of [other, idle]) yield* each.set("kept", "1")
       yield* Effect.promise(() => server.stop())
       const copy = yield* scoped(() => server.copy())
       yield* Effect.promise(() => server.start())
       const [lost, otherLost] = [yield* commitToLose(client), yield* commitToLose(other)]
+      const idleLost = yield* commitToLose(idle)
       yield* replaceBy(network, copy)
 
       yield* client.version
       yield* beginsEpoch(network.url, client, lost)
+
+      // The store has reached the version of the lost commit again before the idle process sends anything.
+      const newcomer = yield* open(network.url, { namespace: "overtaken" })
+      yield* newcomer.set("lost", "another value")
+      assert.strictEqual(yield* newcomer.version, idleLost)
+      assert.strictEqual(yield* idle.get("lost"), "another value")
+      assert.isAbove(yield* epoch(idle), epochOf(idleLost))
 
       const operator = yield* open(network.url, { namespace: "other" })
       assert.strictEqual(yield* operator.version, otherLost - 1)
