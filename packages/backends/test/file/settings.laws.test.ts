@@ -7,4 +7,5 @@ const { recentCommits: _, ...limits } = BackendSuite.smallLimits
 
 contractSuite("wal, flushed every few cells, small limits", { journal: "wal", flushCells: 2, limits })
 contractSuite("rollback", { journal: "rollback" })
-collectionSuite("rollback")
+// Collections see a store only through the contract, and their suite runs with the other journal in any case.
+if (process.env["WEFT_SCALE"] === "full") collectionSuite("rollback")
