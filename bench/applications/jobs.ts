@@ -27,7 +27,8 @@ interface Processes {
 
 type Scenario = (processes: Processes, seconds: number, scale: number) => Promise<Measure>
 
-const startWork = ({ workers }: Processes) => Promise.all(workers.map((worker) => worker.call("work")))
+const startWork = ({ workers }: Processes, batchSize: number | null = null) =>
+  Promise.all(workers.map((worker) => worker.call("work", batchSize)))
 
 /** The counts of the server and of all processes. */
 const countsOf = async ({ producer, serverCounts, workers }: Processes): Promise<Counts> =>
@@ -62,11 +63,11 @@ const finish = async ({ producer, workers }: Processes) => {
 
 /** Jobs per second. The first two thirds of the backlog are the warm-up. */
 const backlogOf =
-  (kind: Backlog, size?: number): Scenario =>
+  (kind: Backlog, size?: number, batchSize?: number): Scenario =>
   async (processes, _seconds, scale) => {
     const count = Math.ceil((size ?? 1.5 * WARM_UP_JOBS * processes.workers.length) * scale)
     await processes.producer.call("fill", count, kind)
-    await startWork(processes)
+    await startWork(processes, batchSize)
     const first = await untilStarted(processes, (count * 2) / 3)
     const before = await countsOf(processes)
     const last = await untilStarted(processes, count * 0.98)
@@ -172,6 +173,15 @@ const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" 
 export const workloads: ReadonlyArray<Workload> = [
   { name: "Redis, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1) },
   { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4), goal: 1.3 },
+  {
+    name: "Redis, batches of 100 beside plain jobs, 1 worker",
+    unit: "perSecond",
+    // The measured part of a smaller backlog would be gone after a few polls.
+    ours: subjects(backlogOf("plain", 4 * WARM_UP_JOBS, 100), 1).ours,
+    peer: subjects(backlog, 1).peer,
+    floor: 2,
+    goal: 4
+  },
   { name: "Redis, 10 jobs a second, 8 workers: from add to start", unit: "micros", ...subjects(lightLoad, 8) },
   { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(addingBy(CALLERS), 0), goal: 0.8 },
   { name: "file, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1, "file") }

@@ -19,7 +19,7 @@ const CHILDREN = 100
 const total = (byState: object): number => Object.values(byState).reduce((sum: number, n) => sum + Number(n), 0)
 
 const weft = async (address: Address): Promise<Jobs> => {
-  const { Effect, Schema } = await import("effect")
+  const { Effect, Exit, Schema } = await import("effect")
   const { DJobs, Tx } = await import("@weft/domain")
   const { counts, run } = await (await import("../support/store.ts")).openStoreAt(address)
   const value = Schema.Struct({
@@ -41,6 +41,10 @@ const weft = async (address: Address): Promise<Jobs> => {
         )
       ),
     work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency: HANDLERS })),
+    workInBatches: (handler, size) => {
+      const outcomeOf = (job: { readonly value: Mail }) => Exit.succeed(handler(job.value))
+      void run(jobs.batchWorker((batch) => Effect.sync(() => batch.map(outcomeOf)), { size }))
+    },
     unfinished: () => run(Effect.map(jobs.counts, total)),
     counts
   }
@@ -90,6 +94,8 @@ const padded = (mail: Mail, bytes: number): Mail => {
 
 const started: Array<{ readonly id: number; readonly waitedMillis: number }> = []
 
+const noteStart = ({ addedAt, id }: Mail) => void started.push({ id, waitedMillis: now() - addedAt })
+
 const api = {
   fill: async (count: number, backlog: Backlog, bytes: number | null = null) => {
     const groupOf = ({ id }: Mail) => ({ "1,000 groups": `g${id % 1000}`, "one group": "large" })[backlog as string]
@@ -116,7 +122,8 @@ const api = {
   addByCallers: (plan: Plan) => runCallers(plan, () => jobs.add(newMail()), jobs.counts),
   added: () => added,
   unfinished: jobs.unfinished,
-  work: () => jobs.work(({ addedAt, id }) => void started.push({ id, waitedMillis: now() - addedAt })),
+  work: (batchSize: number | null = null) =>
+    batchSize === null ? jobs.work(noteStart) : jobs.workInBatches!(noteStart, batchSize),
   started: () => started,
   startedCount: () => started.length,
   counts: (): Counts => ({ ...jobs.counts(), cpuMicros: ownCpuMicros() })

@@ -13,6 +13,7 @@ export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/Sessi
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./jobs/types/JobSchemas.ts"
 export { BulkAction, bulkActions, BulkStep, Criteria, type Search, searchOf } from "./jobs/operations/bulkSteps.ts"
+export { Batches } from "./jobs/worker/Batches.ts"
 export { CancelWatch } from "./jobs/worker/CancelWatch.ts"
 export { Controls, type QueueControls } from "./jobs/types/ControlTypes.ts"
 export { withTimeLimit } from "./jobs/worker/timeLimit.ts"

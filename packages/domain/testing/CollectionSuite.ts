@@ -32,6 +32,7 @@ import { cancelLaws } from "./jobs/cancelLaws.ts"
 import { pauseLaws } from "./jobs/pauseLaws.ts"
 import { jobLaws } from "./jobs/jobLaws.ts"
 import { eventLaws } from "./jobs/eventLaws.ts"
+import { batchLaws } from "./jobs/batchLaws.ts"
 import { checkpointLaws } from "./jobs/checkpointLaws.ts"
 import { reportLaws } from "./jobs/reportLaws.ts"
 import { failureLaws } from "./jobs/failureLaws.ts"
@@ -147,6 +148,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...failureLaws,
       ...reportLaws,
       ...checkpointLaws,
+      ...batchLaws,
       ...eventLaws,
       ...flowLaws
     ]) {

@@ -60,6 +60,7 @@ export {
   type State,
   type WorkerOptions
 } from "./types/JobTypes.ts"
+export type { BatchHandler, BatchOptions } from "./types/BatchTypes.ts"
 export type { Controls, Limits } from "./types/ControlTypes.ts"
 export { reportMetrics } from "./operations/reportMetrics.ts"
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"

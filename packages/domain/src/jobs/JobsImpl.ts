@@ -30,6 +30,7 @@ import { type Cancellations, CancelWatch } from "./worker/CancelWatch.ts"
 import { queueControls } from "./stored/controls.ts"
 import type { QueueControls } from "./types/ControlTypes.ts"
 import { withTimeLimit } from "./worker/timeLimit.ts"
+import { Batches } from "./worker/Batches.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
 import { attemptsOf, isDecided, isDone, listPositionOf } from "./stored/JobCells.ts"
 import type { StoredJob } from "./stored/JobKeys.ts"
@@ -435,7 +436,20 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly worker = <E, R2>(
     handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<B, E, R2>,
     options?: SharingOptions
-  ) =>
+  ) => this.#work((job) => this.#handle(job, handler), options)
+
+  readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
+    Effect.flatMap(Batches.make(this.#observer, handler, options), (batches) => {
+      const handle = (job: ActiveJob<A>) =>
+        this.#observer.observe(
+          observedOf(job),
+          () => batches.run(job.value, this.#runOf(job), job.timeoutMillis),
+          () => job.isPostponed
+        )
+      return this.#work(handle, { ...options, ...batches.workerOptions })
+    })
+
+  readonly #work = (handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>, options?: SharingOptions) =>
     runWorker({
       label: this.#label,
       isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
@@ -443,7 +457,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       scheduler: () => this.#maintenance.scheduler(),
       start: (concurrency, running, context) => {
         const slots = options?.slots
-        const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
+        const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => handler(job))
         const handle = slots === undefined ? run : (job: ActiveJob<A>) => slots.run(Effect.suspend(() => run(job)))
         const { next, stop } = new Dispatcher<A, B>(
           {

@@ -7,9 +7,10 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import type * as Changes from "@weft/domain/Changes"
-import type { DJobs, Job, JobEvent, JobTimedOut, Run, State, WorkerOptions } from "@weft/domain/DJobs"
+import type { BatchHandler, BatchOptions, DJobs, Job, JobEvent, JobTimedOut, Run, State, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import {
+  Batches,
   CancelWatch,
   Criteria,
   JobLost,
@@ -181,12 +182,20 @@ type Handler<A, B, B2, E, R, C = any> = (value: A, run: RemoteRun<B, C>) => Effe
 
 export interface RemoteJobs<in out A, in out B, out F = unknown, out C = unknown> extends Omit<
   DJobs<A, B, Remote, F, C>,
-  "process" | "worker"
+  "batchWorker" | "process" | "worker"
 > {
   /** As `DJobs.worker`. The handlers run here. */
   readonly worker: <E, R>(
     handler: Handler<A, B, B, E, R, C>,
     options?: WorkerOptions
+  ) => Effect.Effect<never, StoreError, Remote | R>
+  /**
+   * As `DJobs.batchWorker`. The handler runs here. A client takes each job by a call of its own, so give it a `wait`. While
+   * a call that is not full runs, the client takes jobs for the next one.
+   */
+  readonly batchWorker: <E, R>(
+    handler: BatchHandler<A, B, RemoteRun<B, C>, E, R>,
+    options: BatchOptions
   ) => Effect.Effect<never, StoreError, Remote | R>
   /** As `DJobs.process`. The handler runs here. */
   readonly process: <B2 extends B, E, R>(
@@ -201,11 +210,19 @@ export const jobLost = (queue: string, id: string): JobLost => {
 
 type IsTyped = ((error: unknown) => boolean) | undefined
 
+type TakenJob<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, unknown>["take"]>>>
+
+/** Gives a handler the time limit of its job. */
+const timed =
+  <A, B, B2, E, R>(handler: Handler<A, B, B2, E, R>) =>
+  ({ id, timeoutMillis, value }: TakenJob<A>, run: RemoteRun<B, any>) =>
+    withTimeLimit(handler(value, run), id, timeoutMillis)
+
 const workersOf = <A, B>(
   { name, send, store }: Caller<JobsTable<A, B>>,
   isTyped: IsTyped
-): Pick<RemoteJobs<A, B>, "process" | "worker"> => {
-  type Taken = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, B>["take"]>>>
+): Pick<RemoteJobs<A, B>, "batchWorker" | "process" | "worker"> => {
+  type Taken = TakenJob<A>
   const label = `Job queue ${JSON.stringify(name)}`
   const { handle, handleNext } = remoteHandlers<Taken, B>(
     { store, isTyped, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
@@ -217,13 +234,13 @@ const workersOf = <A, B>(
   )
   const runOf = ({ item, session }: Lease<Taken, B>) => ({ session, id: item.id, started: item.started })
   const withRun =
-    <C, E, R>(handler: Handler<A, B, C, E, R>, { call, id, item, session }: Lease<Taken, B>) =>
+    <C, E, R>(handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<C, E, R>, { call, id, item, session }: Lease<Taken, B>) =>
     () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step, false), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
       let isPostponed = false
       const handled = () =>
-        handler(item.value, {
+        handler(item, {
           queue: name,
           id: item.id,
           attempts: item.attempts,
@@ -240,27 +257,28 @@ const workersOf = <A, B>(
               Effect.map(orLost(send("postpone", { id, delayMillis })), () => void (isPostponed = true))
             )
         })
-      return observer.observe(
-        item,
-        () => withTimeLimit(handled(), item.id, item.timeoutMillis),
-        () => isPostponed
-      )
+      return observer.observe(item, handled, () => isPostponed)
     }
-  return {
-    process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(handler, lease))),
-    worker: (handler, options) =>
-      runWorker({
-        label,
-        options,
-        isClosing: Effect.succeed(false),
-        scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
-        start: (length, running) => ({
-          loops: Array.from({ length }, () =>
-            handleNext((lease) => cancels.run(runOf(lease), withRun(handler, lease)), running)
-          ),
-          stop: Effect.void
-        })
+  const work = <R>(handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<B, unknown, R>, options?: WorkerOptions) =>
+    runWorker({
+      label,
+      options,
+      isClosing: Effect.succeed(false),
+      scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
+      start: (length, running) => ({
+        loops: Array.from({ length }, () =>
+          handleNext((lease) => cancels.run(runOf(lease), withRun(handler, lease)), running)
+        ),
+        stop: Effect.void
       })
+    })
+  return {
+    process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease))),
+    worker: (handler, options) => work(timed(handler), options),
+    batchWorker: (handler, options) =>
+      Effect.flatMap(Batches.make(observer, handler, options), (batches) =>
+        work((item, run) => batches.run(item.value, run, item.timeoutMillis), { ...options, ...batches.workerOptions })
+      )
   }
 }
 

@@ -1,5 +1,6 @@
-/** Checkpoints of handlers that run in a client. */
+/** Checkpoints and batches of handlers that run in a client. */
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
@@ -58,5 +59,28 @@ it("a client saves checkpoints, also in the function that stores its work, and o
         })
       )
       expect([yield* use(resumed), yield* local(stored.get)]).toEqual([2, 1])
+    })
+  ))
+
+it("a client runs a batch, and each job gets its own outcome", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local } = yield* twoServers(all)
+      const { use } = yield* client()
+      const values = Array.from({ length: 20 }, (_, n) => n)
+      yield* local(jobs.addMany(values.map((value) => ({ value, id: `${value}`, maxAttempts: 1 }))))
+      const sizes: Array<number> = []
+      const worker = remote.jobs.batchWorker(
+        (batch) =>
+          Effect.sync(() => {
+            sizes.push(batch.length)
+            return batch.map(({ value }) => (value === 7 ? Exit.fail("no") : Exit.succeed(value * 2)))
+          }),
+        { size: 10, wait: "1 hour" }
+      )
+      yield* Effect.forkChild(use(worker))
+      const outcomeOf = (n: number) => Effect.catchTag(jobs.awaitResult(`${n}`), "NoJobResult", ({ state }) => Effect.succeed(state))
+      expect(yield* local(Effect.forEach(values, outcomeOf))).toEqual(values.map((n) => (n === 7 ? "dead" : n * 2)))
+      expect(sizes).toEqual([10, 10])
     })
   ))

@@ -14,6 +14,7 @@ import type * as Changes from "../../collections/base/Changes.ts"
 import type { QueueControls } from "./ControlTypes.ts"
 import type { Added, AddOptions, NewJob } from "./AddTypes.ts"
 import type { BulkActions, Filter } from "./BulkTypes.ts"
+import type { BatchHandler, BatchOptions } from "./BatchTypes.ts"
 import type { NoJobResult } from "./NoJobResult.ts"
 import type * as JobSchemas from "./JobSchemas.ts"
 import type { JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
@@ -384,6 +385,21 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly worker: <E, R2>(
     handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B, E, R2>,
     options?: WorkerOptions
+  ) => Effect.Effect<never, StoreError, R | R2>
+  /**
+   * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same order.
+   * If the call fails, or returns another number of outcomes, each of its jobs has failed.
+   *
+   * Each job has its own `run`, attempts and backoff, and counts for limits and for its group. The shortest `timeout` of
+   * its jobs limits a call. A cancel interrupts a call only if all its jobs are cancelled.
+   *
+   * - Errors: `InvalidInput` for a `size` above 1,000.
+   * - Conflicts: as `worker`.
+   * - Cost: as `worker`. One commit takes or completes up to 128 jobs, and each failure has a commit of its own.
+   */
+  readonly batchWorker: <E, R2>(
+    handler: BatchHandler<A, B, Run<B, R, C>, E, R2>,
+    options: BatchOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
    * Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. Fails with `JobLost` if a cancel interrupts the handler.

@@ -1,5 +1,5 @@
 /**
- * One limit of concurrency for the workers of several stores. A worker must not take jobs that this process can't
+ * One limit of concurrency for the workers of several stores, or for the calls of `Batches`. A worker must not take jobs that this process can't
  * start, because other processes could run them. So a worker reserves *slots* before it takes jobs. Workers that wait
  * for slots get their turns in order.
  */
@@ -61,6 +61,12 @@ export class SharedSlots {
     })
     const expiry = Effect.andThen(Effect.delay(release, maxReservedMillis), Effect.never)
     return Effect.ensuring(Effect.raceFirst(take, expiry), release)
+  }
+
+  /** Keeps workers from reserving `count` slots, until the returned function is called. */
+  occupy(count: number): () => void {
+    this.#free -= count
+    return () => this.#release(count)
   }
 
   /** Runs a handler in a slot. */

@@ -125,6 +125,17 @@ export class RunObserver {
     })
   }
 
+  /** Runs one call for a batch of jobs, in a span that begins a new trace. Each of its jobs has a span, too. */
+  observeBatch<A, E, R>(count: number, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    const attributes = {
+      "messaging.system": "weft",
+      "messaging.destination.name": this.#queue,
+      "messaging.batch.message_count": count
+    }
+    const options = { kind: "consumer", root: true, attributes } as const
+    return Effect.withFiber((fiber) => (isTraced(fiber) ? Effect.withSpan(self, `batch ${this.#queue}`, options) : self))
+  }
+
   /** Logs and counts a failure. */
   failed({ attempts, id }: Pick<ObservedRun, "attempts" | "id">, cause: Cause.Cause<unknown>): Effect.Effect<void> {
     const why = shorten(messageOf(cause), maxLoggedCharacters)

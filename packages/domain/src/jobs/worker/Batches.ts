@@ -1,0 +1,144 @@
+/**
+ * Runs many jobs in one call of a handler. Clients of a server use this too, so it imports nothing of the engine.
+ *
+ * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the ends
+ * of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has ended,
+ * because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { inMillis } from "../../transaction/run/durations.ts"
+import { wholeNumber } from "../../transaction/run/numbers.ts"
+import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
+import type { RunObserver } from "./observeRun.ts"
+import { SharedSlots } from "./SharedSlots.ts"
+import { withTimeLimit } from "./timeLimit.ts"
+
+/** Most jobs of one call. The active list has them all, and `counts` reads that list. */
+const maxBatchJobs = 1_000
+
+interface Member<A, B, Run> {
+  readonly value: A
+  readonly run: Run
+  readonly timeoutMillis: number
+  readonly end: (exit: Exit.Exit<B, unknown>) => void
+  /** The call that has this job, and how many of its jobs still want their outcome. */
+  call?: { readonly fiber: Fiber.Fiber<unknown, unknown>; wanted: number }
+}
+
+interface Limits {
+  readonly size: number
+  readonly waitMillis: number
+  readonly calls: number
+}
+
+const noOutcome = (why: string) =>
+  Exit.die(new TypeError(`The handler of a batch must return an Exit for each of its jobs, but ${why}`))
+
+/** Returns the outcome of one job. If one outcome is missing, nothing tells whose it is, so all jobs fail. */
+const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>, index: number, count: number) => {
+  if (Exit.isFailure(exit)) return Exit.failCause(exit.cause)
+  const { value } = exit
+  if (value?.length !== count) return noOutcome(`it returned ${value?.length ?? "none"} for ${count}`)
+  return Exit.isExit(value[index]) ? value[index] : noOutcome(`its outcome at index ${index} is none`)
+}
+
+export class Batches<A, B, Run extends { readonly id: string }> {
+  /** The options of the worker that runs the jobs. A call that is not full occupies its empty slots, too. */
+  readonly workerOptions: { readonly concurrency: number; readonly slots: SharedSlots }
+  readonly #handler: BatchHandler<A, B, Run, unknown, any>
+  readonly #limits: Limits
+  readonly #fork: <C>(self: Effect.Effect<C, unknown, any>) => Fiber.Fiber<C, unknown>
+  /** The jobs that wait for a call, in their order. */
+  readonly #gathered = new Set<Member<A, B, Run>>()
+  #calls = 0
+  /** Waits until the next call is due. That fiber then runs the call. */
+  #next: { readonly isFull: boolean; readonly fiber: Fiber.Fiber<unknown, unknown> } | undefined
+
+  /** Fails with `InvalidInput` for a bad option. The calls get the services of the caller. */
+  static readonly make = Effect.fnUntraced(function* <A, B, Run extends { readonly id: string }>(
+    observer: RunObserver,
+    handler: BatchHandler<A, B, Run, unknown, any>,
+    { concurrency = 1, size, wait = 0 }: BatchOptions
+  ) {
+    const counts = yield* Effect.try({
+      try: () => ({
+        size: wholeNumber("The size of a batch", size, 1, maxBatchJobs),
+        calls: wholeNumber("The concurrency of a worker", concurrency, 1)
+      }),
+      // The cast is right, because `wholeNumber` throws only `StoreError`.
+      catch: (error) => error as StoreError
+    })
+    const waitMillis = yield* inMillis("The wait of a batch", wait)
+    const observed: typeof handler = (jobs) => observer.observeBatch(jobs.length, Effect.suspend(() => handler(jobs)))
+    return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
+  })
+
+  private constructor(handler: BatchHandler<A, B, Run, unknown, any>, limits: Limits, context: Context.Context<any>) {
+    const concurrency = limits.size * limits.calls
+    this.workerOptions = { concurrency, slots: new SharedSlots(concurrency) }
+    this.#handler = handler
+    this.#limits = limits
+    this.#fork = Effect.runForkWith(context)
+  }
+
+  /** Runs a job in the next call, and ends as its outcome says. */
+  run(value: A, run: Run, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
+    return Effect.callback((end) => {
+      const member = { value, run, timeoutMillis, end }
+      this.#gathered.add(member)
+      this.#plan()
+      return Effect.suspend(() => this.#leave(member))
+    })
+  }
+
+  #leave(member: Member<A, B, Run>): Effect.Effect<void> {
+    const { call } = member
+    if (call === undefined) {
+      this.#gathered.delete(member)
+      this.#plan()
+      return Effect.void
+    }
+    return --call.wanted === 0 ? Fiber.interrupt(call.fiber) : Effect.asVoid(Fiber.await(call.fiber))
+  }
+
+  /** Sets the time of the next call, after the gathered jobs or the number of calls have changed. */
+  #plan(): void {
+    const { calls, size, waitMillis } = this.#limits
+    const isFull = this.#gathered.size >= size
+    const isWanted = this.#gathered.size > 0 && this.#calls < calls
+    if (isWanted && this.#next?.isFull === isFull) return
+    this.#next?.fiber.interruptUnsafe()
+    // Even a full call yields first. The worker may be stopping, and about to interrupt these jobs.
+    const due = isFull || waitMillis <= 0 ? Effect.yieldNow : Effect.sleep(waitMillis)
+    this.#next = isWanted ? { isFull, fiber: this.#fork(Effect.flatMap(due, () => this.#call())) } : undefined
+  }
+
+  #call(): Effect.Effect<unknown, unknown, any> {
+    const { size } = this.#limits
+    const members = [...this.#gathered].slice(0, size)
+    const call = { fiber: this.#next!.fiber, wanted: members.length }
+    for (const member of members) {
+      this.#gathered.delete(member)
+      member.call = call
+    }
+    this.#next = undefined
+    this.#calls++
+    this.#plan()
+    const release = this.workerOptions.slots.occupy(size - members.length)
+    call.fiber.addObserver((exit) => {
+      this.#calls--
+      // The cast is right, because this fiber ends with the handler's exit.
+      const ended = exit as Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>
+      for (const [i, { end }] of members.entries()) end(outcomeAt(ended, i, members.length))
+      release()
+      this.#plan()
+    })
+    const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))
+    const handled = this.#handler(members.map(({ run, value }) => ({ value, run })))
+    return withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis)
+  }
+}
