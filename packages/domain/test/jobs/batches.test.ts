@@ -18,14 +18,19 @@ const add = (ids: string, options?: DJobs.JobOptions) =>
   jobs.addMany(Array.from(ids, (id) => ({ ...options, id, value: id })))
 
 const statesOf = (ids: string) =>
-  Effect.map(Effect.forEach(Array.from(ids), jobs.get), (all) => all.map((job) => Option.getOrThrow(job).state).join(" "))
+  Effect.map(Effect.forEach(Array.from(ids), jobs.get), (all) =>
+    all.map((job) => Option.getOrThrow(job).state).join(" ")
+  )
 
 /** Starts a worker whose calls take a second. Its log has the jobs of each call, and `!` for an interruption. */
 const start = Effect.fnUntraced(function* (options: DJobs.BatchOptions) {
   const log: Array<string> = []
   const handler = (batch: ReadonlyArray<{ readonly value: string }>) => {
     log.push(batch.map(({ value }) => value).join(""))
-    const call = Effect.as(Effect.sleep("1 second"), batch.map(() => Exit.void))
+    const call = Effect.as(
+      Effect.sleep("1 second"),
+      batch.map(() => Exit.void)
+    )
     return Effect.onInterrupt(call, () => Effect.sync(() => log.push("!")))
   }
   return { log, fiber: yield* Effect.forkChild(jobs.batchWorker(handler, { grace: 0, ...options })) }
@@ -34,7 +39,10 @@ const start = Effect.fnUntraced(function* (options: DJobs.BatchOptions) {
 const simulate = (name: string, body: () => Generator<Effect.Effect<any, unknown, Store | Scope.Scope>, void, never>) =>
   it(name, () =>
     new Sim({ seed: 1 }).run(
-      Effect.flatMap(makeProcesses().open, ({ run }) => run(Effect.gen(body))).pipe(Effect.scoped, Effect.provide(Logger.layer([])))
+      Effect.flatMap(makeProcesses().open, ({ run }) => run(Effect.gen(body))).pipe(
+        Effect.scoped,
+        Effect.provide(Logger.layer([]))
+      )
     )
   )
 

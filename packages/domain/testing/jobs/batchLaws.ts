@@ -20,7 +20,9 @@ export const batchLaws: ReadonlyArray<Law> = [
         if (call === 1) return [Exit.succeed(10), Exit.fail("only this one"), Exit.succeed(12)]
         if (call === 2) return yield* Effect.andThen(batch[0]!.run.complete(13), Effect.fail("the whole call"))
         // Callers without types may return anything.
-        return call === 3 ? [Exit.succeed(0), Exit.succeed(0)] : ([Exit.succeed(19), undefined, 0] as ReadonlyArray<any>)
+        return call === 3
+          ? [Exit.succeed(0), Exit.succeed(0)]
+          : ([Exit.succeed(19), undefined, 0] as ReadonlyArray<any>)
       })
       const worker = yield* Effect.forkChild(jobs.batchWorker(handler, { size: 3, wait: "1 hour" }))
       const outcomes = yield* Effect.forEach(added, ({ id }) =>

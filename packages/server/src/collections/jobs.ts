@@ -234,7 +234,10 @@ const workersOf = <A, B>(
   )
   const runOf = ({ item, session }: Lease<Taken, B>) => ({ session, id: item.id, started: item.started })
   const withRun =
-    <C, E, R>(handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<C, E, R>, { call, id, item, session }: Lease<Taken, B>) =>
+    <C, E, R>(
+      handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<C, E, R>,
+      { call, id, item, session }: Lease<Taken, B>
+    ) =>
     () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step, false), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
@@ -259,7 +262,10 @@ const workersOf = <A, B>(
         })
       return observer.observe(item, handled, () => isPostponed)
     }
-  const work = <R>(handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<B, unknown, R>, options?: WorkerOptions) =>
+  const work = <R>(
+    handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<B, unknown, R>,
+    options?: WorkerOptions
+  ) =>
     runWorker({
       label,
       options,

@@ -79,7 +79,8 @@ it("a client runs a batch, and each job gets its own outcome", () =>
         { size: 10, wait: "1 hour" }
       )
       yield* Effect.forkChild(use(worker))
-      const outcomeOf = (n: number) => Effect.catchTag(jobs.awaitResult(`${n}`), "NoJobResult", ({ state }) => Effect.succeed(state))
+      const outcomeOf = (n: number) =>
+        Effect.catchTag(jobs.awaitResult(`${n}`), "NoJobResult", ({ state }) => Effect.succeed(state))
       expect(yield* local(Effect.forEach(values, outcomeOf))).toEqual(values.map((n) => (n === 7 ? "dead" : n * 2)))
       expect(sizes).toEqual([10, 10])
     })

@@ -2,16 +2,19 @@
 import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
-import type { WorkerOptions } from "./JobTypes.ts"
 
-export interface BatchOptions extends WorkerOptions {
-  /** Most jobs of one call, up to 1,000. `concurrency` counts calls, not jobs. */
+export interface BatchOptions {
+  /** Most jobs of one call, up to 1,000. */
   readonly size: number
   /**
    * How long a call that is not full waits for more jobs. Its jobs are active meanwhile. Default: 0, so a call gets the
    * jobs that have arrived together.
    */
   readonly wait?: Duration.Input | undefined
+  /** Most calls that this worker runs at the same time. Default: 1. */
+  readonly concurrency?: number | undefined
+  /** As in `WorkerOptions`. */
+  readonly grace?: Duration.Input | undefined
 }
 
 /** Gets at least one job, and returns an `Exit` for each, in the same order. `Run` is the type of a job's run. */

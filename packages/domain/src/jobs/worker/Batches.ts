@@ -73,7 +73,11 @@ export class Batches<A, B, Run extends { readonly id: string }> {
       catch: (error) => error as StoreError
     })
     const waitMillis = yield* inMillis("The wait of a batch", wait)
-    const observed: typeof handler = (jobs) => observer.observeBatch(jobs.length, Effect.suspend(() => handler(jobs)))
+    const observed: typeof handler = (jobs) =>
+      observer.observeBatch(
+        jobs.length,
+        Effect.suspend(() => handler(jobs))
+      )
     return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
   })
 

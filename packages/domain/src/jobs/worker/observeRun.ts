@@ -133,7 +133,9 @@ export class RunObserver {
       "messaging.batch.message_count": count
     }
     const options = { kind: "consumer", root: true, attributes } as const
-    return Effect.withFiber((fiber) => (isTraced(fiber) ? Effect.withSpan(self, `batch ${this.#queue}`, options) : self))
+    return Effect.withFiber((fiber) =>
+      isTraced(fiber) ? Effect.withSpan(self, `batch ${this.#queue}`, options) : self
+    )
   }
 
   /** Logs and counts a failure. */

@@ -61,9 +61,12 @@ export class History {
   readonly #processes: ReturnType<typeof makeProcesses>
   readonly #timeoutMillis: number
   readonly #workers: Array<Worker> = []
+  /** Whether the workers run batches. No job hangs then, because its time limit would fail the others of its call. */
+  readonly #hasBatches: boolean
   #kills = 0
 
   constructor(seed: number) {
+    this.#hasBatches = seed % 4 === 3
     const random = (this.#random = new Prng(seed))
     const conditions = (this.#conditions = new Conditions(seed))
     this.#processes = makeProcesses(conditions)
@@ -126,7 +129,9 @@ export class History {
     const random = this.#random
     const n = this.reference.jobs.length
     const [group, delay] = [random.pick([undefined, "a", "a", "b", "pair"]), random.pick([0, 0, 0, 15, 60])]
-    const script = rest.sharesId ? "succeeds" : random.pick(scripts)
+    const script = rest.sharesId
+      ? "succeeds"
+      : random.pick(scripts.filter((each) => !this.#hasBatches || each !== "hangs"))
     const id = rest.sharesId ? "shared" : `j${n}`
     const planned = { ...rest, n, queue: rest.sharesId ? 0 : random.below(2), id, script, group, isDelayed: delay > 0 }
     const options: DJobs.AddOptions = {
@@ -206,7 +211,18 @@ export class History {
       const process = yield* this.#open()
       const runs = new Set<() => void>()
       const options = { concurrency: this.#random.between(1, 3), grace: this.#random.pick([0, 10]) }
-      const work = this.#queues.map((jobs) => jobs.worker((n, run) => this.#handle({ process, runs }, n, run), options))
+      const handle = (n: number, run: DJobs.Run<number>) => this.#handle({ process, runs }, n, run)
+      const work = this.#queues.map((jobs) =>
+        this.#hasBatches
+          ? jobs.batchWorker(
+              (batch) =>
+                Effect.forEach(batch, ({ run, value }) => Effect.exit(handle(value, run)), {
+                  concurrency: "unbounded"
+                }),
+              { ...options, size: 3, wait: this.#random.pick([0, 5]) }
+            )
+          : jobs.worker(handle, options)
+      )
       const fiber = yield* Effect.forkScoped(process.run(Effect.all(work, { concurrency: 2 })))
       this.#workers.push({ process, fiber, runs })
     })
