@@ -43,7 +43,7 @@ const weft = async (address: Address): Promise<Jobs> => {
     work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency: HANDLERS })),
     workInBatches: (handler, size) => {
       const outcomeOf = (job: { readonly value: Mail }) => Exit.succeed(handler(job.value))
-      void run(jobs.batchWorker((batch) => Effect.sync(() => batch.map(outcomeOf)), { size }))
+      void run(jobs.batchWorker((batch) => Effect.sync(() => batch.map(outcomeOf)), { size, concurrency: 2 }))
     },
     unfinished: () => run(Effect.map(jobs.counts, total)),
     counts

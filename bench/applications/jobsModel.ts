@@ -13,7 +13,7 @@ export interface Jobs {
   readonly addMany: (mails: ReadonlyArray<Mail>, groupOf: (mail: Mail) => string | undefined) => Promise<unknown>
   readonly addFlow: (parent: Mail, children: ReadonlyArray<Mail>) => Promise<unknown>
   readonly work: (handler: (mail: Mail) => void) => void
-  /** Only Weft has batches of this kind. */
+  /** Runs two calls at a time. Only Weft has batches of this kind. */
   readonly workInBatches?: (handler: (mail: Mail) => void, size: number) => void
   /** Jobs that wait or run, or have failed. */
   readonly unfinished: () => Promise<number>

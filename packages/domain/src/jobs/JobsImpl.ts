@@ -436,17 +436,21 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly worker = <E, R2>(
     handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<B, E, R2>,
     options?: SharingOptions
-  ) => this.#work((job) => this.#handle(job, handler), options)
+  ) => {
+    const slots = options?.slots
+    const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
+    return this.#work(slots === undefined ? run : (job) => slots.run(Effect.suspend(() => run(job))), options)
+  }
 
   readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
     Effect.flatMap(Batches.make(this.#observer, handler, options), (batches) => {
-      const handle = (job: ActiveJob<A>) =>
-        this.#observer.observe(
-          observedOf(job),
-          () => batches.run(job.value, this.#runOf(job), job.timeoutMillis),
-          () => job.isPostponed
-        )
-      return this.#work(handle, { ...options, ...batches.workerOptions })
+      const inBatch = (job: ActiveJob<A>) => () => batches.run(job.value, this.#runOf(job), job.timeoutMillis)
+      const run = (job: ActiveJob<A>) =>
+        this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
+      // A worker has one round in flight. With two workers, the store commits one batch while this process runs another.
+      const { limits, slots } = batches
+      const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
+      return limits.calls === 1 ? work : Effect.raceFirst(work, work)
     })
 
   readonly #work = (handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>, options?: SharingOptions) =>
@@ -456,17 +460,14 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       options,
       scheduler: () => this.#maintenance.scheduler(),
       start: (concurrency, running, context) => {
-        const slots = options?.slots
-        const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => handler(job))
-        const handle = slots === undefined ? run : (job: ActiveJob<A>) => slots.run(Effect.suspend(() => run(job)))
         const { next, stop } = new Dispatcher<A, B>(
           {
             base: this.#base,
             cells: this.#cells,
             limits: this.#limits,
             handlers: this.#handlers,
-            slots,
-            handler: handle,
+            slots: options?.slots,
+            handler,
             open: (tx, entries, session) => this.#open(tx, entries, session),
             complete: (tx, succeeded) => this.#completeIn(tx, succeeded),
             end: this.#endRun

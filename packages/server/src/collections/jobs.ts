@@ -7,7 +7,17 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import type * as Changes from "@weft/domain/Changes"
-import type { BatchHandler, BatchOptions, DJobs, Job, JobEvent, JobTimedOut, Run, State, WorkerOptions } from "@weft/domain/DJobs"
+import type {
+  BatchHandler,
+  BatchOptions,
+  DJobs,
+  Job,
+  JobEvent,
+  JobTimedOut,
+  Run,
+  State,
+  WorkerOptions
+} from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import {
   Batches,
@@ -210,21 +220,22 @@ export const jobLost = (queue: string, id: string): JobLost => {
 
 type IsTyped = ((error: unknown) => boolean) | undefined
 
-type TakenJob<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, unknown>["take"]>>>
+type Taken<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, unknown>["take"]>>>
+
+const runOf = ({ item, session }: Lease<Taken<unknown>, any>) => ({ session, id: item.id, started: item.started })
 
 /** Gives a handler the time limit of its job. */
 const timed =
   <A, B, B2, E, R>(handler: Handler<A, B, B2, E, R>) =>
-  ({ id, timeoutMillis, value }: TakenJob<A>, run: RemoteRun<B, any>) =>
+  ({ id, timeoutMillis, value }: Taken<A>, run: RemoteRun<B, any>) =>
     withTimeLimit(handler(value, run), id, timeoutMillis)
 
 const workersOf = <A, B>(
   { name, send, store }: Caller<JobsTable<A, B>>,
   isTyped: IsTyped
 ): Pick<RemoteJobs<A, B>, "batchWorker" | "process" | "worker"> => {
-  type Taken = TakenJob<A>
   const label = `Job queue ${JSON.stringify(name)}`
-  const { handle, handleNext } = remoteHandlers<Taken, B>(
+  const { handle, handleNext } = remoteHandlers<Taken<A>, B>(
     { store, isTyped, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
   )
@@ -232,11 +243,10 @@ const workersOf = <A, B>(
   const cancels = new CancelWatch<ClientSession>(label, (session, seen) =>
     outsideRemoteLocks(session.run(send("cancellations", { seen })))
   )
-  const runOf = ({ item, session }: Lease<Taken, B>) => ({ session, id: item.id, started: item.started })
   const withRun =
     <C, E, R>(
-      handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<C, E, R>,
-      { call, id, item, session }: Lease<Taken, B>
+      handler: (item: Taken<A>, run: RemoteRun<B, any>) => Effect.Effect<C, E, R>,
+      { call, id, item, session }: Lease<Taken<A>, B>
     ) =>
     () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
@@ -263,7 +273,7 @@ const workersOf = <A, B>(
       return observer.observe(item, handled, () => isPostponed)
     }
   const work = <R>(
-    handler: (item: Taken, run: RemoteRun<B, any>) => Effect.Effect<B, unknown, R>,
+    handler: (item: Taken<A>, run: RemoteRun<B, any>) => Effect.Effect<B, unknown, R>,
     options?: WorkerOptions
   ) =>
     runWorker({
@@ -283,7 +293,10 @@ const workersOf = <A, B>(
     worker: (handler, options) => work(timed(handler), options),
     batchWorker: (handler, options) =>
       Effect.flatMap(Batches.make(observer, handler, options), (batches) =>
-        work((item, run) => batches.run(item.value, run, item.timeoutMillis), { ...options, ...batches.workerOptions })
+        work((item, run) => batches.run(item.value, run, item.timeoutMillis), {
+          ...options,
+          concurrency: batches.limits.size * batches.limits.calls
+        })
       )
   }
 }

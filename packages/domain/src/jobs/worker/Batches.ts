@@ -47,10 +47,10 @@ const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unkn
 }
 
 export class Batches<A, B, Run extends { readonly id: string }> {
-  /** The options of the worker that runs the jobs. A call that is not full occupies its empty slots, too. */
-  readonly workerOptions: { readonly concurrency: number; readonly slots: SharedSlots }
+  /** Each gathered job occupies a slot, and each call `size` slots, even if it is not full. */
+  readonly slots: SharedSlots
+  readonly limits: Limits
   readonly #handler: BatchHandler<A, B, Run, unknown, any>
-  readonly #limits: Limits
   readonly #fork: <C>(self: Effect.Effect<C, unknown, any>) => Fiber.Fiber<C, unknown>
   /** The jobs that wait for a call, in their order. */
   readonly #gathered = new Set<Member<A, B, Run>>()
@@ -82,10 +82,9 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   })
 
   private constructor(handler: BatchHandler<A, B, Run, unknown, any>, limits: Limits, context: Context.Context<any>) {
-    const concurrency = limits.size * limits.calls
-    this.workerOptions = { concurrency, slots: new SharedSlots(concurrency) }
+    this.slots = new SharedSlots(limits.size * limits.calls)
     this.#handler = handler
-    this.#limits = limits
+    this.limits = limits
     this.#fork = Effect.runForkWith(context)
   }
 
@@ -94,6 +93,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     return Effect.callback((end) => {
       const member = { value, run, timeoutMillis, end }
       this.#gathered.add(member)
+      this.slots.occupy(1)
       this.#plan()
       return Effect.suspend(() => this.#leave(member))
     })
@@ -103,6 +103,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     const { call } = member
     if (call === undefined) {
       this.#gathered.delete(member)
+      this.slots.release(1)
       this.#plan()
       return Effect.void
     }
@@ -111,7 +112,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
 
   /** Sets the time of the next call, after the gathered jobs or the number of calls have changed. */
   #plan(): void {
-    const { calls, size, waitMillis } = this.#limits
+    const { calls, size, waitMillis } = this.limits
     const isFull = this.#gathered.size >= size
     const isWanted = this.#gathered.size > 0 && this.#calls < calls
     if (isWanted && this.#next?.isFull === isFull) return
@@ -122,7 +123,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   }
 
   #call(): Effect.Effect<unknown, unknown, any> {
-    const { size } = this.#limits
+    const { size } = this.limits
     const members = [...this.#gathered].slice(0, size)
     const call = { fiber: this.#next!.fiber, wanted: members.length }
     for (const member of members) {
@@ -132,13 +133,13 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     this.#next = undefined
     this.#calls++
     this.#plan()
-    const release = this.workerOptions.slots.occupy(size - members.length)
+    this.slots.occupy(size - members.length)
     call.fiber.addObserver((exit) => {
       this.#calls--
       // The cast is right, because this fiber ends with the handler's exit.
       const ended = exit as Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unknown>
       for (const [i, { end }] of members.entries()) end(outcomeAt(ended, i, members.length))
-      release()
+      this.slots.release(size)
       this.#plan()
     })
     const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))

@@ -47,7 +47,7 @@ export class SharedSlots {
 
   /** Ends the wait of a worker. */
   leave(worker: Notify): void {
-    if (this.#waiting.delete(worker)) this.#release(0)
+    if (this.#waiting.delete(worker)) this.release(0)
   }
 
   /** Runs the take for which `count` slots were reserved. */
@@ -57,16 +57,15 @@ export class SharedSlots {
     const release = Effect.sync(() => {
       const released = held
       held = 0
-      this.#release(released)
+      this.release(released)
     })
     const expiry = Effect.andThen(Effect.delay(release, maxReservedMillis), Effect.never)
     return Effect.ensuring(Effect.raceFirst(take, expiry), release)
   }
 
-  /** Keeps workers from reserving `count` slots, until the returned function is called. */
-  occupy(count: number): () => void {
+  /** Keeps workers from reserving `count` slots, until they are released. */
+  occupy(count: number): void {
     this.#free -= count
-    return () => this.#release(count)
   }
 
   /** Runs a handler in a slot. */
@@ -74,11 +73,11 @@ export class SharedSlots {
     return Effect.acquireUseRelease(
       Effect.sync(() => this.#free--),
       () => this.#handlers.withPermit(handler),
-      () => Effect.sync(() => this.#release(1))
+      () => Effect.sync(() => this.release(1))
     )
   }
 
-  #release(count: number): void {
+  release(count: number): void {
     this.#free += count
     const [first] = this.#waiting
     // The worker is told in a microtask, so that all handlers that end in the same turn free their slots for one take.
