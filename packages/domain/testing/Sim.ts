@@ -21,13 +21,12 @@ export interface Options {
   readonly taskMillis?: number | undefined
   /** Called when no task can run, before time moves. Returns whether it made one runnable. */
   readonly onIdle?: (() => boolean) | undefined
+  /**
+   * After so many turns of the event loop without a task, time moves. Callbacks of `setImmediate` have run by then.
+   * Default 3. With 1, a program that has no such callbacks runs faster.
+   */
+  readonly idleTurns?: number | undefined
 }
-
-/**
- * After so many turns of the event loop without a task, a program counts as idle. Callbacks of `setImmediate` have run
- * by then.
- */
-const idleTurns = 3
 
 /** Maximum number of tasks per turn of the event loop, so that callbacks of `setImmediate` can run, too. */
 const tasksPerTurn = 256
@@ -53,6 +52,7 @@ export class Sim implements Scheduler.Scheduler {
   readonly #prng: Prng | undefined
   readonly #onIdle: () => boolean
   readonly #taskMillis: number
+  readonly #maxIdleTurns: number
   readonly #sleepers: Array<Sleeper> = []
   #queue: Array<() => void> = []
   #isRunning = false
@@ -65,6 +65,7 @@ export class Sim implements Scheduler.Scheduler {
     this.#prng = options.seed === undefined ? undefined : new Prng(options.seed)
     this.#onIdle = options.onIdle ?? (() => false)
     this.#taskMillis = options.taskMillis ?? 0.01
+    this.#maxIdleTurns = options.idleTurns ?? 3
     this.clock = this.#makeClock()
   }
 
@@ -117,7 +118,7 @@ export class Sim implements Scheduler.Scheduler {
     if (this.#queue.length > 0) {
       this.#idleTurns = 0
       this.#runTasks()
-    } else if (++this.#idleTurns >= idleTurns) {
+    } else if (++this.#idleTurns >= this.#maxIdleTurns) {
       this.#idleTurns = 0
       if (!this.#onIdle() && !this.#moveTime() && this.#queue.length === 0) {
         this.#isRunning = false

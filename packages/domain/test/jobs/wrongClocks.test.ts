@@ -12,7 +12,8 @@ import type * as Scope from "effect/Scope"
 import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
-import { DJobs, DMap } from "../../src/index.ts"
+import { Operation, retry } from "../../src/extension.ts"
+import { DJobs, DMap, Store } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { makeProcesses, type Process, type Skew, trueMillis } from "./model/processes.ts"
 
@@ -201,6 +202,21 @@ describe("a store without a clock", () => {
       })
     ))
 })
+
+it("a wait is no longer if the clock comes back just before it begins", () =>
+  simulate(undefined, ({ open, seconds }) =>
+    Effect.gen(function* () {
+      const { run, state } = yield* open(2 * hour)
+      const wait = Operation.make(Store, "wait", (tx) => {
+        if (tx.isAfterWait) return
+        tx.wakeAt(tx.nowMillis() + second)
+        state.aheadMillis = 0
+        throw retry
+      })
+      yield* run(wait)
+      expect(yield* seconds).toBe(1)
+    })
+  ))
 
 describe.each(["the store", "the only machine"])("the clock of %s jumps ahead and comes back", (whose) => {
   /** `whileAhead` runs an effect while the clock is two hours ahead, which lasts 10 seconds. */

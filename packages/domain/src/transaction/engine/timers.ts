@@ -81,12 +81,19 @@ const untilChecked = (clock: Clock.Clock, isOver: () => boolean): Effect.Effect<
  * A timer counts only the time for which the process ran. It would fire too late if the machine slept or the clock was
  * set forward, so the clock is also checked every second. If a clock has jumped, the wait may end before `untilMillis`.
  * So the caller must check again what it waits for.
+ *
+ * The caller may have computed `untilMillis` from a time `fromMillis` that the clock has since gone back from. So the
+ * wait is never longer than the difference of the two.
  */
-export const sleepUntil = (backend: Backend["Service"], untilMillis: number): Effect.Effect<void> =>
+export const sleepUntil = (
+  backend: Backend["Service"],
+  untilMillis: number,
+  fromMillis = -Infinity
+): Effect.Effect<void> =>
   Clock.clockWith((clock) => {
     const { capabilities } = backend
     const left = () => untilMillis - storeMillis(capabilities, clock)
-    const millis = left()
+    const millis = Math.min(left(), untilMillis - fromMillis)
     if (millis <= 0) return Effect.void
     const isOver = () => left() <= 0 || followedClock(capabilities, clock)?.hasJumped() === true
     const timer = Effect.sleep(millis)

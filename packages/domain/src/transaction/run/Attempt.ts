@@ -83,7 +83,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   /** The lowest append index that `nextIndex` has not returned yet. */
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
-  private clockMillis = -1
+  clockMillis = -1
   /** Whether the attempt has asked the store for its time. */
   declare private hasAskedTime: true | undefined
   /**

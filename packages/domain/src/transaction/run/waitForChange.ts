@@ -24,7 +24,7 @@ export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<v
   const wait = waitForCommit(engine, attempt)
   if (attempt.wakeMillis === Number.POSITIVE_INFINITY) return wait
   // Something becomes visible by time (`TxView.wakeAt`), so the wait ends then at the latest.
-  return Effect.raceFirst(wait, sleepUntil(engine.backend, attempt.wakeMillis))
+  return Effect.raceFirst(wait, sleepUntil(engine.backend, attempt.wakeMillis, attempt.clockMillis))
 }
 
 const waitForCommit = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {

@@ -26,7 +26,7 @@ it(
         Effect.provide(Logger.layer([]))
       )
       const { faults } = history.reference
-      await new Sim({ seed }).run(played).catch((error: unknown) => faults.push(String(error)))
+      await new Sim({ seed, idleTurns: 1 }).run(played).catch((error: unknown) => faults.push(String(error)))
       const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run jobs/model`
       // A long run goes on, and reports all its faults.
       expect.soft(faults, `${history.log.join("\n")}\nreplay: ${replay}`).toEqual([])
