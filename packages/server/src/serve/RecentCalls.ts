@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import { monotonicMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
@@ -100,7 +101,7 @@ export class RecentCalls {
   }
 
   #begin({ sequence, series }: CallId, clock: Clock.Clock, fiber: LastCall["fiber"]): LastCall {
-    const atMillis = clock.currentTimeMillisUnsafe()
+    const atMillis = monotonicMillis(clock)
     if (!this.#last.has(series) && this.#last.size % seriesPerSweep === seriesPerSweep - 1) this.#sweep(atMillis)
     const call: LastCall = { sequence, atMillis, fiber, state: "running", result: undefined, requeue: undefined }
     this.#last.set(series, call)

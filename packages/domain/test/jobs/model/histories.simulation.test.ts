@@ -14,12 +14,14 @@ import { History } from "./History.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 100))
 const first = chooseSeed()
+/** A long run goes on after a fault, until so many histories have had one. */
+const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 20)
 
 it(
   `no job is lost, or runs early, out of its order, beyond a limit or before its children, in ${count} histories`,
   { timeout: 7_200_000 },
   async () => {
-    for (let seed = first; seed < first + count; seed++) {
+    for (let seed = first, faulty = 0; seed < first + count && faulty < maxFaulty; seed++) {
       const history = new History(seed)
       const played = history.play.pipe(
         Effect.provideService(Sessions.Lease, leaseMillis),
@@ -28,7 +30,7 @@ it(
       const { faults } = history.reference
       await new Sim({ seed, idleTurns: 1 }).run(played).catch((error: unknown) => faults.push(String(error)))
       const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run jobs/model`
-      // A long run goes on, and reports all its faults.
+      if (faults.length > 0) faulty++
       expect.soft(faults, `${history.log.join("\n")}\nreplay: ${replay}`).toEqual([])
       if ((seed - first) % 1000 === 999) console.log(`${seed - first + 1} of ${count} histories`)
     }
