@@ -3,6 +3,7 @@
 #   kubectl create secret generic weft --from-literal=token=$(npx weft token create) --from-literal=raft-password=$(npx weft token create)
 #   kubectl apply --filename deploy/kubernetes.yaml
 #
+# At the first start, no pod is ready until all three run, so you need three nodes. Later, two are enough.
 # Clients use weft://weft-0.weft,weft-1.weft,weft-2.weft.
 apiVersion: v1
 kind: Service
@@ -39,7 +40,7 @@ spec:
   serviceName: weft
   # The members are named in WEFT_STORE. To change them, follow the run-books: scaling alone does not.
   replicas: 3
-  # The first server cannot become ready alone.
+  # A new cluster needs all three servers, so none may wait until another one is ready.
   podManagementPolicy: Parallel
   # In an update, a server gets time to catch up before the next one stops.
   minReadySeconds: 10

@@ -5,7 +5,8 @@
  *     node counter.ts localhost:4322 localhost:4321 localhost:4323
  *     node counter.ts localhost:4323 localhost:4321 localhost:4322
  *
- * Each adds 1 every second and prints the result. End one of them: the others go on. Start it again: it catches up.
+ * When all have met, each adds 1 every second and prints the result. End one of them: the others go on. Start it again:
+ * it catches up.
  */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as Console from "effect/Console"

@@ -78,7 +78,7 @@ export interface Options extends Omit<
    * fail if they are given others.
    */
   readonly limits?: Partial<Limits> | undefined
-  /** How long opening waits until a majority of the nodes is running, in milliseconds. Default 60,000. */
+  /** How long opening waits for a majority of the nodes, or for all of a new cluster, in milliseconds. Default 60,000. */
   readonly openMillis?: number | undefined
   /**
    * Time in which the cluster and its clients go on after a node has failed, in milliseconds. The defaults of
@@ -97,7 +97,7 @@ const recentBytes = 8 * 1024 * 1024
 
 /**
  * Starts a node and opens the store on it. Waits until a majority of the nodes is running, and until a node that joins
- * is a voter.
+ * is a voter. A new cluster waits for all its `members`, unless `founding` is `majority`.
  *
  * - Errors: `InvalidInput` for options that contradict each other, or limits that differ from those of the cluster.
  *   `Unavailable` if the node can't start or finds no majority.
@@ -223,25 +223,24 @@ export const recover: (
 }, Effect.scoped)
 
 /** Retries a request until there is a leader that answers it. It must be idempotent. */
-const whileOpening = <A>(
-  node: RaftNode.RaftNode,
-  { openMillis = defaultOpenMillis }: Options,
-  request: Effect.Effect<A, RaftError>
-) =>
+const whileOpening = <A>(node: RaftNode.RaftNode, options: Options, request: Effect.Effect<A, RaftError>) =>
   Effect.catch(
     Effect.retry(request, {
       while: ({ reason }) =>
         reason._tag === "OutcomeUnknown" || (reason._tag === "Refused" && reason.because !== "Removed"),
-      schedule: Schedule.upTo(Schedule.spaced(10), { duration: openMillis })
+      schedule: Schedule.upTo(Schedule.spaced(10), { duration: options.openMillis ?? defaultOpenMillis })
     }),
-    (error) => (error.reason._tag === "Refused" ? withoutLeader(node, error) : Effect.fail(fromRaftError(error)))
+    (error) =>
+      error.reason._tag === "Refused" ? withoutLeader(node, options, error) : Effect.fail(fromRaftError(error))
   )
 
 /** The others do not talk to a node that they have removed. So it can't tell this from an outage. */
-const withoutLeader = (node: RaftNode.RaftNode, cause: RaftError) =>
-  Effect.flatMap(node.status, ({ problems }) => {
+const withoutLeader = (node: RaftNode.RaftNode, { members, tcp }: Options, cause: RaftError) =>
+  Effect.flatMap(node.status, ({ lastIndex, problems }) => {
     const guess =
-      "If the other nodes work without this one, it was removed or replaced. Then start a new node, with its own name and log. If the logs of a majority are lost, run `weft member recover`"
+      lastIndex === 0 && members === undefined && tcp?.multicast !== undefined
+        ? "Multicast has found no running cluster. Check that the network carries multicast, that the password is the same, and that the first node was started with `members`. Or name a node in `join`"
+        : "If the other nodes work without this one, it was removed or replaced. Then start a new node, with its own name and log. If the logs of a majority are lost, run `weft member recover`"
     const message = `${cause.message}. ${problems.length > 0 ? problems.join(". ") : guess}.`
     return Effect.fail(unavailable(message, { cause }))
   })

@@ -10,7 +10,8 @@ import { typeId } from "./core/typeId.ts"
 type Because = RefusedReason | "Removed" | "OtherCluster" | "SessionUnknown" | "Forgotten" | "TooManyOutstanding"
 
 const refusalTexts: Record<Because, string> = {
-  NotLeader: "the cluster has no leader that this node can reach. Check that a majority of the voters is running",
+  NotLeader:
+    "the cluster has no leader that this node can reach. Check that a majority of the voters is running, or all if the cluster is new",
   Busy: "too many requests are waiting. Retry later, with fewer requests at a time",
   TooLarge: "the command is longer than maxCommandBytes. Split it",
   Transferring: "the leader is handing over to another node. Retry",

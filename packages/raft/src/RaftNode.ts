@@ -58,7 +58,7 @@ export type { NodeStatus } from "./node/NodeStatus.ts"
 
 export interface Options extends Pick<
   RaftOptions,
-  "id" | "announceCommits" | "limits" | "leaseDriftBound" | "supports"
+  "id" | "announceCommits" | "founding" | "limits" | "leaseDriftBound" | "supports"
 > {
   /** Name of the cluster, the same on all nodes. Default "weft". A random identity tells namesakes apart. */
   readonly cluster?: string
@@ -70,7 +70,8 @@ export interface Options extends Pick<
   /**
    * Starts a new cluster: the names of its first voters with their addresses, the same on all of them. If the node has a
    * log, that contains the members. Then these addresses only help to find members that have moved. A node with an empty
-   * log starts no cluster if it finds one at these addresses: it copies the log of that one.
+   * log starts no cluster if it finds one at these addresses: it copies the log of that one. A new cluster begins when
+   * all of these nodes have met: see `founding`.
    */
   readonly members?: Readonly<Record<NodeId, string>>
   /**
@@ -232,7 +233,7 @@ const isFounder = (id: NodeId, members: Options["members"]): members is NonNulla
   members !== undefined && Object.hasOwn(members, id)
 
 const raftOptions = (
-  { announceCommits = false, id, leaseDriftBound, limits = {}, members, supports }: Options,
+  { announceCommits = false, founding, id, leaseDriftBound, limits = {}, members, supports }: Options,
   runOptions: Required<Pick<RaftOptions, "cluster" | "seed">>
 ): RaftOptions => ({
   id,
@@ -244,6 +245,7 @@ const raftOptions = (
   ...(isFounder(id, members) && {
     bootstrap: normalConfiguration({ voters: Object.keys(members), addresses: members })
   }),
+  ...(founding !== undefined && { founding }),
   ...(leaseDriftBound !== undefined && { leaseDriftBound }),
   ...(supports !== undefined && { supports })
 })

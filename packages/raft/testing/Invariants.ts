@@ -200,7 +200,19 @@ export class RaftInvariants extends LogInvariants {
       () => `${node.id} becomes ${event.role} of term ${event.term}`
     )
     // The node may already have another role at the end of the turn that made it a leader.
-    if (event.role === "leader") this.recordLeader(node.id, event.term)
+    if (event.role !== "leader") return
+    if (node.foundsWithAll === true && this.leaders.size === 0) this.checkFounding(node, event.term)
+    this.recordLeader(node.id, event.term)
+  }
+
+  private checkFounding({ id, raft }: ObservedNode, term: Term): void {
+    const { voters } = raft.configuration.configuration
+    const missing = voters.filter((voter) => this.votes.get(`${term} ${voter}`) !== id)
+    invariant(
+      missing.length === 0,
+      "the first leader has the votes of all first members (Consul, bootstrap_expect)",
+      () => `${id} leads term ${term} without ${missing}`
+    )
   }
 
   /** Election Safety (paper, figure 3). */

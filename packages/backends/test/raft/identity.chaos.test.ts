@@ -2,11 +2,10 @@
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Effect, Exit, Fiber, Schedule, Scope } from "effect"
+import { Context, Effect, Exit, Schedule, Scope } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
-import type { Endpoint } from "@weft/raft/Transport"
 import { until } from "@weft/domain/testing/until"
 import * as RaftBackend from "../../src/RaftBackend.ts"
 import { Replica } from "../../src/internal/raft/Replica.ts"
@@ -58,7 +57,7 @@ const site = Effect.fnUntraced(function* (given: (id: string) => Options = () =>
       return (yield* nodes[0]!.node.status).identity
     }).pipe(Effect.scoped)
   const refusal = (id: string, more?: Options) => Effect.map(Effect.flip(start(optionsOf(id, more))), String)
-  return { fill, log, lose, optionsOf, refusal, startAll, transport }
+  return { fill, log, lose, optionsOf, refusal, startAll }
 })
 
 /** Waits until the node knows of three voters, which have all had the log. */
@@ -90,7 +89,7 @@ describe("a node with the wrong disk", () => {
       const { refusal, startAll } = yield* site()
       const alone = startAll(["c"], { members: { c: "c" } })
       yield* Effect.scoped(Effect.flatMap(alone, ([c]) => c!.set("alone")))
-      const [a, b] = yield* startAll(["a", "b"])
+      const [a, b] = yield* startAll(["a", "b"], { founding: "majority" })
       assert.include(yield* refusal("c"), "which ran alone")
       assert.include(yield* refusal("c", { join: ["a"] }), "its log belongs to cluster")
       assert.isUndefined(yield* a!.get)
@@ -139,20 +138,23 @@ describe("a lost disk", () => {
 })
 
 describe("a lost majority", () => {
-  it.live("stops the survivor and the empty nodes that meet it", () =>
+  it.live("begins no empty store while the survivor is away", () =>
     Effect.gen(function* () {
-      const { fill, lose, optionsOf, transport } = yield* site()
+      const { fill, lose, refusal } = yield* site()
       yield* fill("kept")
       lose("b", "c")
-      // If the empty nodes were faster than the survivor, they would begin anew.
-      let endpoint: Endpoint | undefined
-      const watched = { open: (own: Endpoint) => transport.open((endpoint = own)) }
-      const survivor = yield* Effect.forkScoped(start(optionsOf("a", { transport: watched })))
-      yield* until(
-        Effect.sync(() => endpoint?.identity()),
-        (identity) => identity !== undefined
-      )
-      const starts = [Fiber.join(survivor), start(optionsOf("b")), start(optionsOf("c"))]
+      const briefly = { leaderWaitMillis: 1500, openMillis: 1 }
+      const refusals = yield* Effect.all([refusal("b", briefly), refusal("c", briefly)], { concurrency: 2 })
+      for (const text of refusals) assert.include(text, 'It waits for node "a" at a (does not answer)')
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("stops the survivor and the empty nodes that meet it", () =>
+    Effect.gen(function* () {
+      const { fill, lose, optionsOf } = yield* site()
+      yield* fill("kept")
+      lose("b", "c")
+      const starts = ["b", "c", "a"].map((id) => start(optionsOf(id)))
       const first = yield* Effect.flip(Effect.raceAllFirst(starts))
       assert.match(first.message, /has lost its majority.*weft member recover/)
     }).pipe(Effect.scoped)
@@ -164,7 +166,7 @@ describe("a lost majority", () => {
       const before = yield* fill("kept")
       lose("b", "c")
       yield* Effect.gen(function* () {
-        const [b] = yield* startAll(["b", "c"])
+        const [b] = yield* startAll(["b", "c"], { founding: "majority" })
         yield* b!.set("other")
         assert.match(yield* refusal("a"), /No log was changed.*weft member recover/)
       }).pipe(Effect.scoped)

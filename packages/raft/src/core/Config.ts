@@ -127,7 +127,7 @@ export interface RaftOptions {
   readonly cluster?: string
   /**
    * A random integer from 1 to `maxIdentity`, a new one at every start. It becomes the identity of the cluster if this
-   * node is its first leader. Without it, only the name tells two clusters apart.
+   * node is its first leader. Without it, only the name tells two clusters apart, and `founding` is `majority`.
    */
   readonly newIdentity?: number
   /**
@@ -142,6 +142,12 @@ export interface RaftOptions {
    * leader and casts no vote until it has caught up.
    */
   readonly bootstrap?: Configuration
+  /**
+   * How many of the first members must meet to found a new cluster. With `majority`, nodes that have lost their disks
+   * begin anew, without data, if they reach no node that has it. One node with `majority` is enough for that. It has no
+   * effect once the cluster is founded. Default `all`.
+   */
+  readonly founding?: "all" | "majority"
   readonly limits?: Partial<Limits>
   /**
    * Enables lease reads. The clock rates of any two nodes must differ by a factor of less than 1 + this bound. If

@@ -13,6 +13,7 @@ import { sendAcknowledgement } from "./replication/Follower.ts"
 import { invariant } from "./invariant.ts"
 import { hasLease } from "./clients/Lease.ts"
 import { entryBytes, TERM_UNKNOWN } from "./replication/Log.ts"
+import { needsAllFounders } from "./membership/Founding.ts"
 import { abstain, recordPresence, settledLineage, stampMessages } from "./membership/Identity.ts"
 import { changeMembership, continueMembershipChange } from "./membership/Membership.ts"
 import * as ReadIndex from "./clients/ReadIndex.ts"
@@ -184,6 +185,10 @@ export class Raft {
   /** The lineage of this node's cluster. Undefined until its identity is settled, and then never again. */
   get lineage(): Lineage | undefined {
     return settledLineage(this.state)
+  }
+  /** Whether this node can become the leader only with the votes of all first members. */
+  get needsAllFounders(): boolean {
+    return needsAllFounders(this.state)
   }
   /** Whether this node leads and has a valid lease at the core's current time. */
   get hasLease(): boolean {

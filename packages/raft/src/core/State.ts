@@ -102,6 +102,7 @@ export class State {
   cluster: string | undefined = undefined
   /** See `RaftOptions.newIdentity`. */
   readonly newIdentity: number | undefined
+  readonly founding: NonNullable<RaftOptions["founding"]>
   /** A random number that identifies this run of the node in forwarded requests. */
   readonly runId: number
   readonly limits: Limits
@@ -255,6 +256,7 @@ export class State {
   constructor(options: RaftOptions) {
     this.id = options.id
     this.newIdentity = options.newIdentity
+    this.founding = options.founding ?? "all"
     this.runId = options.seed >>> 0
     this.limits = { ...defaultLimits, ...options.limits }
     const { announceCommits, now, supports } = { announceCommits: false, now: 0, supports: 0, ...options }

@@ -29,6 +29,8 @@ export const checkOptions = (options: RaftOptions, storage: StorageLimits): void
     if (!isValid(name, value)) throw new BadOptions(`${name} cannot be ${value}`)
   }
   if (all.electionTicks <= all.heartbeatTicks) throw new BadOptions("electionTicks must exceed heartbeatTicks")
+  if (!["all", "majority", undefined].includes(options.founding))
+    throw new BadOptions(`founding cannot be ${options.founding}`)
   if (!(leaseDriftBound >= 0)) throw new BadOptions(`leaseDriftBound cannot be ${leaseDriftBound}`)
   if (!Number.isSafeInteger(supports) || supports < 0) throw new BadOptions(`supports cannot be ${supports}`)
   for (const [name, bytes, limit] of [

@@ -12,6 +12,7 @@ import type { Driver } from "../Driver.ts"
 import type { Connections } from "../Transport.ts"
 import type { Profile } from "./AdminRequest.ts"
 import { expects, isSameCluster, problemWith, refusalOf, type Sighting, superseded, wrongLog } from "./conflicts.ts"
+import { foundingProblem } from "./foundingProblem.ts"
 
 type AddressBook = Configuration["addresses"]
 
@@ -36,6 +37,9 @@ const roundMillis = 2000
 const freshMillis = 10_000
 const problemMillis = 60_000
 
+/** The nodes of a new cluster never start at the same moment. So a node warns only after this many rounds. */
+const quietRounds = 3
+
 const addressIn = (book: AddressBook, id: NodeId): string | undefined =>
   Object.hasOwn(book, id) ? book[id] : undefined
 
@@ -57,6 +61,9 @@ export class PeerFinder {
   private readonly asking = new Set<string>()
   /** The core gets `Abstain` only in its next turn. */
   private hasAbstained = false
+  private rounds = 0
+  /** The last warning about the founding. */
+  private reported: string | undefined
 
   constructor(driver: Driver, connections: Connections, options: FinderOptions) {
     this.driver = driver
@@ -89,7 +96,19 @@ export class PeerFinder {
 
   /** What is wrong with other nodes, in words. */
   get problems(): ReadonlyArray<string> {
-    return this.seenWithin(problemMillis).flatMap(({ problem }) => problem ?? [])
+    const ofOthers = this.seenWithin(problemMillis).map(({ problem }) => problem)
+    return [...ofOthers, this.foundingProblem].filter((problem) => problem !== undefined)
+  }
+
+  private get foundingProblem(): string | undefined {
+    return foundingProblem(this.profile, this.seenWithin(freshMillis), this.driver.raft.needsAllFounders)
+  }
+
+  private reportFounding(): void {
+    if (++this.rounds < quietRounds) return
+    const problem = this.foundingProblem
+    if (problem !== undefined && problem !== this.reported) this.options.warn(problem)
+    this.reported = problem
   }
 
   /** Where to ask for the leader. */
@@ -109,7 +128,8 @@ export class PeerFinder {
     const watch = Effect.suspend(() => (this.isComplete ? Effect.void : this.askAll())).pipe(
       Effect.map(() => {
         const why = this.sightings.size === 0 ? undefined : refusal(false)
-        if (why !== undefined) refuse(why)
+        if (why === undefined) this.reportFounding()
+        else refuse(why)
       }),
       Effect.delay(intervalMillis),
       Effect.forever

@@ -1,6 +1,6 @@
 /** Nodes with their own timers, connected within this process: requests, failover, members, failing disks. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Exit, Fiber, Layer, Schedule, Scope } from "effect"
+import { Deferred, Effect, Exit, Fiber, Layer, Logger, Schedule, Scope } from "effect"
 import * as TestClock from "effect/testing/TestClock"
 import { emptyConfiguration } from "../../src/core/membership/Configurations.ts"
 import type { Limits } from "../../src/core/Types.ts"
@@ -73,6 +73,25 @@ describe("nodes", () => {
       const error = yield* Effect.flip(node.add(1))
       assert.deepInclude(error.reason, { _tag: "Refused", because: "NotLeader" })
       assert.isFalse((yield* node.status).hasQuorum)
+    })
+  )
+
+  it.live("say whom they wait for to found a cluster, in their log and their status", () =>
+    Effect.gen(function* () {
+      const transport = new LocalNetwork()
+      const warning = yield* Deferred.make<string>()
+      const logger = Logger.make(({ message }) => Deferred.doneUnsafe(warning, Effect.succeed(String(message))))
+      yield* startNode({ id: "b", transport, members })
+      const node = yield* Effect.provide(startNode({ id: "a", transport, members }), Logger.layer([logger]))
+      const waits = /It waits for node "c" at c \(does not answer\)\. Start each/
+      assert.match(yield* Deferred.await(warning), waits)
+      assert.match((yield* node.status).problems.join(), waits)
+      const wrong = yield* startNode({ id: "c", transport, members: { a: "a", c: "c" } })
+      assert.include((yield* node.status).problems.join(), 'are a, b, c, but those of node "c" are a, c')
+      yield* wrong.stop
+      yield* startNode({ id: "c", transport, members })
+      assert.strictEqual(yield* node.add(1), 1)
+      assert.isEmpty((yield* node.status).problems)
     })
   )
 

@@ -151,12 +151,13 @@ describe("without a leader", () => {
       const objects = { counter: Objects.counter }
       const patient = yield* startNode("a", objects, { transport })
       const hasty = yield* startNode("b", objects, { transport, leaderWaitMillis: 0 })
-      transport.isolated.add("b")
+      yield* startNode("c", objects, { transport })
+      transport.isolated.add("b").add("c")
       const { reason } = yield* Effect.flip(hasty.objects.counter.inc())
       assert.deepInclude(reason, { _tag: "Refused", because: "NotLeader" })
       assert.strictEqual(yield* hasty.objects.counter.read("local"), 0)
       const [total] = yield* Effect.all(
-        [patient.objects.counter.inc(), Effect.sync(() => transport.isolated.delete("b"))],
+        [patient.objects.counter.inc(), Effect.sync(() => transport.isolated.clear())],
         { concurrency: "unbounded" }
       )
       assert.strictEqual(total, 1)
@@ -183,7 +184,7 @@ describe("maxOpenCommands", () => {
       assert.deepInclude((yield* Effect.flip(objects.counter.inc())).reason, { because: "Busy" })
       yield* Fiber.interrupt(second!)
       const third = yield* Effect.forkChild(objects.counter.inc())
-      yield* startNode("b", { counter: Objects.counter }, { transport })
+      for (const id of ["b", "c"]) yield* startNode(id, { counter: Objects.counter }, { transport })
       assert.strictEqual(yield* Fiber.join(third), 2)
     })
   )
@@ -345,7 +346,7 @@ describe("several objects", () => {
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const objects = { first: Objects.counter, second: Objects.counter, names: Objects.list(Schema.String) }
-      const options = { transport, limits: { snapshotEntries: 10, keepEntries: 0 } }
+      const options = { transport, founding: "majority", limits: { snapshotEntries: 10, keepEntries: 0 } } as const
       const [a] = yield* Effect.forEach(["a", "b"], (id) => startNode(id, objects, options))
       yield* a!.objects.second.set(7)
       // More than one chunk of a snapshot.

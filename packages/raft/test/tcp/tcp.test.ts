@@ -147,8 +147,8 @@ describe("nodes on TCP", () => {
         TcpTransport.make({ listen: "127.0.0.1:0", password })
       )
       const members = { a: a!.address, b: b!.address, c: unauthenticated!.address }
-      const node = yield* startNode({ id: "a", transport: a!, members })
-      yield* startNode({ id: "b", transport: b!, members })
+      const node = yield* startNode({ id: "a", transport: a!, members, founding: "majority" })
+      yield* startNode({ id: "b", transport: b!, members, founding: "majority" })
       const outside = yield* startNode({ id: "c", transport: unauthenticated!, members, leaderWaitMillis: 300 })
       assert.strictEqual(yield* node.add(1), 1)
       assert.deepInclude((yield* Effect.flip(outside.add(1))).reason, { because: "NotLeader" })

@@ -18,6 +18,8 @@ export interface ObservedNode {
   }
   /** The process runs on an old copy of its disk, so it is expected to have forgotten promises. */
   readonly rolledBack: boolean
+  /** The node may found a cluster only with all first members. */
+  readonly foundsWithAll?: boolean
 }
 
 /** True for more than half of the members. */

@@ -56,6 +56,9 @@ export class Members {
 
   /** True if this machine's disk may be lost now, in addition to `others` that are corrupted. */
   mayLose(victim: SimNode, others = 0): boolean {
+    const { nodes, options } = this.world
+    // A founding waits for every first member. If one is gone for good, only an operator can help.
+    if (options.founding === "all" && nodes.every(({ driver }) => driver?.raft.lineage === undefined)) return false
     this.corruptedNodes = this.corruptedNodes.filter((node) => !isWhole(node))
     if (this.corruptedNodes.filter((node) => node !== victim).length > others) return false
     const inForce = this.namesInForce()

@@ -77,6 +77,7 @@ export interface SimOptions {
   readonly maxVersion: number
   /** Encode messages and stored entries as bytes instead of using the objects. */
   readonly codec: boolean
+  readonly founding: "all" | "majority"
   /** Entries and snapshots may be unreadable on any minority of the disks at once. Otherwise on one disk at a time. */
   readonly minorityCorrupted: boolean
   /** With `codec`: probability that an encoded message is corrupted on its way. */
@@ -269,7 +270,7 @@ export const drawOptions = (seed: number, overrides: Overrides = {}): SimOptions
   const maxSessionBytes = bounds.pick([300, 1 << 20])
   const full = bounds.pick([0, 0, 0.01, 0.1])
   const limits = { maxSessionBytes, maxWriteBytes: bounds.pick([1, 200, 1 << 20]), ...options.limits }
-  return { ...options, limits, minorityCorrupted, full }
+  return { ...options, limits, minorityCorrupted, full, founding: bounds.pick(["all", "all", "majority"] as const) }
 }
 
 const pick = <A>(given: A | undefined, drawn: A): A => given ?? drawn

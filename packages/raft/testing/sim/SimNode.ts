@@ -110,6 +110,7 @@ export class SimNode {
           ...(options.codec ? { cluster: "simulated" } : {}),
           seed,
           newIdentity: seed + 1,
+          founding: options.founding,
           limits: options.limits,
           supports: this.supports,
           now: this.clockTicks,
@@ -149,6 +150,7 @@ export class SimNode {
     return {
       id,
       rolledBack,
+      foundsWithAll: this.world.options.founding === "all",
       durable: mirror,
       get running() {
         return node.driver !== undefined && node.processNumber === processNumber

@@ -39,6 +39,7 @@ const tcpFields = {
 
 const nodeFields = {
   members: Schema.Record(Schema.String, Schema.String),
+  founding: Schema.Literals(["all", "majority"]),
   cluster: Text,
   /** Addresses of nodes of a running cluster, separated by commas. */
   join: Text,

@@ -4,6 +4,7 @@
  * returning or removed node would disturb a healthy leader, and leases would be unsafe.
  */
 import { voterSetsOf } from "../membership/Configurations.ts"
+import { foundingResult, needsAllFounders } from "../membership/Founding.ts"
 import { sendOnceVoteDurable, sendOnceLogDurable } from "../replication/Persistence.ts"
 import { voteResult } from "./Quorum.ts"
 import { startTerm } from "../replication/Replication.ts"
@@ -17,7 +18,8 @@ const otherVoters = (s: State): ReadonlyArray<NodeId> => {
   return [...new Set([...voters, ...outgoing])].filter((id) => id !== s.id)
 }
 
-const electionResult = (s: State) => voteResult(voterSetsOf(s.configurations.inForce.configuration), s.votes)
+const electionResult = (s: State) =>
+  needsAllFounders(s) ? foundingResult(s) : voteResult(voterSetsOf(s.configurations.inForce.configuration), s.votes)
 
 /** Starts a campaign after an election timeout. Asks first whether this node could win. */
 export const campaign = (s: State): void => {

@@ -10,6 +10,7 @@ import { becomeFollower } from "../election/Role.ts"
 import { truncateLogAndHoles } from "../replication/Repair.ts"
 import type { State } from "../State.ts"
 import { type Lineage, type Message, RECOVER_UNKNOWN } from "../Types.ts"
+import { hashOfVoters, wouldFound } from "./Founding.ts"
 import { appendAndUse } from "./Membership.ts"
 
 /** Identities are integers from 1 up to this number. */
@@ -28,6 +29,12 @@ const proposed = 0
 const settled = 1
 /** Settled, and the receiver once had the log of this cluster. */
 const settledWithReceiver = 2
+/** The sender asks for votes to found a cluster. In place of an identity, the stamp has the hash of its first members. */
+const founding = 3
+
+const foundingStamp = (s: State): number => hashOfVoters(s.configurations.inForce.configuration) * stages + founding
+
+const asksForVote = ({ _tag }: Message): boolean => _tag === "Vote" || _tag === "PreVote"
 
 /** The lineage in force, if its identity can no longer change. */
 export const settledLineage = (s: State): Lineage | undefined => {
@@ -55,6 +62,8 @@ export const stampMessages = (s: State, messages: ReadonlyArray<Message>): Reado
   const { cluster } = s
   if (cluster !== undefined) for (const message of messages) (message as { cluster?: string }).cluster = cluster
   const { lineage } = s.configurations.inForce.configuration
+  if (wouldFound(s))
+    for (const message of messages.filter(asksForVote)) (message as { stamp?: number }).stamp = foundingStamp(s)
   if (lineage === undefined) return messages
   const { absent, identity } = lineage
   const least = settledLineage(s) === undefined ? proposed : settled
@@ -80,17 +89,17 @@ const isFromLeader = ({ _tag }: Message): boolean =>
 
 /** A node without this cluster's log may follow and vote, but neither lead nor supply entries of its own cluster. */
 const isHarmless = (message: Message): boolean =>
-  message._tag === "EntriesFound"
-    ? message.stamp === undefined
-    : !isFromLeader(message) && message._tag !== "Vote" && message._tag !== "PreVote"
+  message._tag === "EntriesFound" ? message.stamp === undefined : !isFromLeader(message) && !asksForVote(message)
 
 /** Compares the sender's identity with this node's. Returns false if the message must be ignored. */
 export const admit = (s: State, message: Message): boolean => {
   const { configuration, index } = s.configurations.inForce
   const { stamp = 0 } = message
   const own = configuration.lineage?.identity ?? 0
-  if (Math.floor(stamp / stages) === own) return true
   const stage = stamp % stages
+  // A node that voted for founders with different lists could help each of them to a cluster of its own.
+  if (stage === founding) return wouldFound(s) ? stamp === foundingStamp(s) : settledLineage(s) === undefined
+  if (Math.floor(stamp / stages) === own) return true
   if (settledLineage(s) !== undefined) return stage === proposed && isHarmless(message)
   if (stage === settledWithReceiver) abstain(s)
   // This node's proposal has lost. Its term alone need not show that, because it may come from another cluster.

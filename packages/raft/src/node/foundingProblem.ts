@@ -1,0 +1,34 @@
+/** Tells the operator why a Raft node has not founded its cluster yet, and what to do. `Founding.ts` has the rule. Pure. */
+import type { Profile } from "./AdminRequest.ts"
+
+const startAnew = "move away the logs of the nodes that report this, because a log keeps its first list"
+
+/** `others`: the nodes that have answered recently. `needsAll`: a majority of them is not enough. */
+export const foundingProblem = (
+  self: Profile,
+  others: ReadonlyArray<Profile>,
+  needsAll: boolean
+): string | undefined => {
+  const members = others.filter(({ id }) => self.voters.includes(id))
+  const isFounded = [self, ...members].some(({ hasLeader, lineage }) => hasLeader || lineage !== undefined)
+  if (isFounded || self.abstains) return undefined
+  const differing = members.find(({ abstains, voters }) => !abstains && voters.join() !== self.voters.join())
+  if (differing !== undefined) {
+    return (
+      `it founds no cluster, because its first members are ${self.voters.join(", ")}, but those of node ` +
+      `"${differing.id}" are ${differing.voters.join(", ")}. Give all nodes the same \`members\`, and ${startAnew}`
+    )
+  }
+  const awaited = self.voters.flatMap((id) => {
+    const member = members.find((one) => one.id === id)
+    if (id === self.id || member?.abstains === false) return []
+    const why = member === undefined ? "does not answer" : "casts no vote: it has `join`, or has lost a log"
+    return `node "${id}" at ${self.addresses[id]} (${why})`
+  })
+  if (!needsAll || awaited.length === 0) return undefined
+  return (
+    `its log is empty, and it founds a cluster only with all first members. It waits for ${awaited.join(" and ")}. ` +
+    "Start each with the same `members`, and check addresses and passwords. If the cluster ran before, a missing node " +
+    "may have its data. Only if it is new, set `founding` to `majority` to begin without that node"
+  )
+}
