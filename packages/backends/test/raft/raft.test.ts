@@ -291,6 +291,15 @@ describe("the store on Raft", () => {
     })
   )
 
+  it.live("a node that finds no cluster by multicast says so, and advises no recovery", () =>
+    Effect.gen(function* () {
+      const options = { id: "b", transport: new LocalNetwork(), tcp: { multicast: {} } }
+      const { message } = yield* Effect.flip(RaftBackend.make({ ...options, leaderWaitMillis: 1, openMillis: 1 }))
+      assert.include(message, "Multicast has found no running cluster")
+      assert.notInclude(message, "recover")
+    }).pipe(Effect.scoped)
+  )
+
   it.live("nodes that have joined and opened the store go on without the founder", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
