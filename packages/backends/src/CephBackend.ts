@@ -30,7 +30,7 @@ export interface Options extends Settings {
 export const defaultLimits: Partial<Limits> = {
   valueBytes: 4 * 1024 * 1024,
   requestBytes: 16 * 1024 * 1024,
-  requestWrites: 20_000,
+  requestWrites: 60_000,
   deleteRangeKeys: 20_000,
   recentCommits: 8192
 }

@@ -92,7 +92,7 @@ export const defaultLimits: Partial<Limits> = {
   keyBytes: maxKeyBytes,
   valueBytes: 8 * 1024 * 1024,
   requestBytes: 32 * 1024 * 1024,
-  requestWrites: 20_000,
+  requestWrites: 60_000,
   recentCommits: 8192
 }
 

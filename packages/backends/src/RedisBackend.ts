@@ -60,7 +60,7 @@ export interface Options extends Location {
 export const defaultLimits: Partial<Limits> = {
   valueBytes: 8 * 1024 * 1024,
   requestBytes: 32 * 1024 * 1024,
-  requestWrites: 20_000,
+  requestWrites: 60_000,
   deleteRangeKeys: 20_000,
   recentCommits: 8192
 }

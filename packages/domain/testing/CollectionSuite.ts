@@ -42,6 +42,7 @@ import { finishedLaws } from "./jobs/finishedLaws.ts"
 import { identityLaws } from "./jobs/identityLaws.ts"
 import { idLaws } from "./jobs/idLaws.ts"
 import { scheduleLaws } from "./jobs/scheduleLaws.ts"
+import { groupControlLaws } from "./jobs/groupControlLaws.ts"
 import { groupLaws } from "./jobs/groupLaws.ts"
 import { jobRunLaws } from "./jobs/jobRunLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
@@ -145,6 +146,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...finishedLaws,
       ...filterLaws,
       ...groupLaws,
+      ...groupControlLaws,
       ...failureLaws,
       ...reportLaws,
       ...checkpointLaws,

@@ -1,6 +1,7 @@
 /** A server that has reached `maxmemory`: it refuses new data, and can be drained. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Option, Schema } from "effect"
+import { Clock, Deferred, Effect, Fiber, Option, Schema } from "effect"
+import { TestClock } from "effect/testing"
 import { DJobs, DMap, DQueue, Store } from "@weft/domain"
 import { maxMoveBytes, reserveBytes } from "../../src/internal/redis/luaFull.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -58,6 +59,29 @@ withRedis("a full Redis server", () => {
         })
       )
       assert.sameMembers(done, [...names, ...names])
+    })
+  )
+
+  it.live("starts due jobs of many groups and of schedules, also behind a schedule that is too large for it", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      yield* Effect.gen(function* () {
+        const count = 256
+        const at = Date.now() + 3_600_000
+        const clock = yield* TestClock.make()
+        const inGroups = Array.from({ length: count }, (_, i) => ({ value: "", at, group: `${i}`.padEnd(200) }))
+        yield* Effect.gen(function* () {
+          yield* clock.setTime(at - 10)
+          yield* jobs.repeat("large", "1 day", "x".repeat(2 * maxMoveBytes), { start: at - 2 })
+          yield* jobs.addMany(inGroups)
+          yield* ask(server, "CONFIG", "SET", "maxmemory", 1)
+          yield* clock.setTime(at)
+          const isDone = Deferred.makeUnsafe<void>()
+          let done = 0
+          const handler = () => (++done < count ? Effect.void : Deferred.succeed(isDone, undefined))
+          yield* Effect.raceFirst(jobs.worker(handler, { concurrency: 16, grace: 0 }), Deferred.await(isDone))
+        }).pipe(Effect.provideService(Clock.Clock, clock))
+      }).pipe(Effect.provide(Store.layer(RedisBackend.layer({ url: server.url }))))
     })
   )
 

@@ -183,8 +183,8 @@ const removeOld = (
         const jobs = yield* queue.list(state, { limit: maxRemoved })
         const old = jobs.filter(({ finishedMillis = 0 }) => finishedMillis <= until)
         yield* Effect.forEach(old, ({ id }) => queue.remove(id), { discard: true })
-        return old.length
+        return old.length > 0 && old.length === jobs.length
       })
     ),
-    (count) => (count === maxRemoved ? removeOld(queue, state, age) : Effect.void)
+    (mayBeMore) => (mayBeMore ? removeOld(queue, state, age) : Effect.void)
   )

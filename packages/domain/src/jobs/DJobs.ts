@@ -61,7 +61,7 @@ export {
   type WorkerOptions
 } from "./types/JobTypes.ts"
 export type { BatchHandler, BatchOptions } from "./types/BatchTypes.ts"
-export type { Controls, Limits } from "./types/ControlTypes.ts"
+export type { Controls, JobGroup, Limits } from "./types/ControlTypes.ts"
 export { reportMetrics } from "./operations/reportMetrics.ts"
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
 

@@ -34,7 +34,6 @@ import { Batches } from "./worker/Batches.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
 import { attemptsOf, isDecided, isDone, listPositionOf } from "./stored/JobCells.ts"
 import type { StoredJob } from "./stored/JobKeys.ts"
-import * as Flows from "./stored/flows.ts"
 import { states } from "./types/JobSchemas.ts"
 import type { Completion, JobStates } from "./stored/JobStates.ts"
 import type { JobLimits } from "./stored/JobLimits.ts"
@@ -51,8 +50,10 @@ import { type BulkAction, bulkActions, type BulkStep, type Criteria, searchOf } 
 import { findJobs } from "./operations/findJobs.ts"
 import type { RequireQueues } from "./operations/wholeFlow.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
+import { type ChildPage, listChildren } from "./operations/childrenOf.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
 import { decodeValue, findJob, type JobQueue, noteValueRemoval, shownValue } from "./operations/JobQueue.ts"
+import { jobGroup } from "./operations/jobGroup.ts"
 import { listSchedules, setSchedule } from "./operations/repeat.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
@@ -73,7 +74,7 @@ const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
   id,
   attempts: attemptsOf(record),
-  waitedMillis: record.started! - record.ready,
+  waitedMillis: record.started! - (record.since ?? record.ready),
   trace: record.trace
 })
 
@@ -223,17 +224,16 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly ref = (id: string): JobTypes.JobRef => ({ queue: this.name, id })
 
-  readonly childrenOf = (parent: JobTypes.JobRef) =>
+  readonly childrenOf = (parent: JobTypes.JobRef, page?: ChildPage) =>
     this.#base.operation("childrenOf", (tx): ReadonlyArray<JobTypes.Child<B>> => {
       checkRef(this.#queue, parent)
-      return Flows.list(tx, parent)
-        .filter(({ queue }) => queue === this.name)
-        .map((child) => ({
-          id: child.id,
-          state: child.state,
-          result: optionOf(tx, this.#settings.result, child.id, child.result),
-          failure: child.failure
-        }))
+      return listChildren(tx, this.name, parent, page).map(({ child, index }) => ({
+        id: child.id,
+        index,
+        state: child.state,
+        result: optionOf(tx, this.#settings.result, child.id, child.result),
+        failure: child.failure
+      }))
     })
 
   // Running ----------------------------------------------------------------------------------------------------------
@@ -601,7 +601,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       if (!states.includes(state)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(state)}`)
       const start =
         after === undefined ? cells.lists[state] : successor(cells.listKey(after.id, listPositionOf(after, state)))
-      const jobs = cells.listJobs(tx, state, { start, limit })
+      const jobs = cells.listPage(tx, state, start, limit)
       tx.prefetch(cells.valueKeys(jobs), [])
       return this.#base.values.convertAll(jobs, (job) => this.#toJob(tx, job))
     })
@@ -639,6 +639,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly hold: QueueControls<any>["hold"] = (duration) => this.#controls.hold(duration)
 
   readonly setLimits: QueueControls<any>["setLimits"] = (limits) => this.#controls.setLimits(limits)
+
+  readonly group = (key: string) => jobGroup(this.#queue, key)
 
   readonly cancel = (id: string) =>
     this.#base.operation("cancel", (tx) => {

@@ -73,9 +73,9 @@ it("640 jobs of 3 kB take as many round trips as small jobs, and jobs of 20 kB o
   expect([await roundTripsOf(100), await roundTripsOf(3_000), await roundTripsOf(20_000)]).toEqual([4, 4, 8])
 })
 
-it("a job of a group hands its slot on with three more cells, and one read for the round", async () => {
+it("a job of a group hands its slot on with four more cells, and one read for the round", async () => {
   const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
-  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 5 * 16, ranges: 16 })
+  expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 6 * 16, ranges: 16 })
 })
 
 it("a round looks at a parent once, and needs one more read for its last children", async () => {

@@ -65,12 +65,12 @@ export const jobsIn = Effect.fnUntraced(function* (
   nameOf: NameOf
 ) {
   const after = cursor === undefined ? undefined : yield* fromId(Position, cursor)
-  const found = yield* queue.handle.list(state, { after, limit: pageRows + 1 })
-  const jobs = found
-    .slice(0, pageRows)
-    .map((job) => rowOf(queue, job, nameOf))
-    .map((row) => ({ ...row, value: cut(row.value) }))
-  return { jobs, next: found.length > pageRows ? cursorOf(found[pageRows - 1]!) : undefined } satisfies Answers.Jobs
+  const found = yield* queue.handle.list(state, { after, limit: pageRows })
+  // A page of large jobs is short, so its length doesn't show whether more follow.
+  const last = found.at(-1)
+  const isMore = last !== undefined && (yield* queue.handle.list(state, { after: last, limit: 1 })).length > 0
+  const jobs = found.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: cut(row.value) }))
+  return { jobs, next: isMore ? cursorOf(last) : undefined } satisfies Answers.Jobs
 })
 
 /** Returns a job with its failed attempts and its flow, all of one moment. */

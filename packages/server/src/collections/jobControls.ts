@@ -1,34 +1,58 @@
-/** Pauses a job queue and changes its limits over RPC. */
+/** Pauses a job queue or one of its groups, and changes its limits, over RPC. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { Controls, inMillis, type QueueControls } from "@weft/domain/internal/client"
+import type { DJobs, JobGroup, Limits } from "@weft/domain/DJobs"
+import { Controls, inMillis, JobSchemas, type QueueControls } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { type Caller, rpc } from "./Kind.ts"
 
 const maybe = <S extends Schema.Constraint>(schema: S) => Schema.optional(Schema.NullOr(schema))
 
-export const controlsTable = (h: QueueControls<any>) => ({
-  pause: rpc("write", {}, Schema.Void, () => h.pause),
-  resume: rpc("write", {}, Schema.Void, () => h.resume),
-  hold: rpc("write", { millis: Schema.Number }, Schema.Void, (p) => h.hold(p.millis)),
-  setLimits: rpc(
-    "write",
-    { maxActive: maybe(Schema.Number), rateLimit: maybe(Schema.Struct({ max: Schema.Number, per: Schema.Number })) },
-    Schema.Void,
-    (p) => h.setLimits(p)
-  ),
-  controls: rpc("read", {}, Controls, () => h.controls)
-})
+/** A rate limit, with its period in milliseconds. */
+export const SentRate = Schema.Struct({ max: Schema.Number, per: Schema.Number })
 
-export const controlsHandle = (send: Caller<ReturnType<typeof controlsTable>>["send"]): QueueControls<Remote> => ({
-  pause: send("pause", {}),
-  resume: send("resume", {}),
-  hold: (duration) => Effect.flatMap(inMillis("The time of a hold", duration), (millis) => send("hold", { millis })),
+export const sentRate = ({ max, per }: NonNullable<Limits["rateLimit"]>) =>
+  Effect.map(inMillis("The period of a rateLimit", per), (per) => ({ max, per }))
+
+/** Without a group, a call is for the whole queue. */
+const target = { group: Schema.optional(Schema.String) }
+
+export const controlsTable = (h: QueueControls<any> & Pick<DJobs<unknown, unknown, any>, "group">) => {
+  const of = ({ group }: { readonly group?: string | undefined }) => (group === undefined ? h : h.group(group))
+  return {
+    pause: rpc("write", target, Schema.Void, (p) => of(p).pause),
+    resume: rpc("write", target, Schema.Void, (p) => of(p).resume),
+    hold: rpc("write", { ...target, millis: Schema.Number }, Schema.Void, (p) => of(p).hold(p.millis)),
+    setLimits: rpc(
+      "write",
+      { ...target, maxActive: maybe(Schema.Number), rateLimit: maybe(SentRate) },
+      Schema.Void,
+      (p) => of(p).setLimits(p)
+    ),
+    controls: rpc("read", target, Controls, (p) => of(p).controls),
+    groupCounts: rpc("read", { group: Schema.String }, JobSchemas.GroupCounts, (p) => h.group(p.group).counts)
+  }
+}
+
+type Send = Caller<ReturnType<typeof controlsTable>>["send"]
+
+const controlsOf = (send: Send, group: string | undefined): QueueControls<Remote> => ({
+  pause: send("pause", { group }),
+  resume: send("resume", { group }),
+  hold: (duration) =>
+    Effect.flatMap(inMillis("The time of a hold", duration), (millis) => send("hold", { group, millis })),
   setLimits: ({ maxActive, rateLimit }) =>
     rateLimit
-      ? Effect.flatMap(inMillis("The period of a rateLimit", rateLimit.per), (per) =>
-          send("setLimits", { maxActive, rateLimit: { max: rateLimit.max, per } })
-        )
-      : send("setLimits", { maxActive, rateLimit }),
-  controls: send("controls", {})
+      ? Effect.flatMap(sentRate(rateLimit), (rateLimit) => send("setLimits", { group, maxActive, rateLimit }))
+      : send("setLimits", { group, maxActive, rateLimit }),
+  controls: send("controls", { group })
+})
+
+export const controlsHandle = (send: Send) => ({
+  ...controlsOf(send, undefined),
+  // A key that is `undefined` must not pause the whole queue. As `null`, the Schema of the call refuses it.
+  group: (group: string): JobGroup<Remote> => ({
+    ...controlsOf(send, group ?? null),
+    counts: send("groupCounts", { group })
+  })
 })

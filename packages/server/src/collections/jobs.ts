@@ -54,6 +54,11 @@ const Dropped = Schema.Null.pipe(
   })
 )
 
+const ChildPage = Schema.Struct({
+  after: Schema.optional(Schema.Struct({ index: Schema.Number })),
+  limit: Schema.optional(Schema.Number)
+})
+
 /** The handle of a job queue where its store is. */
 export type LocalJobs<A, B> = DJobs<A, B, any, any> & { readonly forClients: JobsForClients<A, B> }
 
@@ -169,8 +174,11 @@ export const jobsTable = <A, B>(
     events: changesFeed(wire<JobEvent | Changes.Gap>(Schema.Union([JobSchemas.JobEvent, Gap])), (p) => h.events(p)),
     oldestAgeMillis: rpc("read", {}, Schema.Number, () => h.oldestAgeMillis),
     counts: rpc("read", {}, JobSchemas.Counts, () => h.counts),
-    childrenOf: rpc("read", JobSchemas.JobRef.fields, Schema.Array(JobSchemas.childOf(result)), (p, server) =>
-      Effect.andThen(server.requireQueues([p.queue]), h.childrenOf(p))
+    childrenOf: rpc(
+      "read",
+      { ...JobSchemas.JobRef.fields, page: Schema.optional(ChildPage) },
+      Schema.Array(JobSchemas.childOf(result)),
+      (p, server) => Effect.andThen(server.requireQueues([p.queue]), h.childrenOf(p, p.page))
     ),
     cancel: rpc("write", id, Schema.Boolean, (p) => h.cancel(p.id)),
     remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
@@ -321,7 +329,12 @@ export const jobsHandle = <A, B>(
   oldestAgeMillis: send("oldestAgeMillis", {}),
   counts: send("counts", {}),
   ref: (id) => ({ queue: name, id }),
-  childrenOf: ({ id, queue }) => send("childrenOf", { queue, id }),
+  childrenOf: ({ id, queue }, page) =>
+    send("childrenOf", {
+      queue,
+      id,
+      page: page && { after: page.after && { index: page.after.index }, limit: page.limit }
+    }),
   cancel: (id) => send("cancel", { id }),
   remove: (id) => send("remove", { id }),
   retry: (id) => send("retry", { id })

@@ -164,7 +164,10 @@ describe("the command line", () => {
     const rateLimit = { max: 5, perMillis: 60_000 }
     expect(await controls("limits", "--max-active", "none")).toMatchObject({ maxActive: null, rateLimit })
     await controls("limits", "--reset")
+    const counts = { waiting: 0, delayed: 0, blocked: 0, active: 0 }
+    expect(await controls("pause", "--group", "ada")).toEqual({ group: "ada", paused: true, ...counts })
     expect(await controls("resume")).toEqual({ paused: false })
+    expect(await controls("groups")).toEqual({ group: "ada", paused: true, ...counts })
   })
 
   it("replaces jobs, says why one has no result, and retries or removes all in a state", async () => {

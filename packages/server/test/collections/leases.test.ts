@@ -326,6 +326,28 @@ describe("a worker in a client", () => {
       })
     ))
 
+  it("obeys the controls of a group that another client sets, and the rate limit of its jobs", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const [worker, { use }] = [yield* client(), yield* client()]
+        const [a, rateLimit] = [remote.jobs.group("a"), { max: 2, per: "1 hour" } as const]
+        yield* use(Effect.all([remote.jobs.setLimits({ maxActive: null }), a.pause, a.hold("1 hour")]))
+        for (const id of ["a1", "a2", "a3", "a4", "b1"])
+          yield* use(remote.jobs.add(0, { id, group: { key: id[0]!, concurrency: 4, rateLimit } }))
+        yield* Effect.forkChild(worker.use(remote.jobs.worker(() => Effect.never, { concurrency: 5, grace: 0 })))
+        expect((yield* local(jobIn("b1", "active"))).group?.rateLimit).toEqual({ max: 2, perMillis: 3_600_000 })
+        expect(yield* use(a.counts)).toEqual({ waiting: 0, delayed: 0, blocked: 4, active: 0 })
+        yield* Effect.andThen(use(a.resume), local(jobIn("a2", "active")))
+        expect(yield* use(a.counts)).toEqual({ waiting: 0, delayed: 1, blocked: 1, active: 2 })
+        yield* Effect.andThen(use(a.setLimits({ rateLimit: null })), local(jobIn("a4", "active")))
+        expect(yield* use(Effect.all([a.controls, remote.jobs.controls]))).toEqual([
+          { isPaused: false, rateLimit: null },
+          { isPaused: false, maxActive: null }
+        ])
+      })
+    ))
+
   it("gives its jobs back after its grace, which is no attempt", () =>
     run(
       Effect.gen(function* () {

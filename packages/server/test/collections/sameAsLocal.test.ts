@@ -203,7 +203,8 @@ const kinds: Readonly<Record<string, Kind>> = {
     content: ["counts"],
     calls: [
       ["add", 1, { id: "a", priority: 1, maxAttempts: 2, timeout: 1_000, keepResult: 1_000, uniqueFor: 1_000 }],
-      ["add", 1, { id: "b", delay: 1_000, group: { key: "g", concurrency: 1 } }],
+      ["add", 1, { id: "b", delay: 1_000, group: { key: "g", concurrency: 1, rateLimit: { max: 1, per: 1_000 } } }],
+
       ["add", 1, { id: "c", at: 1_000, onDuplicate: "replace" }],
       ["repeat", "r", 60_000, 1, { start: 1_000, end: 100_000 }],
       ["cancel", "a"],

@@ -3,18 +3,22 @@
  * state. A large value has a line of its own, before all jobs.
  */
 import * as Schema from "effect/Schema"
+import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import { controlsKey } from "../../jobs/stored/controls.ts"
 import { Controls } from "../../jobs/types/ControlTypes.ts"
 import { StoredFailure } from "../../jobs/stored/FailureLog.ts"
 import { childKey, StoredChild } from "../../jobs/stored/flows.ts"
+import * as Gates from "../../jobs/stored/gates.ts"
 import { JobCells, marker, withoutRun } from "../../jobs/stored/JobCells.ts"
 import { Group, JobRef } from "../../jobs/types/JobSchemas.ts"
 import type { JobRecord } from "../../jobs/stored/JobValue.ts"
 import { Report } from "../../jobs/stored/reportCodec.ts"
+import { groupOf } from "../../jobs/stored/newJob.ts"
 import { StoredSchedule } from "../../jobs/stored/StoredSchedule.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, wholeValue } from "./Layout.ts"
@@ -57,6 +61,8 @@ const record = {
   group: Schema.optionalKey(Group),
   slot: optionalCount,
   position: optionalCount,
+  isHeld: flag,
+  since: optionalMillis,
   children: optionalCount,
   parents: links,
   told: links
@@ -80,6 +86,17 @@ const afterRun = (active: JobRecord): JobRecord => {
   return postponed === undefined ? { ...record, state: "waiting" } : { ...record, state: "delayed", ready: postponed }
 }
 
+/**
+ * A job that was active is waiting in the file, although its group may be paused or at its rate limit. So a waiting job of
+ * a group with a gate is imported as delayed and due. The scheduler then lets it try that gate.
+ */
+const behindGate = (tx: TxView, { groups }: JobCells, record: JobRecord): JobRecord => {
+  const { group, state } = record
+  if (state !== "waiting" || group === undefined) return record
+  const isGated = group.rateLimit !== undefined || tx.get(groups.gateKey(group.key)) !== undefined
+  return isGated ? { ...record, state: "delayed" } : record
+}
+
 /** A value that this process has written still has the fields that are `undefined`. Its bytes don't. */
 const withoutUndefined = (fields: unknown): object => JSON.parse(JSON.stringify(fields))
 
@@ -100,16 +117,54 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ id, index: Schema.Int, failed: StoredFailure }),
     // Another queue whose jobs may keep results of this one.
     Schema.Struct({ parentQueue: Schema.String }),
-    Schema.Struct({ controls: Schema.Struct({ ...Controls.fields, writtenMillis: optionalMillis }) })
+    Schema.Struct({ controls: Schema.Struct({ ...Controls.fields, writtenMillis: optionalMillis }) }),
+    // The controls of a group, and its latest starts.
+    Schema.Struct({ ofGroup: Schema.String, gate: Gates.Gate })
   ])
+
+/** Returns the line of a cell. */
+const lineAt = (cells: JobCells, controls: Key, { key, value: stored }: Item): Line => {
+  if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
+  if (key.startsWith(cells.groups.gates)) {
+    const [ofGroup] = decode(key.slice(cells.groups.gates.length))
+    return { ofGroup, gate: withoutUndefined({ ...(jsonOf(stored) as Gates.Gate), lapse: undefined }) }
+  }
+  if (key.startsWith(cells.values)) {
+    const [valueOfJob, serial] = decode(key.slice(cells.values.length))
+    return { valueOfJob, serial, value: stored }
+  }
+  if (key.startsWith(cells.parentQueues)) return { parentQueue: decode(key.slice(cells.parentQueues.length))[0] }
+  if (key.startsWith(cells.children)) {
+    const [id, , index] = decode(key.slice(cells.children.length))
+    return { id, index, child: withoutUndefined(jsonOf(stored)) }
+  }
+  if (key.startsWith(cells.failures.prefix)) {
+    const [id, index] = decode(key.slice(cells.failures.prefix.length))
+    return { id, index, failed: withoutUndefined(jsonOf(stored)) }
+  }
+  const { id, record, value } = cells.jobAt({ key, value: stored })
+  const { state, ...rest } = record.state === "active" ? afterRun(record) : record
+  return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(rest) }
+}
 
 export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
   const controls = controlsKey(base.name)
   const schema = lineOf()
-  const cellOf = ({ child, failed, follows, index, parentQueue, serial, valueOfJob, id = valueOfJob }: Line) => {
+  const cellOf = ({
+    child,
+    failed,
+    follows,
+    index,
+    ofGroup,
+    parentQueue,
+    serial,
+    valueOfJob,
+    id = valueOfJob
+  }: Line) => {
     if (parentQueue !== undefined) return ids.encode(cells.parentQueues, parentQueue)
+    if (ofGroup !== undefined) return cells.groups.gateKey(groupOf(ofGroup).key)
     if (id === undefined) return controls
     const key = ids.encode(cells.jobs, id)
     if (valueOfJob !== undefined) return cells.valueKey(id, serial)
@@ -120,6 +175,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
   return {
     ranges: [
       onlyKey(controls),
+      keysWithin(cells.groups.gates),
       keysWithin(cells.values),
       ...listsInOrder.map((list) => keysWithin(cells.lists[list])),
       keysWithin(cells.children),
@@ -128,38 +184,27 @@ export const jobLayout = (base: Collection<any>): Layout => {
     ],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: ({ key, value: stored }) => {
-      if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
-      if (key.startsWith(cells.values)) {
-        const [valueOfJob, serial] = decode(key.slice(cells.values.length))
-        return { valueOfJob, serial, value: stored }
-      }
-      if (key.startsWith(cells.parentQueues)) return { parentQueue: decode(key.slice(cells.parentQueues.length))[0] }
-      if (key.startsWith(cells.children)) {
-        const [id, , index] = decode(key.slice(cells.children.length))
-        return { id, index, child: withoutUndefined(jsonOf(stored)) }
-      }
-      if (key.startsWith(cells.failures.prefix)) {
-        const [id, index] = decode(key.slice(cells.failures.prefix.length))
-        return { id, index, failed: withoutUndefined(jsonOf(stored)) }
-      }
-      const { id, record, value } = cells.jobAt({ key, value: stored })
-      const { state, ...rest } = record.state === "active" ? afterRun(record) : record
-      return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(rest) }
-    },
+    read: (item) => lineAt(cells, controls, item),
     cellOf,
     prefetch: (tx, lines) =>
       JobCells.prefetchJobs(
         tx,
-        lines.flatMap(({ id, state }) => (state === undefined ? [] : [[cells, id] as const]))
+        lines.flatMap(({ id, state }) => (state === undefined ? [] : [[cells, id] as const])),
+        [],
+        lines.flatMap(({ group, state }) =>
+          group === undefined || state !== "waiting" ? [] : [cells.groups.gateKey(group.key)]
+        )
       ),
     write: (tx, { id, schema: _, value, ...line }) => {
       const cellKey = cellOf({ id, ...line })
+      const { gate, ofGroup } = line
+      if (gate !== undefined)
+        return Gates.write(tx, cells, ofGroup, { ...gate, lapse: Gates.read(tx, cells, ofGroup).lapse })
       const json = line["child"] ?? line["failed"] ?? line["controls"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.
-      const record = line as JobRecord
+      const record = behindGate(tx, cells, line as JobRecord)
       const before = record.follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)
       cells.replace(tx, before, { id, value, record })
     }

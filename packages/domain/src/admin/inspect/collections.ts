@@ -1,8 +1,10 @@
-/** Tells tools for operators what no handle does: the kinds of all collections, and the flow of a job. */
+/** Tells tools for operators what no handle does: the kinds of all collections, the flow of a job, and the groups with controls. */
 import type * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Flows from "../../jobs/stored/flows.ts"
+import * as Gates from "../../jobs/stored/gates.ts"
+import { JobCells } from "../../jobs/stored/JobCells.ts"
 import type { JobRef } from "../../jobs/types/JobTypes.ts"
 import { type Description, readSchemas, schemasPrefix } from "../../schema/SchemaRecords.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
@@ -21,6 +23,15 @@ export const kinds: Effect.Effect<ReadonlyMap<string, string>, StoreError, Store
     )
 )
 
-/** The children of a job in all queues, in the order in which they were given. Reads one range of the parent's queue. */
+/** The children of a job in all queues, in the order in which they were given, without their results. */
 export const childrenOf = (parent: JobRef): Effect.Effect<ReadonlyArray<Flows.StoredChild>, StoreError, Store> =>
-  Operation.make(Store, "inspect.children", (tx) => Flows.list(tx, parent))
+  Operation.make(Store, "inspect.children", (tx) =>
+    Array.from(Flows.list(tx, parent), ({ child: { result: _, ...child } }) => child)
+  )
+
+/** The first groups of a queue that are paused, are held, or have a limit from `setLimits`. */
+export const controlledGroups = (
+  queue: string,
+  limit: number
+): Effect.Effect<ReadonlyArray<string>, StoreError, Store> =>
+  Operation.make(Store, "inspect.groups", (tx) => Gates.controlled(tx, new JobCells(queue), limit))

@@ -112,11 +112,13 @@ const prefetch = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOpti
     id === undefined ? children : [{ queue: cells.name, id }, ...children]
   )
   for (const ref of refs) checkRef(queue, ref)
-  const groups = new Set(jobs.flatMap(({ group }) => (group === undefined ? [] : [groupOf(group).key])))
+  const groups = jobs.flatMap(({ group }) => (group === undefined ? [] : [groupOf(group).key]))
+  const { keys, ranges } = Groups.readsOfJoins(cells, groups)
   JobCells.prefetchJobs(
     tx,
     refs.map((ref) => [cellsOf(ref.queue), ref.id]),
-    [...groups].flatMap((key) => Groups.readsOfJoin(cells, key))
+    ranges,
+    keys
   )
 }
 

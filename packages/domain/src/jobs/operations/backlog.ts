@@ -1,8 +1,11 @@
 /** Measures what waits in a job queue. */
+import type { Range } from "../../core/commits/Commit.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { JobCells } from "../stored/JobCells.ts"
+import { firstOf } from "../stored/groups.ts"
+import { keysAfter } from "../stored/JobKeys.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { State } from "../types/JobTypes.ts"
 
@@ -18,6 +21,25 @@ export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, nu
  */
 const maxPriorities = 16
 
+/** `oldestAge` reads so many slots at most, and then the wait queues of the groups whose slots have the oldest jobs. */
+const maxSlots = 2_048
+const maxGroups = 128
+
+/** Returns since when the oldest job has waited for its turn in a group, or for the group's gate. */
+const oldestInGroups = (tx: TxView, cells: JobCells, slots: Range): number => {
+  const all = tx.peek(slots).map((item) => cells.groups.slotAt(item))
+  // A tenant may be paused for weeks. If its jobs counted, they would hide that the other jobs are late.
+  const paused = new Set(
+    all.flatMap(({ group, heldSince, place }) => (heldSince !== undefined && place[0] === "blocked" ? [group] : []))
+  )
+  const taken = all.filter(({ group }) => !paused.has(group))
+  const groups = new Set(taken.toSorted((a, b) => a.added - b.added).map(({ group }) => group))
+  const queues = [...groups].slice(0, maxGroups).map((group) => firstOf(cells, group))
+  tx.prefetch([], queues)
+  const queued = queues.flatMap((queue) => tx.peek(queue)).map((entry) => cells.jobAt(entry).record.ready)
+  return Math.floor(Math.min(...queued, ...taken.flatMap(({ heldSince }) => heldSince ?? [])))
+}
+
 /**
  * Returns for how many milliseconds the oldest job has waited that could start, or 0. A delayed job that is due counts,
  * too, because it stays delayed if no worker runs. Workers change these lists all the time, so the reads stay out of
@@ -26,16 +48,22 @@ const maxPriorities = 16
 export const oldestAge = (tx: TxView, cells: JobCells): number => {
   const { delayed, waiting } = cells.lists
   const now = tx.nowMillis()
-  const [due] = tx.peek({ start: delayed, end: prefixEnd(delayed), limit: 1 })
-  let oldest = due === undefined ? now : Math.min(now, cells.timeAt("delayed", due.key))
+  const firstDelayed = { start: delayed, end: prefixEnd(delayed), limit: 1 }
+  const slots = { ...keysAfter(cells.groups.slots), limit: maxSlots }
+  tx.prefetch([], [firstDelayed, slots])
+  const [due] = tx.peek(firstDelayed)
+  let oldest = Math.min(
+    now,
+    due === undefined ? now : cells.timeAt("delayed", due.key),
+    oldestInGroups(tx, cells, slots)
+  )
   let start = waiting
   for (let i = 0; i < maxPriorities; i++) {
     const [first] = tx.peek({ start, end: prefixEnd(waiting), limit: 1 })
     if (first === undefined) break
-    const { next } = decodePart(first.key, waiting.length)
-    // In the key of a waiting job, the time since which it can start follows the priority.
-    oldest = Math.min(oldest, Math.floor(decodePart(first.key, next).part as number))
-    start = prefixEnd(first.key.slice(0, next))
+    const { ready, since = ready } = cells.jobAt(first).record
+    oldest = Math.min(oldest, Math.floor(since))
+    start = prefixEnd(first.key.slice(0, decodePart(first.key, waiting.length).next))
   }
   return now - oldest
 }

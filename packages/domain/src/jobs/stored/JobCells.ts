@@ -11,9 +11,9 @@
  */
 import type { Cell, Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
-import { fromCounter, Value } from "../../core/values/Value.ts"
+import { Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
@@ -22,11 +22,13 @@ import type { Job, State } from "../types/JobTypes.ts"
 import { CancelledRuns } from "./CancelledRuns.ts"
 import { FailureLog } from "./FailureLog.ts"
 import { firstPosition, idWithout } from "./generatedIds.ts"
+import { GroupCells } from "./GroupCells.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
 import {
   entryOf,
   isTaken,
   JobKeys,
+  mayPass,
   type Place,
   placeOf,
   runSuffix,
@@ -34,6 +36,7 @@ import {
   type TimedState
 } from "./JobKeys.ts"
 import { decodeJob, type JobRecord, type ListPosition } from "./JobValue.ts"
+import { pageOf, readInSteps } from "./pages.ts"
 
 /**
  * The room that `add` leaves beside a job's value for its record, in bytes. The record grows when the job starts or
@@ -122,10 +125,12 @@ export class JobCells extends JobKeys {
   readonly idleWorkers: IdleWorkers
   readonly cancelledRuns: CancelledRuns
   readonly failures: FailureLog
+  readonly groups: GroupCells
 
   constructor(name: string) {
     super(name)
     this.failures = new FailureLog(name)
+    this.groups = new GroupCells(name)
     this.idleWorkers = new IdleWorkers(name)
     this.cancelledRuns = new CancelledRuns(name, this.idleWorkers)
   }
@@ -206,20 +211,27 @@ export class JobCells extends JobKeys {
   }
 
   /**
-   * Fetches `ranges`, and all that `getJob` and `nextOf` will read of these jobs. That takes one round trip, a second if some of
+   * Fetches `ranges`, `keys`, and all that `getJob` and `nextOf` will read of these jobs. That takes one round trip, a second if some of
    * them have a locator, and a third if some are active or have a next job.
    */
   static prefetchJobs(
     tx: TxView,
     refs: ReadonlyArray<readonly [JobCells, string]>,
-    ranges: ReadonlyArray<Range> = []
+    ranges: ReadonlyArray<Range> = [],
+    keys: ReadonlyArray<Key> = []
   ): void {
     const jobs = refs.flatMap(([cells, id]) => {
       const first = cells.#firstKey(id)
       return cells.#hasAdded(tx, first) ? [] : [{ cells, id, first }]
     })
     tx.prefetch(
-      jobs.flatMap(({ cells, first, id }) => [cells.jobs + encodePart(id), ...(first === undefined ? [] : [first])]),
+      [
+        ...keys,
+        ...jobs.flatMap(({ cells, first, id }) => [
+          cells.jobs + encodePart(id),
+          ...(first === undefined ? [] : [first])
+        ])
+      ],
       [...ranges, ...jobs.flatMap(({ cells, first }) => (first === undefined ? [] : [cells.runsOf(first)]))]
     )
     const located = jobs.flatMap(({ cells, id }) => {
@@ -301,11 +313,7 @@ export class JobCells extends JobKeys {
       if (needsLocator(after)) tx.set(this.#locatorKey(after), jsonValue(placeOf(after.record)))
     }
     this.failures.trim(tx, after.id, before?.record.logged, after.record.logged)
-    if (before?.record.slot !== after.record.slot) {
-      if (before?.record.slot !== undefined) tx.delete(this.#slotKey(before.record))
-      if (after.record.slot !== undefined)
-        tx.set(this.#slotKey(after.record), fromCounter(after.record.group!.concurrency))
-    }
+    this.#updateIndexes(tx, before, after)
     if ((before?.record.schedule === undefined) !== (after.record.schedule === undefined)) {
       if (after.record.schedule === undefined) tx.delete(this.schedules + encodePart(after.id))
       else tx.set(this.schedules + encodePart(after.id), marker)
@@ -334,8 +342,16 @@ export class JobCells extends JobKeys {
     return (record.follows === undefined ? this.jobs : this.next) + encodePart(id)
   }
 
-  #slotKey({ group, slot }: JobRecord): Key {
-    return this.slots + encode([group!.key, slot!])
+  #updateIndexes(tx: TxView, before: StoredJob | undefined, after: StoredJob | undefined): void {
+    if ((before?.record.group ?? after?.record.group) !== undefined) this.groups.update(tx, before, after)
+    const from = before && this.#indexKey(before)
+    const to = after && this.#indexKey(after)
+    if (from !== to && from !== undefined) tx.delete(from)
+    if (from !== to && to !== undefined) tx.set(to, marker)
+  }
+
+  #indexKey(job: StoredJob): Key | undefined {
+    return mayPass(job.record) ? this.urgentKey(job) : this.groups.outsideKey(job)
   }
 
   /** Deletes the cells that `replace` has written. */
@@ -344,7 +360,7 @@ export class JobCells extends JobKeys {
     tx.delete(this.listKey(id, record))
     if (needsLocator(job)) tx.delete(this.#locatorKey(job))
     if (record.valueBytes !== undefined) tx.delete(this.valueKey(id, record.serial))
-    if (record.slot !== undefined) tx.delete(this.#slotKey(record))
+    this.#updateIndexes(tx, job, undefined)
     if (record.schedule !== undefined) tx.delete(this.schedules + encodePart(id))
     this.cancelledRuns.update(tx, job, undefined)
     this.#adjustCount(tx, record.state, -1)
@@ -379,6 +395,13 @@ export class JobCells extends JobKeys {
     { end = prefixEnd(this.lists[state]), limit, start = this.lists[state] }: Partial<Range>
   ): ReadonlyArray<StoredJob> {
     return tx.range({ start, end, limit }).map((entry) => this.jobAt(entry))
+  }
+
+  /** Returns a page of a list for a caller, from `start` on. Its bytes include the values that have cells of their own. */
+  listPage(tx: TxView, state: State, start: Key, limit: number): ReadonlyArray<StoredJob> {
+    const entries = readInSteps(tx, { start, end: prefixEnd(this.lists[state]), limit })
+    const bytesOf = (entry: Item) => entry.value.size + (decodeJob(entry.value).record.valueBytes ?? 0)
+    return pageOf(entries, limit, bytesOf).map((entry) => this.jobAt(entry))
   }
 
   /** Returns the first jobs of a list whose time is at most `millis`, as many as `listBatch` allows. */
@@ -437,5 +460,6 @@ export class JobCells extends JobKeys {
   }
 }
 
-/** Returns a record without the fields that belong to one run: its progress, session and start time. */
-export const withoutRun = ({ progress: _1, session: _2, started: _3, ...record }: JobRecord): JobRecord => record
+/** Returns a record without the fields that belong to one run: its progress, session, start time and wait. */
+export const withoutRun = ({ progress: _1, session: _2, since: _3, started: _4, ...record }: JobRecord): JobRecord =>
+  record

@@ -59,6 +59,9 @@ export const keysAfter = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff`
 /** Whether the store moves entries into or out of a list. */
 export const isTaken = (state: List): state is "waiting" | "active" => state === "waiting" || state === "active"
 
+/** Whether a due job may become ready before earlier ones. A job that has yet to join its group must keep its order. */
+export const mayPass = ({ group, slot }: JobRecord): boolean => group === undefined || slot !== undefined
+
 /** Waiting and active jobs are sorted by priority and time, blocked jobs by group and position, all others by a time. */
 export const placeOf = (at: ListPosition): Place => {
   const { finished, group, position, priority, ready, state } = at
@@ -100,11 +103,8 @@ export class JobKeys {
    * makes delayed jobs ready (`Maintenance.ts`).
    */
   readonly scheduler: Key
-  /**
-   * Prefix of the slots of groups: `(name, null, "slot", group, slot)`. Each job that counts towards the limit of its
-   * group has such a cell, whose value is that limit (`groups.ts`).
-   */
-  readonly slots: Key
+  /** `(name, null, "urgent", priority, time, id)`: an index of the delayed jobs that have a priority (`dueJobs.ts`). */
+  readonly urgent: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
   /** `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`ReportPlaces.ts`). */
@@ -126,7 +126,7 @@ export class JobKeys {
     this.values = others + encodePart("value")
     this.outcomes = others + encodePart("outcome")
     this.scheduler = others + encodePart("scheduler") + signalPart(name)
-    this.slots = others + encodePart("slot")
+    this.urgent = others + encodePart("urgent")
     this.children = others + encodePart("children")
     this.parentQueues = others + encodePart("parent queue")
     this.schedules = others + encodePart("schedule")
@@ -138,6 +138,12 @@ export class JobKeys {
    */
   counterKey(state: List): Key {
     return this.#others + encodePart(state === "active" ? "waiting" : state)
+  }
+
+  /** Returns the key of a job in the index of priorities. Most jobs have the default priority, and don't pay for it. */
+  urgentKey({ id, record }: StoredJob): Key | undefined {
+    if (record.state !== "delayed" || record.priority === 0) return undefined
+    return this.urgent + encode([record.priority, record.ready, id])
   }
 
   valueKey(id: string, serial = 0): Key {

@@ -9,8 +9,10 @@ import type { Value } from "../../core/values/Value.ts"
 import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { crashesInARow } from "./checkpoints.ts"
+import { dueJobs } from "./dueJobs.ts"
 import type { Reason } from "./failureOf.ts"
 import * as Flows from "./flows.ts"
+import * as Gates from "./gates.ts"
 import * as Groups from "./groups.ts"
 import { attemptsOf, isDecided, isDone, JobCells, maxRecordBytes, maxTimedJobs, withoutRun } from "./JobCells.ts"
 import { isTaken, type StoredJob, usedUntil } from "./JobKeys.ts"
@@ -53,6 +55,8 @@ const maxLateMillis = 60_000
 const unreadableMillis = { min: 1_000, max: 60_000 }
 
 const removed = { state: "removed" }
+
+const outsideGroup = { position: undefined, slot: undefined, isHeld: undefined, since: undefined }
 
 /** Returns the options of a job. A job keeps them when it is retried, and a schedule passes them on to its jobs. */
 const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRecord) => ({
@@ -110,15 +114,22 @@ export class JobStates extends JobCells {
    */
   update(tx: TxView, job: StoredJob, given: Given, moves: boolean): void {
     checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
-    const { added, children, delayedAt, group, position, ready, slot, state, told } = job.record
+    const { added, children, delayedAt, group, isHeld, position, ready, since, slot, state, told } = job.record
     const next = this.nextOf(tx, job)
     if (next !== undefined) Groups.leave(tx, this, next, (leaving) => this.erase(tx, leaving))
     const { lastSerial, serial } = (next ?? job).record
     const parents = Flows.joinLinks(job.record.parents, next?.record.parents)
     const record = { ...given.record, added, children, parents, told, serial, lastSerial }
     if (!moves && group?.key === record.group?.key)
-      return this.replace(tx, job, { ...given, record: { ...record, state, ready, delayedAt, group, slot, position } })
-    const time = moves ? record : { state: state === "delayed" ? state : ("waiting" as const), ready, delayedAt }
+      return this.replace(tx, job, {
+        ...given,
+        record: { ...record, state, ready, delayedAt, group, slot, position, isHeld, since }
+      })
+    const kept =
+      isHeld === true
+        ? { state: "waiting" as const, ready: since! }
+        : { state: state === "delayed" ? state : ("waiting" as const), ready, delayedAt }
+    const time = moves ? record : kept
     // The job leaves its old group before it joins its new group. If both are the same, it would otherwise wait behind
     // itself.
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
@@ -169,7 +180,32 @@ export class JobStates extends JobCells {
       else if (record.group !== undefined) record = Groups.join(tx, this, record)
     }
     if (record.follows !== undefined) record = { ...record, state: "blocked" }
+    if (record.slot !== undefined && record.state !== "active") {
+      if (before?.record.state === "active") Gates.recordStart(tx, this, before.record)
+      if (record.state === "waiting") record = Gates.pass(tx, this, record)
+    }
     this.replace(tx, before, record === after.record ? after : { ...after, record })
+    if (before?.record.isHeld === true && record.isHeld !== true) Groups.fill(tx, this, record.group!)
+  }
+
+  /** Called after the gate of a group has changed. Lets the jobs that wait or are held try it again. */
+  applyGate(tx: TxView, group: string): void {
+    const slots = this.groups.slotsOf(tx, group)
+    const keys = slots.flatMap(({ heldSince, id, place }) =>
+      place[0] === "waiting" || heldSince !== undefined ? [this.keyAt(id, place)] : []
+    )
+    tx.prefetch(keys, [])
+    const waitedSince = ({ record }: StoredJob) => record.since ?? record.ready
+    const jobs = keys
+      .flatMap((key) => this.jobWithKey(tx, key) ?? [])
+      .toSorted((a, b) => waitedSince(a) - waitedSince(b))
+    // All are held first. Otherwise a job would count the waiting jobs behind it towards the rate limit.
+    const held = jobs.map((job) => {
+      const record: JobRecord = { ...job.record, state: "blocked", isHeld: true, since: waitedSince(job) }
+      this.replace(tx, job, { ...job, record })
+      return { ...job, record }
+    })
+    for (const [i, job] of held.entries()) this.move(tx, job, { ...jobs[i]!.record, state: "waiting" })
   }
 
   /**
@@ -182,7 +218,7 @@ export class JobStates extends JobCells {
     Groups.leave(tx, this, job, (leaving) => {
       if (!isKept || hasNext === true) return this.#discard(tx, leaving)
       const told = Flows.toldAfter(record, settled)
-      this.replace(tx, leaving, { ...job, record: { ...record, position: undefined, slot: undefined, parents, told } })
+      this.replace(tx, leaving, { ...job, record: { ...record, ...outsideGroup, parents, told } })
     })
     if (hasNext === true) {
       const outcome = Outcomes.outcomeOf(record)
@@ -263,25 +299,34 @@ export class JobStates extends JobCells {
     if (linked.length + followed.length === 0) return
     const { keys, ranges } = Flows.readsOfEnds(linked)
     const locators = followed.map(({ id }) => this.next + encodePart(id))
-    tx.prefetch([...keys, ...locators], [...ranges, ...Groups.readsOfEnds(this, linked)])
+    const groups = linked.flatMap(({ group, position, slot }) => ((slot ?? position) === undefined ? [] : [group!]))
+    const ofGroups = Groups.readsOfEnds(this, groups)
+    tx.prefetch([...keys, ...locators, ...ofGroups.keys], [...ranges, ...ofGroups.ranges])
+    Gates.prefetchRates(tx, this, groups)
     if (followed.length > 1) this.prefetchNext(tx, followed)
   }
 
   /** Fetches what these jobs read of their groups, children and schedules when they start, in one round trip. */
   prefetchStarts(tx: TxView, jobs: ReadonlyArray<StoredJob>): void {
     const entering = jobs.filter(({ record }) => record.slot === undefined)
-    const groups = new Set(entering.flatMap(({ record }) => record.group?.key ?? []))
+    const ofGroups = Groups.readsOfStarts(
+      this,
+      jobs.map(({ record }) => record)
+    )
     const parents = entering.filter(({ record }) => record.children !== undefined)
     tx.prefetch(
       [
         ...jobs.flatMap((job) => this.#lastOf(job) ?? []).map((id) => this.jobs + encodePart(id)),
         ...this.valueKeys(jobs.filter(({ record }) => record.schedule !== undefined)),
-        ...Flows.readsOfRetries(jobs.map(({ record }) => record))
+        ...Flows.readsOfRetries(jobs.map(({ record }) => record)),
+        ...ofGroups.keys
       ],
-      [
-        ...[...groups].flatMap((key) => Groups.readsOfJoin(this, key)),
-        ...parents.map(({ id }) => Flows.lastPending({ queue: this.name, id }, 1))
-      ]
+      [...ofGroups.ranges, ...parents.map(({ id }) => Flows.lastPending({ queue: this.name, id }, 1))]
+    )
+    Gates.prefetchRates(
+      tx,
+      this,
+      jobs.flatMap(({ record }) => (record.slot === undefined ? [] : [record.group!]))
     )
   }
 
@@ -449,9 +494,13 @@ export class JobStates extends JobCells {
   // States -----------------------------------------------------------------------------------------------------------
 
   /** Makes delayed jobs ready whose time has come. Returns how many, and whether more are due. */
-  makeDueJobsReady(tx: TxView, max = maxTimedJobs): { readonly count: number; readonly isMore: boolean } {
-    const { isMore, jobs } = this.listUntil(tx, "delayed", tx.nowMillis(), max)
-    if (jobs.length > 1) this.prefetchStarts(tx, jobs)
+  makeDueJobsReady(
+    tx: TxView,
+    max = maxTimedJobs,
+    skipsSchedules = false
+  ): { readonly count: number; readonly isMore: boolean } {
+    const { isMore, jobs } = dueJobs(tx, this, max, skipsSchedules)
+    if (jobs.length > 1 || jobs[0]?.record.isHeld === true) this.prefetchStarts(tx, jobs)
     for (const [i, job] of jobs.entries()) {
       if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
       else this.#runSchedule(tx, job)
@@ -570,6 +619,10 @@ export class JobStates extends JobCells {
       .map(({ key }) => key)
     tx.prefetch([...keys, this.scheduler], [])
     const jobs = keys.flatMap((key) => this.jobWithKey(tx, key) ?? [])
+    this.prefetchEnds(
+      tx,
+      jobs.filter(({ record }) => record.group !== undefined)
+    )
     this.idleWorkers.removeSession(tx, session)
     this.cancelledRuns.removeSession(tx, session)
     if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)

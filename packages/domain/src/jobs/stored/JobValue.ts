@@ -13,6 +13,7 @@
 import type * as Schema from "effect/Schema"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
+import type * as JobSchemas from "../types/JobSchemas.ts"
 import type { FinishedState, JobRef, State } from "../types/JobTypes.ts"
 import type { Report } from "./reportCodec.ts"
 import type { StoredSchedule } from "./StoredSchedule.ts"
@@ -84,6 +85,10 @@ export interface JobRecord {
    */
   readonly slot?: number | undefined
   readonly position?: number | undefined
+  /** Whether the job has a slot, but the gate of its group holds it back (`gates.ts`). */
+  readonly isHeld?: boolean | undefined
+  /** Since when the job has waited for its group. Set when that wait gives the job a later `ready`. */
+  readonly since?: number | undefined
   /** How many children the job has. `parents` are the jobs that wait for this job (`flows.ts`). */
   readonly children?: number | undefined
   readonly parents?: ReadonlyArray<ParentLink> | undefined
@@ -99,10 +104,7 @@ export interface Follows {
   readonly isDebounced?: boolean | undefined
 }
 
-export interface Group {
-  readonly key: string
-  readonly concurrency: number
-}
+export type Group = typeof JobSchemas.Group.Type
 
 /** A link from a job to one of its parents. `index` is the job's position among that parent's children. */
 export interface ParentLink extends JobRef {

@@ -11,7 +11,7 @@ import { millisOf } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
-import { finiteMillis } from "./newJob.ts"
+import { finiteMillis, rateOf } from "./newJob.ts"
 import type { Controls, Limits, QueueControls } from "../types/ControlTypes.ts"
 
 /** Returns the key of the controls. It is a signal on the scheduler's channel, to which workers listen anyway. */
@@ -44,12 +44,7 @@ export const writeControls = (tx: TxView, key: Key, controls: Controls): void =>
 
 const checked = ({ maxActive, rateLimit }: Limits): Pick<Controls, "maxActive" | "rateLimit"> => ({
   ...(maxActive !== undefined && { maxActive: maxActive === null ? null : wholeNumber("maxActive", maxActive, 1) }),
-  ...(rateLimit !== undefined && {
-    rateLimit: rateLimit && {
-      max: wholeNumber("The max of a rateLimit", rateLimit.max, 1),
-      perMillis: finiteMillis(millisOf("The period of a rateLimit", rateLimit.per))
-    }
-  })
+  ...(rateLimit !== undefined && { rateLimit: rateLimit && rateOf(rateLimit) })
 })
 
 /** Makes the methods that change the controls of a queue. `onRate` runs in the transaction that sets a rate limit. */

@@ -28,9 +28,13 @@ import * as JobSchemas from "../types/JobSchemas.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import type { JobRecord, ParentLink } from "./JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "./newJob.ts"
+import { readInSteps } from "./pages.ts"
 import { Report } from "./reportCodec.ts"
 
-/** Most children of one job. One commit must be able to delete all their cells. */
+/**
+ * Most children of one job. One commit must be able to add them with their parent, with up to 5 writes for each, and to
+ * delete all their cells. The default limits of every store allow that.
+ */
 const maxChildren = 10_000
 
 /** Most parents of one job. The job's record names them all. */
@@ -125,14 +129,32 @@ export const forgetChildren = (tx: TxView, { name }: JobCells, id: string): void
   tx.deleteRange(start, end)
 }
 
-/** Returns the children of a job, in the order in which they were given. */
-export const list = (tx: TxView, parent: JobRef): ReadonlyArray<StoredChild> => {
-  const prefix = childrenOf(parent)
-  const indexOf = (key: Key) => decodePart(key, decodePart(key, prefix.length).next).part as number
-  return tx
-    .range(keysAfter(prefix))
-    .toSorted((a, b) => indexOf(a.key) - indexOf(b.key))
-    .map(({ value }) => jsonOf(value) as StoredChild)
+/** A child with its position among the children of its parent, and the size of its cell. */
+export interface ListedChild {
+  readonly child: StoredChild
+  readonly index: number
+  readonly bytes: number
+}
+
+/** Yields the children of a job from the index `from` on, in the order in which they were given. Reads as it goes. */
+export function* list(tx: TxView, parent: JobRef, from = 0): Generator<ListedChild> {
+  const listOf = function* (isSettled: boolean): Generator<ListedChild, undefined> {
+    const { end, start } = keysAfter(childrenOf(parent) + encodePart(isSettled))
+    for (const { key, value } of readInSteps(tx, { start: childKey(parent, isSettled, from), end }))
+      yield {
+        child: jsonOf(value) as StoredChild,
+        index: decodePart(key, start.length).part as number,
+        bytes: value.size
+      }
+  }
+  const pending = listOf(false)
+  let next = pending.next().value
+  for (const settled of listOf(true)) {
+    for (; next !== undefined && next.index < settled.index; next = pending.next().value) yield next
+    yield settled
+  }
+  if (next !== undefined) yield next
+  yield* pending
 }
 
 /**

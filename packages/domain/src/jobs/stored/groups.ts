@@ -9,54 +9,79 @@
  * A next job joins its group when it is added. If its turn comes while the job with its id is not done, it has the slot
  * and stays blocked.
  *
+ * A job with a slot must still pass the group's gate, which pauses it and limits its rate (`gates.ts`).
+ *
  * `join` reads the end of the group's wait queue, and `leave` reads its beginning. So the two conflict only while that
  * queue is almost empty.
  */
 import type { Range } from "../../core/commits/Commit.ts"
+import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import { toCounter } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import * as Gates from "./gates.ts"
+import type { Slot } from "./GroupCells.ts"
 import type { JobCells } from "./JobCells.ts"
 import { keysAfter, type StoredJob } from "./JobKeys.ts"
 import type { Group, JobRecord } from "./JobValue.ts"
 import { startMillis } from "./newJob.ts"
 
+/** Most jobs of the first read of a wait queue, when several slots may be free. */
+const maxFirstRead = 16
+
 const queueOf = (cells: JobCells, key: string): Range => keysAfter(cells.lists.blocked + encodePart(key))
-/**
- * Returns the range of a group's slots. It is read in reverse for the sake of the prefetch. In a second forward read,
- * the journal would skip the empty beginning of the range. That would be another range than the one that was fetched.
- */
-const slotsOf = (cells: JobCells, key: string): Range => ({
-  ...keysAfter(cells.slots + encodePart(key)),
-  reverse: true
-})
-const firstOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1 })
+export const firstOf = (cells: JobCells, key: string, limit = 1): Range => ({ ...queueOf(cells, key), limit })
 const lastOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1, reverse: true })
+const firstReadOf = ({ concurrency }: Group): number => Math.min(concurrency, maxFirstRead)
 
 /**
- * Returns what `join` will read, for a prefetch. The last job is also fetched with a limit of 2, because a transaction
- * that has written in a range asks for one entry more (`readMerged.ts`).
+ * Returns what `join` and the gates will read, for a prefetch. The last job is also fetched with a limit of 2, because a
+ * transaction that has written in a range asks for one entry more (`readMerged.ts`).
  */
-export const readsOfJoin = (cells: JobCells, key: string): ReadonlyArray<Range> => [
-  lastOf(cells, key),
-  { ...lastOf(cells, key), limit: 2 },
-  slotsOf(cells, key)
-]
+export const readsOfJoins = (cells: JobCells, groups: Iterable<string>) => {
+  const all = [...new Set(groups)]
+  return {
+    keys: all.map((key) => cells.groups.gateKey(key)),
+    ranges: all.flatMap((key) => [lastOf(cells, key), { ...lastOf(cells, key), limit: 2 }, cells.groups.slotRange(key)])
+  }
+}
 
-/** What `leave` reads, for a prefetch. */
-export const readsOfEnds = (cells: JobCells, records: ReadonlyArray<JobRecord>): ReadonlyArray<Range> =>
-  records.flatMap(({ group }) => (group === undefined ? [] : [firstOf(cells, group.key)]))
+/** Returns what these jobs read of their groups when they should wait again, for a prefetch. */
+export const readsOfStarts = (cells: JobCells, records: ReadonlyArray<JobRecord>) => {
+  const grouped = records.filter(({ group }) => group !== undefined)
+  const joins = readsOfJoins(
+    cells,
+    grouped.flatMap(({ group, slot }) => (slot === undefined ? [group!.key] : []))
+  )
+  const held = grouped.flatMap(({ group, isHeld }) => (isHeld === true ? [group!] : []))
+  return {
+    keys: [...new Set(grouped.map(({ group }) => cells.groups.gateKey(group!.key)))],
+    ranges: [
+      ...joins.ranges,
+      ...held.flatMap((group) => [firstOf(cells, group.key, firstReadOf(group)), cells.groups.slotRange(group.key)])
+    ]
+  }
+}
+
+/** Returns what `leave` reads, for a prefetch. */
+export const readsOfEnds = (cells: JobCells, groups: ReadonlyArray<Group>) => ({
+  keys: groups.map(({ key }) => cells.groups.gateKey(key)),
+  ranges: groups.flatMap(({ key, rateLimit }) =>
+    rateLimit === undefined ? [firstOf(cells, key)] : [firstOf(cells, key), cells.groups.slotRange(key)]
+  )
+})
 
 /**
- * Returns the number of a free slot of a group, or `undefined` if the group is full. Jobs of one group may give
- * different limits. The lowest limit counts, among the new job and the jobs that have a slot.
+ * Returns the number of a free slot, or `undefined` if the group is full. Jobs of one group may give different limits. The
+ * lowest limit counts, among the new job and the jobs that have a slot.
+ *
+ * A group with a held job counts as full. Further jobs would be held, too, and all would try the gate for each start.
  */
-const freeSlot = (tx: TxView, cells: JobCells, { concurrency, key }: Group): number | undefined => {
-  const slots = slotsOf(cells, key)
-  const taken = tx.range(slots).toReversed()
-  if (taken.length >= Math.min(concurrency, ...taken.map(({ value }) => toCounter(value)!))) return undefined
-  const gap = taken.findIndex((each, slot) => each.key !== slots.start + encodePart(slot))
+const freeSlot = (taken: ReadonlyArray<Slot>, limit: number): number | undefined => {
+  if (taken.length >= limit) return undefined
+  if (taken.some(({ concurrency, heldSince }) => taken.length >= concurrency || heldSince !== undefined))
+    return undefined
+  const gap = taken.findIndex(({ slot }, i) => slot !== i)
   return gap < 0 ? taken.length : gap
 }
 
@@ -65,42 +90,69 @@ const freeSlot = (tx: TxView, cells: JobCells, { concurrency, key }: Group): num
  * wait queue.
  */
 export const join = (tx: TxView, cells: JobCells, record: JobRecord): JobRecord => {
-  const group = record.group!
-  tx.prefetch([], readsOfJoin(cells, group.key))
-  const range = lastOf(cells, group.key)
+  const { concurrency, key } = record.group!
+  const { keys, ranges } = readsOfJoins(cells, [key])
+  tx.prefetch(keys, ranges)
+  const range = lastOf(cells, key)
   const [last] = tx.range(range)
-  const slot = last === undefined ? freeSlot(tx, cells, group) : undefined
+  const slot = last === undefined ? freeSlot(cells.groups.slotsOf(tx, key), concurrency) : undefined
   if (slot !== undefined) return { ...record, slot }
   const position = last === undefined ? 0 : (decodePart(last.key, range.start.length).part as number) + 1
   return { ...record, state: "blocked", position }
 }
 
-/**
- * Takes a job out of its group, and gives the free slots to the next blocked jobs. The caller passes `remove`, which
- * deletes or replaces the cells of the job. It gets the job as it should be removed, which may be without its slot.
- */
-export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job: StoredJob) => void): void => {
-  const { group, position, slot: freed } = job.record
-  if (group === undefined) return remove(job)
-  const first = (): StoredJob | undefined => cells.listJobs(tx, "blocked", firstOf(cells, group.key))[0]
-  const admit = (next: StoredJob, slot: number): void => {
-    const state = next.record.follows === undefined ? "waiting" : "blocked"
-    const record: JobRecord = { ...next.record, state, ready: startMillis(tx), position: undefined, slot }
-    cells.replace(tx, next, { ...next, record })
-  }
-  const heir = freed === undefined ? undefined : first()
-  // In the usual case the next job has the same limit, and simply inherits the slot. The slot's cell is then neither
-  // read nor written. `withSlot` hides the change from `replace`, which would delete and set that cell.
-  if (freed !== undefined && heir?.record.group!.concurrency === group.concurrency) {
-    remove(withSlot(job, undefined))
-    return admit(withSlot(heir, freed), freed)
-  }
-  remove(job)
-  for (let next = position === undefined ? heir : first(); next !== undefined; next = first()) {
-    const slot = freeSlot(tx, cells, next.record.group!)
-    if (slot === undefined) return
-    admit(next, slot)
+/** Gives a slot to a job of the wait queue. */
+const admit = (tx: TxView, cells: JobCells, job: StoredJob, slot: number): void => {
+  const record = { ...job.record, since: job.record.ready, ready: startMillis(tx), position: undefined, slot }
+  const isNext = record.follows !== undefined
+  cells.replace(tx, job, { ...job, record: isNext ? record : Gates.pass(tx, cells, { ...record, state: "waiting" }) })
+}
+
+/** Gives the free slots of a group to its next jobs. `first` is the beginning of its wait queue, read with `firstLimit`. */
+const admitAll = (
+  tx: TxView,
+  cells: JobCells,
+  key: string,
+  first: ReadonlyArray<StoredJob>,
+  firstLimit: number
+): void => {
+  const free = (limit: number) => freeSlot(cells.groups.slotsOf(tx, key), limit)
+  for (let [page, limit] = [first, firstLimit]; ;) {
+    for (const job of page) {
+      const slot = free(job.record.group!.concurrency)
+      if (slot === undefined) return
+      admit(tx, cells, job, slot)
+    }
+    // The wait queue is empty now. Its counter would stay for ever, at 0.
+    if (page.length < limit) return tx.delete(cells.groups.lengthKey(key))
+    if (free(Number.POSITIVE_INFINITY) === undefined) return
+    const { id, record } = page.at(-1)!
+    limit *= 4
+    page = cells.listJobs(tx, "blocked", { ...firstOf(cells, key, limit), start: successor(cells.listKey(id, record)) })
   }
 }
 
-const withSlot = (job: StoredJob, slot: number | undefined): StoredJob => ({ ...job, record: { ...job.record, slot } })
+/** Gives the free slots of a group to its next jobs, after a job of it is no longer held. */
+export const fill = (tx: TxView, cells: JobCells, group: Group): void => {
+  const limit = firstReadOf(group)
+  admitAll(tx, cells, group.key, cells.listJobs(tx, "blocked", firstOf(cells, group.key, limit)), limit)
+}
+
+/**
+ * Takes a job out of its group, and gives the free slots to the next blocked jobs. The caller passes `remove`, which
+ * deletes or replaces the cells of the job.
+ */
+export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job: StoredJob) => void): void => {
+  const { group, isHeld, position, slot, state } = job.record
+  if (group === undefined || (slot ?? position) === undefined) return remove(job)
+  const { keys, ranges } = readsOfEnds(cells, [group])
+  tx.prefetch(keys, ranges)
+  if (state === "active") Gates.recordStart(tx, cells, job.record)
+  remove(job)
+  const first = cells.listJobs(tx, "blocked", firstOf(cells, group.key))
+  const heir = first[0]?.record.group
+  // In the usual case the next job has the same limit, and simply inherits the slot. The other slots are not read then.
+  const inherits = slot !== undefined && isHeld !== true && heir?.concurrency === group.concurrency
+  if (inherits && !Gates.hasRate(tx, cells, heir)) admit(tx, cells, first[0]!, slot)
+  else admitAll(tx, cells, group.key, first, 1)
+}

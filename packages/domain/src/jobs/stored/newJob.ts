@@ -100,13 +100,20 @@ export const dateMillis = (refusal: string, given: DateTime.DateTime.Input): num
   return date.epochMilliseconds
 }
 
+/** Throws `StoreError` (`InvalidInput`) unless `max` is whole and at least 1, and `per` is a duration. */
+export const rateOf = ({ max, per }: { readonly max: number; readonly per: Duration.Input }) => ({
+  max: wholeNumber("The max of a rateLimit", max, 1),
+  perMillis: finiteMillis(millisOf("The period of a rateLimit", per))
+})
+
 export const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
-  const { concurrency = 1, key } = typeof given === "string" ? { key: given } : given
+  const { concurrency = 1, key, rateLimit } = typeof given === "string" ? { key: given } : given
   if (typeof key !== "string" || !key.isWellFormed())
     throw invalidJobInput(`The key of a group must be a string of whole characters, not ${JSON.stringify(key)}`)
   if (key.length > maxGroupCharacters)
     throw jobLimitExceeded("The key of a group has", "characters", "maxGroupCharacters", maxGroupCharacters, key.length)
-  return { key, concurrency: wholeNumber("The concurrency of a group", concurrency, 1, maxGroupConcurrency) }
+  wholeNumber("The concurrency of a group", concurrency, 1, maxGroupConcurrency)
+  return rateLimit === undefined ? { key, concurrency } : { key, concurrency, rateLimit: rateOf(rateLimit) }
 }
 
 const checkIdLength = (id: string, keyBytes: number): void => {

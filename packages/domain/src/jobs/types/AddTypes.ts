@@ -33,8 +33,18 @@ export interface JobOptions {
    * 1,000) at a time. A job that waits for its next attempt holds up its group, and a dead one does not. Groups take turns,
    * however many jobs each has. The key has at most 200 characters. `add` then reads the last job of the group, so it
    * conflicts with other additions to that group.
+   *
+   * With `rateLimit`, at most `max` jobs of the group start within any time of this length, over all processes. Give all
+   * jobs of a group the same limit. `DJobs.group` changes it while the queue runs.
    */
-  readonly group?: string | { readonly key: string; readonly concurrency?: number | undefined } | undefined
+  readonly group?:
+    | string
+    | {
+        readonly key: string
+        readonly concurrency?: number | undefined
+        readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
+      }
+    | undefined
   /** Replaces the `timeout` of the queue for this job. `Duration.infinity` means none. */
   readonly timeout?: Duration.Input | undefined
   /**

@@ -1,8 +1,10 @@
-/** The public types for pausing a job queue and changing its limits. */
+/** The public types for pausing a job queue or one of its groups, and changing its limits. */
 import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Store } from "../../transaction/Store.ts"
+import { type GroupCounts, Rate } from "./JobSchemas.ts"
 
 const Max = Schema.Int.check(Schema.isGreaterThan(0))
 
@@ -12,7 +14,7 @@ export const Controls = Schema.Struct({
   /** When the hold ends, in milliseconds since 1970. */
   heldUntilMillis: Schema.optionalKey(Schema.Finite),
   maxActive: Schema.optionalKey(Schema.NullOr(Max)),
-  rateLimit: Schema.optionalKey(Schema.NullOr(Schema.Struct({ max: Max, perMillis: Schema.Finite })))
+  rateLimit: Schema.optionalKey(Schema.NullOr(Rate))
 })
 export type Controls = typeof Controls.Type
 
@@ -66,4 +68,56 @@ export interface QueueControls<out R> {
    * - Cost: 1 read.
    */
   readonly controls: Effect.Effect<Controls, StoreError, R>
+}
+
+/**
+ * The controls and the counts of one group. They act as those of the queue do, in all processes, and leave all other
+ * groups alone. The controls of the queue apply in addition. A group needs no jobs to be paused.
+ *
+ * A job that its group holds back keeps its turn, and occupies no worker. It is `blocked` during a pause, and `delayed`
+ * during a hold or at the rate limit.
+ *
+ * - Errors: those of `DJobs`. `InvalidInput` or `LimitExceeded` for a key that `add` would refuse.
+ * - Conflicts: changes of the group's controls, and of the jobs that have their turn in it.
+ * - Cost: a change of the controls reads and moves the jobs that have their turn, at most `concurrency`.
+ */
+export interface JobGroup<out R = Store> {
+  /**
+   * Pauses the group. None of its jobs becomes active after this has committed. Active jobs go on, and so does `add`.
+   *
+   * - Cost: 1 read, 1 range, 1 write, and the move of each waiting job.
+   */
+  readonly pause: Effect.Effect<void, StoreError, R>
+  /**
+   * Ends a pause and a hold of the group.
+   *
+   * - Cost: as `pause`.
+   */
+  readonly resume: Effect.Effect<void, StoreError, R>
+  /**
+   * Pauses the group for a time, for example after an HTTP 429. It does not shorten a longer hold, or end a pause.
+   *
+   * - Cost: as `pause`, and 1 more write.
+   */
+  readonly hold: (duration: Duration.Input) => Effect.Effect<void, StoreError, R>
+  /**
+   * Sets a rate limit in the place of the one that the group's jobs were added with. `null` is no limit. Without
+   * `rateLimit`, that of the jobs counts again.
+   *
+   * - Cost: as `pause`.
+   */
+  readonly setLimits: (limits: Pick<Limits, "rateLimit">) => Effect.Effect<void, StoreError, R>
+  /**
+   * Returns whether the group is paused or held, and what `setLimits` has set.
+   *
+   * - Cost: 1 read.
+   */
+  readonly controls: Effect.Effect<Controls, StoreError, R>
+  /**
+   * Returns how many jobs of the group are in each state, for the jobs that are not done.
+   *
+   * - Conflicts: every change of the state of such a job.
+   * - Cost: 3 ranges. It reads a cell for each job that has its turn, has a delay, or waits for children.
+   */
+  readonly counts: Effect.Effect<typeof GroupCounts.Type, StoreError, R>
 }

@@ -9,7 +9,12 @@ export const Counts = Schema.Record(State, Schema.Int)
 
 export const JobRef = Schema.Struct({ queue: Schema.String, id: Schema.String })
 
-export const Group = Schema.Struct({ key: Schema.String, concurrency: Schema.Int })
+export const GroupCounts = Schema.Record(Schema.Literals(["waiting", "delayed", "blocked", "active"]), Schema.Int)
+
+/** At most `max` starts within any `perMillis`. */
+export const Rate = Schema.Struct({ max: Schema.Int.check(Schema.isGreaterThan(0)), perMillis: Schema.Finite })
+
+export const Group = Schema.Struct({ key: Schema.String, concurrency: Schema.Int, rateLimit: Schema.optional(Rate) })
 
 export const OnChildFailure = Schema.Literals(["wait", "continue"])
 
@@ -57,7 +62,13 @@ export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(
 
 /** The Schema of `DJobs.Child`. */
 export const childOf = <R extends Schema.Constraint>(result: R) =>
-  Schema.Struct({ id: Schema.String, state: ChildState, result: Schema.Option(result), failure: maybe(Schema.String) })
+  Schema.Struct({
+    id: Schema.String,
+    index: Schema.Int,
+    state: ChildState,
+    result: Schema.Option(result),
+    failure: maybe(Schema.String)
+  })
 
 /** The Schema of `DJobs.Failure`. */
 export const failureOf = <F extends Schema.Constraint>(error: F) =>

@@ -11,7 +11,7 @@ import type * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
 import type * as Changes from "../../collections/base/Changes.ts"
-import type { QueueControls } from "./ControlTypes.ts"
+import type { JobGroup, QueueControls } from "./ControlTypes.ts"
 import type { Added, AddOptions, NewJob } from "./AddTypes.ts"
 import type { BulkActions, Filter } from "./BulkTypes.ts"
 import type { BatchHandler, BatchOptions } from "./BatchTypes.ts"
@@ -37,6 +37,8 @@ export type JobRef = typeof JobSchemas.JobRef.Type
 /** A child as its parent sees it. The parent keeps this, even if the child is gone. */
 export interface Child<out B = unknown> {
   readonly id: string
+  /** Its position in the `children` of its parent, from 0. */
+  readonly index: number
   /** `pending`: the parent still waits for it. */
   readonly state: typeof JobSchemas.ChildState.Type
   /** The result of a completed child, if its queue has a Schema for results. */
@@ -81,9 +83,7 @@ export interface Job<out A, out B = unknown> {
   /** The session of the process that runs the job. */
   readonly session: string | undefined
   /** `position` orders the jobs that are blocked by their group. It is `undefined` for all others. */
-  readonly group:
-    | { readonly key: string; readonly concurrency: number; readonly position: number | undefined }
-    | undefined
+  readonly group: (typeof JobSchemas.Group.Type & { readonly position: number | undefined }) | undefined
   /** How many children it has. */
   readonly children: number
   /** The jobs that wait for it. One that was removed may still be named. */
@@ -454,14 +454,15 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
   /**
    * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs keep
-   * the order in which they waited. For the next page, pass the last job as `after`.
+   * the order in which they waited. For the next page, pass the last job as `after`. A page ends early when it has 4 MiB,
+   * so go on until a page is empty.
    *
    * With a `Filter`, it goes through the states until the page is full, in several transactions. So a job that changes its
    * state meanwhile may be missing, or appear twice. A job whose value `where` can't get is listed as `unreadable`.
    *
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
-   * - Cost: 1 range, and 1 read for each value above 4 kB. A filter also reads the jobs that don't match.
+   * - Cost: 1 range in a few round trips, and 1 read for each value above 4 kB. A filter also reads the jobs that don't match.
    *
    * @example
    * ```ts run
@@ -502,22 +503,31 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly events: (options?: Changes.Options) => Stream.Stream<JobEvent | Changes.Gap, StoreError, R>
   /**
    * Returns for how many milliseconds the oldest job has waited that could start, or 0. Delayed jobs that are due
-   * count. A view does not follow it. It looks only at the first 16 priorities that have jobs.
+   * count, and so do jobs that wait for a group that is not paused. A view does not follow it. It looks only at the first 16 priorities
+   * that have jobs, and at the 128 groups with the oldest jobs among 2,048 that have their turn.
    *
    * - Conflicts: none.
-   * - Cost: 1 round trip for the delayed jobs, and 1 for each priority.
+   * - Cost: 1 round trip for the delayed jobs, 1 for each priority, and 1 for groups.
    */
   readonly oldestAgeMillis: Effect.Effect<number, StoreError, R>
+  /** Returns the controls and the counts of one group, such as `jobs.group("ada").hold("1 minute")`. */
+  readonly group: (key: string) => JobGroup<R>
   /** Names a job of this queue, so that another job can have it as a child. */
   readonly ref: (id: string) => JobRef
   /**
    * Returns the jobs of this queue that are children of `parent`, in the order in which they were given. In a handler,
    * pass its `run`. Fails with `Undecodable` if a result was written under a Schema that `result` can't read.
    *
+   * Without `page`, this returns all children, or fails with `LimitExceeded` if they have more than 64 MiB. A page has up
+   * to `limit` (100) children, and ends early when it has 4 MiB. Pass its last child as `after`, until a page is empty.
+   *
    * - Conflicts: children of `parent` that end.
-   * - Cost: 1 range.
+   * - Cost: 2 ranges in a few round trips.
    */
-  readonly childrenOf: (parent: JobRef) => Effect.Effect<ReadonlyArray<Child<B>>, StoreError, R>
+  readonly childrenOf: (
+    parent: JobRef,
+    page?: { readonly after?: Pick<Child, "index"> | undefined; readonly limit?: number | undefined }
+  ) => Effect.Effect<ReadonlyArray<Child<B>>, StoreError, R>
   /**
    * Returns how many jobs are in each state.
    *

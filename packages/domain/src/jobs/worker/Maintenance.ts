@@ -22,6 +22,7 @@ import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
 import { controlsKey } from "../stored/controls.ts"
 import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
+import * as Gates from "../stored/gates.ts"
 import type { TimedState } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
@@ -111,10 +112,22 @@ export class Maintenance {
       [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
     )
     const alone = (step: typeof start) => inSmallerBatches((max) => this.#base.operation("keep", (tx) => step(tx, max)))
-    return Effect.catchIf(together, isTooLarge, () =>
-      Effect.map(Effect.all([alone(start), ...removals.map((step) => this.#orWarn(alone(step)))]), (all) =>
-        all.includes(true)
+    const all = Effect.catchIf(together, isTooLarge, () =>
+      Effect.map(Effect.all([alone(start), ...removals.map((step) => this.#orWarn(alone(step)))]), (each) =>
+        each.includes(true)
       )
+    )
+    // A schedule copies its value into a new job, which a full store may refuse. The due jobs behind that schedule must
+    // still start, because they make room.
+    const withoutSchedules = this.#base.operation("keep", (tx) => {
+      const { count } = this.#cells.makeDueJobsReady(tx, maxTimedJobs, true)
+      if (count > 0) first?.(tx)
+      return count
+    })
+    return Effect.catchIf(
+      all,
+      ({ reason }) => reason._tag === "Unavailable",
+      (error) => Effect.flatMap(withoutSchedules, (count) => (count > 0 ? Effect.succeed(true) : Effect.fail(error)))
     )
   }
 
@@ -125,6 +138,11 @@ export class Maintenance {
   #removeExcess(): Effect.Effect<boolean, StoreError, any> {
     const each = (limit: KeepCounts[number]) => this.#orWarn(removeExcess(this.#base, this.#cells, limit))
     return Effect.map(Effect.forEach(this.#keepCounts, each), (all) => all.includes(true))
+  }
+
+  /** Removes the holds and the starts of groups that no longer count. Returns whether more are left to remove. */
+  #removeLapsed(): Effect.Effect<boolean, StoreError, any> {
+    return inSmallerBatches((max) => this.#base.operation("keep", (tx) => Gates.removeLapsed(tx, this.#cells, max)))
   }
 
   /**
@@ -169,10 +187,15 @@ export class Maintenance {
       const cells = this.#cells
       const { engine }: StoreShape = yield* this.#base.store
       const timed = [["delayed", 0] as const, ...this.#kept]
-      const lists = [cells.lists.waiting, cells.idleWorkers.list, ...timed.map(([state]) => cells.lists[state])]
+      const lists = [
+        cells.lists.waiting,
+        cells.idleWorkers.list,
+        cells.groups.lapses,
+        ...timed.map(([state]) => cells.lists[state])
+      ]
       const ranges = lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 }))
       const reply = yield* engine.backend.read({ keys: [cells.scheduler, controlsKey(cells.name)], ranges })
-      const [waiting, idle, ...heads] = reply.ranges.map(([first]) => first?.key)
+      const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const times = timed.map(([state, keepMillis], i) =>
         heads[i] === undefined ? Number.POSITIVE_INFINITY : cells.timeAt(state, heads[i]) + keepMillis
       )
@@ -181,9 +204,10 @@ export class Maintenance {
         isBusy: waiting !== undefined,
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
-        seen: { firstDelayed: reply.ranges[2]![0], controls: reply.cells[1] },
+        seen: { firstDelayed: reply.ranges[3]![0], controls: reply.cells[1] },
         delayedMillis: times[0]!,
-        dueMillis: Math.min(...times)
+        dueMillis: Math.min(...times),
+        lapseMillis: lapse === undefined ? Number.POSITIVE_INFINITY : Gates.lapseAt(cells, lapse)
       }
     })
   }
@@ -202,7 +226,8 @@ export class Maintenance {
   ): Effect.Effect<NextRound, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.#cells
-      const { delayedMillis, dueMillis, firstDelayed, hasIdle, isBusy, scheduler, seen } = yield* this.#look()
+      const { delayedMillis, dueMillis, firstDelayed, hasIdle, isBusy, lapseMillis, scheduler, seen } =
+        yield* this.#look()
       const nowMillis = yield* this.#base.now
       repair.notice(seen, nowMillis)
       // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
@@ -224,8 +249,9 @@ export class Maintenance {
       }
       if (!isDue && (takesOver || wakes)) yield* this.#base.operation("keep", prepare)
       const isMoreDue = isDue && (yield* this.#doDue(prepare))
+      const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.#removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))
-      const isMore = (isScheduler && (yield* this.#removeExcess())) || isMoreDue || hasRepaired
+      const isMore = (isScheduler && (yield* this.#removeExcess())) || isMoreDue || isMoreLapsed || hasRepaired
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
@@ -286,8 +312,8 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        return Effect.zipWith(this.#doDue(), this.#removeExcess(), (isMoreDue, isMoreKept) => {
-          if (isMoreDue || isMoreKept) this.#ranMillis.delete(engine)
+        return Effect.map(Effect.all([this.#doDue(), this.#removeExcess(), this.#removeLapsed()]), (isMore) => {
+          if (isMore.includes(true)) this.#ranMillis.delete(engine)
         })
       })
     )

@@ -10,7 +10,15 @@ import type { StoreError } from "../../../src/backend/StoreError.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import { Conditions } from "./Conditions.ts"
 import { makeProcesses, type Process, trueMillis } from "./processes.ts"
-import { backoffMillis, concurrencyOf, type Entry, type Planned, Reference, type Script } from "./Reference.ts"
+import {
+  backoffMillis,
+  concurrencyOf,
+  type Entry,
+  groupRateMillis,
+  type Planned,
+  Reference,
+  type Script
+} from "./Reference.ts"
 
 const scripts: ReadonlyArray<Script> = ["succeeds", "succeeds", "succeeds", "flaky", "postpones", "hangs", "fails"]
 /** A job backs off for seconds after its second crash, and for minutes after its fourth. */
@@ -121,24 +129,29 @@ export class History {
     if (draw < 62) return this.#addWithSharedId()
     if (draw < 76) return this.#stop(random.pick(own), random.chance(0.5) ? "cancel" : "remove")
     if (draw < 81) return this.#retry(random.pick(own))
-    if (draw < 89) return this.#togglePause(random.below(2))
+    if (draw < 85) return this.#togglePause(random.below(2))
+    if (draw < 92) return this.#toggleGroup(random.pick(own))
     return this.#replaceWorker(this.#kills < maxKills && random.chance(0.5))
   }
 
   #plan(rest: Pick<Planned, "children" | "needsChildren" | "sharesId">) {
     const random = this.#random
     const n = this.reference.jobs.length
-    const [group, delay] = [random.pick([undefined, "a", "a", "b", "pair"]), random.pick([0, 0, 0, 15, 60])]
+    const [group, delay] = [
+      random.pick([undefined, "a", "a", "b", "pair", "slow", "slow"]),
+      random.pick([0, 0, 0, 15, 60])
+    ]
     const script = rest.sharesId
       ? "succeeds"
       : random.pick(scripts.filter((each) => !this.#hasBatches || each !== "hangs"))
     const id = rest.sharesId ? "shared" : `j${n}`
     const planned = { ...rest, n, queue: rest.sharesId ? 0 : random.below(2), id, script, group, isDelayed: delay > 0 }
+    const rateLimit = group === "slow" ? { max: 2, per: groupRateMillis } : undefined
     const options: DJobs.AddOptions = {
       id,
       delay,
       priority: random.below(2),
-      group: group === undefined ? undefined : { key: group, concurrency: concurrencyOf(group) },
+      group: group === undefined ? undefined : { key: group, concurrency: concurrencyOf(group), rateLimit },
       timeout: script === "hangs" ? this.#timeoutMillis : undefined,
       children: rest.children.map((child) => this.#queues[child.queue]!.ref(child.id)),
       onChildFailure: rest.needsChildren ? "wait" : "continue"
@@ -201,6 +214,19 @@ export class History {
       yield* this.#note(`${isPaused ? "resume" : "pause"} q${queue}`)
       yield* this.#queues[queue]![isPaused ? "resume" : "pause"]
       if (!isPaused) pausedAt[queue] = yield* trueMillis
+    })
+  }
+
+  /** Pauses or holds the group of a job, or resumes it. */
+  #toggleGroup({ group = "a", queue }: Pick<Entry, "group" | "queue">) {
+    return Effect.gen({ self: this }, function* () {
+      const [name, controls] = [`${queue} ${group}`, this.#queues[queue]!.group(group)]
+      const { closed } = this.reference
+      if (closed.delete(name)) return yield* Effect.andThen(this.#note(`resume ${name}`), controls.resume)
+      const millis = this.#random.pick([100, 300, Infinity])
+      const until = (yield* this.#note(`hold ${name} for ${millis}`)) + millis
+      yield* millis === Infinity ? controls.pause : controls.hold(millis)
+      closed.set(name, { from: yield* this.#note("held"), until })
     })
   }
 
@@ -289,6 +315,11 @@ export class History {
     const counts = Tx.transact(Effect.forEach(this.#queues, (jobs) => jobs.counts))
     return Effect.gen({ self: this }, function* () {
       for (const queue of [0, 1]) if (this.reference.pausedAt[queue] !== undefined) yield* this.#togglePause(queue)
+      // A paused group shows that it starts nothing while the others finish. A hold ends by itself.
+      const isPaused = ({ group, queue }: Entry) =>
+        this.reference.closed.get(`${queue} ${group ?? "a"}`)?.until === Infinity
+      if (this.reference.jobs.some(isPaused)) yield* Effect.sleep(100)
+      for (const job of this.reference.jobs) if (isPaused(job)) yield* this.#toggleGroup(job)
       for (let millis = 50; millis < 60_000 + 200 * this.#conditions.slackMillis; millis *= 1.5) {
         yield* Effect.sleep(millis)
         if ((yield* counts).every(({ active, delayed, waiting }) => active + delayed + waiting === 0)) return
@@ -312,6 +343,21 @@ export class History {
     })
     const newest = reference.jobs.findLast(({ droppedAt, sharesId }) => sharesId && droppedAt === undefined)
     const jobs = reference.jobs.filter((job) => !job.sharesId || job === newest)
-    return Effect.forEach(jobs, check, { concurrency: "unbounded" })
+    return Effect.andThen(Effect.forEach(jobs, check, { concurrency: "unbounded" }), this.#checkGroupCounts())
+  }
+
+  /** Only parents are left unfinished. The counts of each group must agree with the list of these. */
+  #checkGroupCounts() {
+    const [queues, { reference }] = [this.#queues, this]
+    const groups = Map.groupBy(this.reference.jobs, ({ group, queue }) => `${queue} ${group}`).values()
+    const check = Effect.fnUntraced(function* (job: Entry) {
+      const jobs = queues[job.queue]!
+      const blocked = (yield* jobs.list("blocked")).filter(({ group }) => group?.key === job.group).length
+      const counts = JSON.stringify(yield* jobs.group(job.group!).counts)
+      const isRight = counts === JSON.stringify({ waiting: 0, delayed: 0, blocked, active: 0 })
+      reference.require(isRight, job, `is in a group with the counts ${counts}`)
+    })
+    const firsts = Array.from(groups, ([job]) => job!).filter(({ group }) => group !== undefined)
+    return Effect.forEach(firsts, check)
   }
 }

@@ -48,13 +48,19 @@ export interface Limits {
   readonly rateMillis: number
 }
 
-export const concurrencyOf = (group: string): number => (group === "pair" ? 2 : 1)
+export const concurrencyOf = (group: string): number => (group === "pair" ? 2 : group === "slow" ? 3 : 1)
+
+/** The jobs of the group `slow` have a rate limit: two starts within this time, in milliseconds. */
+export const groupRateMillis = 120
 
 export class Reference {
   readonly jobs: Array<Entry> = []
   readonly faults: Array<string> = []
   /** For each queue: since when it is paused, and when its handlers have started. */
   readonly pausedAt: Array<number | undefined> = []
+  /** For each group, by `queue group`: from when until when it is paused or held, and when its handlers have started. */
+  readonly closed = new Map<string, { readonly from: number; readonly until: number }>()
+  readonly #groupStarts = new Map<string, ReadonlyArray<number>>()
   readonly #starts: ReadonlyArray<Array<number>> = [[], []]
   readonly #limits: ReadonlyArray<Limits>
 
@@ -98,9 +104,22 @@ export class Reference {
       this.require(isDone, job, `started before its child ${child.id}`)
     }
     if (job.group !== undefined) this.#checkGroup(job, running)
+    if (job.group !== undefined) this.#checkGate(job, now)
     starts.push(now)
     job.starts++
     job.running++
+  }
+
+  #checkGate(job: Entry, now: number): void {
+    const name = `${job.queue} ${job.group}`
+    const { errorMillis, hasTrueTime, slackMillis } = this.#conditions
+    const { from = now, until = now } = this.closed.get(name) ?? {}
+    const isOver = hasTrueTime ? now + errorMillis >= until : until < Infinity
+    this.require(now <= from + slackMillis || isOver, job, "started while its group was paused or held")
+    const starts = this.#groupStarts.get(name) ?? []
+    const isApart = now - (starts.at(-this.#conditions.maxStarts(2)) ?? -Infinity) >= groupRateMillis - slackMillis
+    this.require(job.group !== "slow" || isApart, job, "started beyond the rate limit of its group")
+    this.#groupStarts.set(name, [...starts, now])
   }
 
   #checkGroup(job: Entry, running: ReadonlyArray<Entry>): void {

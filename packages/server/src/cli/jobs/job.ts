@@ -6,6 +6,8 @@ import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import type { JobGroup } from "@weft/domain/DJobs"
+import { InspectCollections } from "@weft/domain/internal"
 import { type Controls, JobSchemas, type QueueControls } from "@weft/domain/internal/client"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -13,8 +15,8 @@ import * as Tx from "@weft/domain/Tx"
 import { dateOf } from "../../admin/columns.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, NothingThere, onStore, showStoreError, target } from "../common.ts"
-import { duration, optional, toggle, withDefault } from "../flags.ts"
-import { printRows, printValue } from "../output.ts"
+import { duration, limit, optional, printPage, toggle, withDefault } from "../flags.ts"
+import { printRows, printValue, type Row } from "../output.ts"
 import { cancelAll, list, removeAll, retryAll } from "./bulk.ts"
 import { queues, show, watch } from "./inspect.ts"
 import { result } from "./result.ts"
@@ -98,34 +100,78 @@ const commandForIds = (command: "retry" | "cancel" | "remove", description: stri
     }, showStoreError)
   ).pipe(Command.withDescription(description))
 
-/** A command that changes the controls of a queue, and prints them. */
+const group = optional(Flag.String("group"), "Acts only on this group of the queue")
+
+const controlsRow = (
+  json: boolean,
+  { heldUntilMillis, isPaused, maxActive, rateLimit }: Controls,
+  isGroup: boolean
+): Row => {
+  const shown = (limit: number | string | null | undefined) =>
+    limit === undefined ? `as in ${isGroup ? "add" : "make"}` : (limit ?? "none")
+  return {
+    paused: isPaused,
+    heldUntil: heldUntilMillis === undefined ? undefined : dateOf(heldUntilMillis),
+    ...(!isGroup && { maxActive: json ? maxActive : shown(maxActive) }),
+    rateLimit: json ? rateLimit : shown(rateLimit && `${rateLimit.max} per ${rateLimit.perMillis} ms`)
+  }
+}
+
+const groupRow = (json: boolean, key: string, { controls, counts }: JobGroup) =>
+  Effect.zipWith(controls, counts, (set, jobs): Row => ({ group: key, ...controlsRow(json, set, true), ...jobs }))
+
+/** A command that changes the controls of a queue or a group, and prints them. */
 const control = Effect.fnUntraced(function* (
-  { json, name, ...options }: Parameters<typeof onStore>[0] & { readonly json: boolean; readonly name: string },
+  {
+    group,
+    json,
+    name,
+    ...options
+  }: Parameters<typeof onStore>[0] & {
+    readonly group: Option.Option<string>
+    readonly json: boolean
+    readonly name: string
+  },
   change: (queue: QueueControls<Store>) => Effect.Effect<void, StoreError, Store>
 ) {
-  const run = Effect.flatMap(open(name, "DJobs"), ({ handle }) => Effect.andThen(change(handle), handle.controls))
-  const { heldUntilMillis, isPaused, maxActive, rateLimit } = yield* onStore(options, run)
-  const shown = (limit: number | string | null | undefined) => (limit === undefined ? "as in make" : (limit ?? "none"))
-  yield* printRows(json, [
-    {
-      paused: isPaused,
-      heldUntil: heldUntilMillis === undefined ? undefined : dateOf(heldUntilMillis),
-      maxActive: json ? maxActive : shown(maxActive),
-      rateLimit: json ? rateLimit : shown(rateLimit && `${rateLimit.max} per ${rateLimit.perMillis} ms`)
-    }
-  ])
+  const run = Effect.gen(function* () {
+    const { handle } = yield* open(name, "DJobs")
+    yield* change(Option.isSome(group) ? handle.group(group.value) : handle)
+    if (Option.isSome(group)) return yield* groupRow(json, group.value, handle.group(group.value))
+    return controlsRow(json, yield* handle.controls, false)
+  })
+  yield* printRows(json, [yield* onStore(options, run)])
 }, showStoreError)
+
+const groups = Command.make(
+  "groups",
+  { ...target, name, keys: Argument.String("group").pipe(Argument.atLeast(0)), limit },
+  Effect.fnUntraced(function* ({ json, keys, limit, name }) {
+    const { handle } = yield* open(name, "DJobs")
+    const shown = keys.length > 0 ? keys : yield* InspectCollections.controlledGroups(name, limit)
+    yield* printPage(json, yield* Effect.forEach(shown, (key) => groupRow(json, key, handle.group(key))), limit)
+  }, inStore)
+).pipe(
+  Command.withDescription(
+    "Prints the controls and the counts of groups. By default of those that are paused, held or limited"
+  )
+)
 
 const pause = Command.make(
   "pause",
-  { ...target, name, time: duration("for", "Holds the queue only for this time, such as `5 minutes`") },
+  {
+    ...target,
+    name,
+    group,
+    time: duration("for", "Holds the queue or the group only for this time, such as `5 minutes`")
+  },
   (options) =>
     control(options, (queue) => Option.match(options.time, { onNone: () => queue.pause, onSome: queue.hold }))
 ).pipe(Command.withDescription("Starts no more jobs, in any process. Active jobs go on"))
 
-const resume = Command.make("resume", { ...target, name }, (options) => control(options, (queue) => queue.resume)).pipe(
-  Command.withDescription("Ends a pause")
-)
+const resume = Command.make("resume", { ...target, name, group }, (options) =>
+  control(options, (queue) => queue.resume)
+).pipe(Command.withDescription("Ends a pause"))
 
 const limitFlag = (flag: string, description: string) =>
   Flag.String(flag).pipe(
@@ -139,6 +185,7 @@ const limits = Command.make(
   {
     ...target,
     name,
+    group,
     maxActive: limitFlag("max-active", "Most jobs that are active at the same time"),
     rate: limitFlag("rate", "Most jobs that start within the time of --per"),
     per: duration("per", "The period of --rate. Default: 1 second"),
@@ -176,6 +223,7 @@ export const job = Command.make("job").pipe(
     pause,
     resume,
     limits,
+    groups,
     result,
     repeat,
     schedules,

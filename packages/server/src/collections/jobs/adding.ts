@@ -13,6 +13,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { Remote } from "../../client/Remote.ts"
 import type { Wire } from "../../protocol/Wire.ts"
 import { limitPayload } from "../fields.ts"
+import { SentRate, sentRate } from "../jobControls.ts"
 import { type Caller, rpc, type ServerCall } from "../Kind.ts"
 
 const maybeNumber = Schema.optional(Schema.Number)
@@ -23,7 +24,9 @@ type Each<O> = Record<keyof O, unknown>
 
 const jobOptions = {
   priority: maybeNumber,
-  group: Schema.optional(Schema.Struct({ key: Schema.String, concurrency: maybeNumber })),
+  group: Schema.optional(
+    Schema.Struct({ key: Schema.String, concurrency: maybeNumber, rateLimit: Schema.optional(SentRate) })
+  ),
   timeout: maybeNumber,
   maxAttempts: maybeNumber
 } satisfies Each<JobOptions>
@@ -102,10 +105,16 @@ const dateMillis = (refusal: string, given: DateTime.DateTime.Input | undefined)
   return Effect.fail(invalidInput(message))
 }
 
+const groupPayload = (given: JobOptions["group"]) => {
+  const group = typeof given === "string" ? { key: given } : given
+  const rate = group?.rateLimit === undefined ? Effect.undefined : sentRate(group.rateLimit)
+  return Effect.map(rate, (rateLimit) => group && { ...group, rateLimit })
+}
+
 const jobPayload = ({ group, maxAttempts, priority, timeout }: JobOptions) =>
-  Effect.map(millis("The timeout of a job", timeout), (timeout) => ({
+  Effect.zipWith(millis("The timeout of a job", timeout), groupPayload(group), (timeout, group) => ({
     priority,
-    group: typeof group === "string" ? { key: group } : group,
+    group,
     timeout,
     maxAttempts
   }))

@@ -1,0 +1,117 @@
+/**
+ * The cells that follow from the jobs of a group: their slots, and what counts them. `JobCells` keeps these in step with
+ * the entries. A group without unfinished jobs has none of them.
+ */
+import type { Range } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { Value } from "../../core/values/Value.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { keysAfter, type Place, placeOf, type StoredJob } from "./JobKeys.ts"
+
+/** A slot of a group, and the job that has it. A pause finds the group's jobs in the waiting list by these. */
+export interface Slot {
+  readonly group: string
+  readonly slot: number
+  readonly id: string
+  readonly place: Place
+  readonly concurrency: number
+  readonly added: number
+  /** Set while the group's gate holds the job back: since when the job has waited. */
+  readonly heldSince?: number | undefined
+}
+
+const slotOf = ({ id, record }: StoredJob): Omit<Slot, "group" | "slot"> => ({
+  id,
+  place: placeOf(record),
+  concurrency: record.group!.concurrency,
+  added: record.added,
+  heldSince: record.isHeld === true ? record.since : undefined
+})
+
+export class GroupCells {
+  /** `(name, null, "slot", group, slot)`: a cell for each job that counts towards the limit of its group. */
+  readonly slots: Key
+  /** `(name, null, "gate", group)`: the controls of a group, and its latest starts (`gates.ts`). */
+  readonly gates: Key
+  /** `(name, null, "lapse", time, group)`: when a gate has nothing left that ends by itself. */
+  readonly lapses: Key
+  /** `(name, null, "queued", group)`: the length of a group's wait queue. */
+  readonly #lengths: Key
+  /** `(name, null, "outside", group, state, id, serial)`: the unfinished jobs that have not joined their group yet. */
+  readonly #outside: Key
+  /** A transaction that fills a large group reads all its slots for each job. So each cell is decoded only once. */
+  readonly #decoded = new WeakMap<Value, Slot>()
+
+  constructor(name: string) {
+    const others = encode([name, null])
+    this.slots = others + encodePart("slot")
+    this.gates = others + encodePart("gate")
+    this.lapses = others + encodePart("lapse")
+    this.#lengths = others + encodePart("queued")
+    this.#outside = others + encodePart("outside")
+  }
+
+  gateKey(group: string): Key {
+    return this.gates + encodePart(group)
+  }
+
+  lengthKey(group: string): Key {
+    return this.#lengths + encodePart(group)
+  }
+
+  outside(group: string, state: "delayed" | "blocked"): Range {
+    return keysAfter(this.#outside + encode([group, state]))
+  }
+
+  /** Returns the cell that counts a job of a group, if the job is delayed or blocked, and has not joined that group. */
+  outsideKey({ id, record: { group, position, serial = 0, slot, state } }: StoredJob): Key | undefined {
+    if ((slot ?? position) !== undefined || (state !== "delayed" && state !== "blocked")) return undefined
+    return this.#outside + encode([group!.key, state, id, serial])
+  }
+
+  /**
+   * Returns the range of a group's slots. It is read in reverse for the sake of the prefetch. In a second forward read,
+   * the journal would skip the empty beginning of the range. That would be another range than the one that was fetched.
+   */
+  slotRange(group: string): Range {
+    return { ...keysAfter(this.slots + encodePart(group)), reverse: true }
+  }
+
+  /** Returns the slots of a group that jobs have, by their numbers. */
+  slotsOf(tx: TxView, group: string): ReadonlyArray<Slot> {
+    return tx
+      .range(this.slotRange(group))
+      .map((item) => this.slotAt(item))
+      .toReversed()
+  }
+
+  slotAt({ key, value }: Item): Slot {
+    const known = this.#decoded.get(value)
+    if (known !== undefined) return known
+    const group = decodePart(key, this.slots.length)
+    // The casts are right, because only `update` writes these cells.
+    const slot = decodePart(key, group.next).part as number
+    return this.#decoded.set(value, { ...(jsonOf(value) as Slot), group: group.part as string, slot }).get(value)!
+  }
+
+  /** Writes what follows from the change of a job. `before` is missing for a new job, and `after` for a deleted one. */
+  update(tx: TxView, before: StoredJob | undefined, after: StoredJob | undefined): void {
+    const [from, to] = [this.#slotKey(before), this.#slotKey(after)]
+    if (from !== undefined && from !== to) tx.delete(from)
+    if (to !== undefined && (from !== to || JSON.stringify(slotOf(before!)) !== JSON.stringify(slotOf(after!))))
+      tx.set(to, jsonValue(slotOf(after!)))
+    const [left, joined] = [before, after].map((job) =>
+      job?.record.position === undefined ? undefined : job.record.group!.key
+    )
+    if (left === joined) return
+    if (left !== undefined) tx.add(this.lengthKey(left), -1)
+    if (joined !== undefined) tx.add(this.lengthKey(joined), 1)
+  }
+
+  #slotKey(job: StoredJob | undefined): Key | undefined {
+    return job?.record.slot === undefined ? undefined : this.slots + encode([job.record.group!.key, job.record.slot])
+  }
+}
