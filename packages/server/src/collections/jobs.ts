@@ -44,6 +44,7 @@ import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { addingHandle, addingTable } from "./jobs/adding.ts"
 import { bulkHandle, bulkTable, sentCriteria } from "./jobs/bulk.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type ServerCall, type Types } from "./Kind.ts"
+import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { endIfPermitted, ending, endOf, type Lease, LeaseId, leasing, remoteHandlers } from "./leases.ts"
 
 /** A result that the queue does not keep is not sent. */
@@ -70,6 +71,7 @@ const workerTable = <A, B>(
   checkpoint: Wire<any>
 ) => {
   const id = { id: LeaseId }
+  const fields = new KnownFields(checkpoint)
   const ifOurs: (...args: Parameters<typeof h.forClients.use<void>>) => Effect.Effect<boolean, StoreError, any> = (
     id,
     step
@@ -107,9 +109,14 @@ const workerTable = <A, B>(
       ifOurs(p.id, (run) => run.postpone(p.delayMillis))
     ),
     check: rpc("read", id, Schema.Boolean, (p) => ifOurs(p.id, (run) => run.check)),
-    /** The outer `None` says that the job no longer belongs to the run. */
-    checkpoint: rpc("read", id, Schema.Option(Schema.Option(checkpoint)), (p) =>
-      h.forClients.use(p.id, (run) => run.checkpoint)
+    /**
+     * The outer `None` says that the job no longer belongs to the run. A client that would see only a part of the checkpoint
+     * gets an error, because its next checkpoint would drop the rest.
+     */
+    checkpoint: rpc("read", { ...id, ...knownField }, Schema.Option(Schema.Option(checkpoint)), (p) =>
+      h.forClients.use(p.id, (run) =>
+        Effect.tap(run.checkpoint, (found) => fields.guard(h.name, p, () => Effect.succeed(found), Effect.void))
+      )
     ),
     saveCheckpoint: rpc("write", { ...id, checkpoint }, Schema.Boolean, (p) =>
       ifOurs(p.id, (run) => run.saveCheckpoint(p.checkpoint))
@@ -226,7 +233,11 @@ export const jobLost = (queue: string, id: string): JobLost => {
   return new JobLost({ id, message })
 }
 
-type IsTyped = ((error: unknown) => boolean) | undefined
+/** What the workers of a client need of its `error` and `checkpoint` Schemas. */
+interface OwnSchemas {
+  readonly isTyped: ((error: unknown) => boolean) | undefined
+  readonly known: Known
+}
 
 type Taken<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, unknown>["take"]>>>
 
@@ -240,7 +251,7 @@ const timed =
 
 const workersOf = <A, B>(
   { name, send, store }: Caller<JobsTable<A, B>>,
-  isTyped: IsTyped
+  { isTyped, known }: OwnSchemas
 ): Pick<RemoteJobs<A, B>, "batchWorker" | "process" | "worker"> => {
   const label = `Job queue ${JSON.stringify(name)}`
   const { handle, handleNext } = remoteHandlers<Taken<A>, B>(
@@ -268,7 +279,7 @@ const workersOf = <A, B>(
           lease: { job: item.id, session: session.id, id },
           complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
           check: orLost(send("check", { id })),
-          checkpoint: Effect.flatMap(call(send("checkpoint", { id }), Option.none()), (found) =>
+          checkpoint: Effect.flatMap(call(send("checkpoint", { id, known }), Option.none()), (found) =>
             Effect.fromOption(found, () => jobLost(name, item.id))
           ),
           saveCheckpoint: (checkpoint) => orLost(send("saveCheckpoint", { id, checkpoint })),
@@ -311,9 +322,9 @@ const workersOf = <A, B>(
 
 export const jobsHandle = <A, B>(
   { listen, name, send, store }: Caller<JobsTable<A, B>>,
-  isTyped?: IsTyped
+  schemas: OwnSchemas
 ): RemoteJobs<A, B> => ({
-  ...workersOf({ listen, name, send, store }, isTyped),
+  ...workersOf({ listen, name, send, store }, schemas),
   ...controlsHandle(send),
   name,
   ...addingHandle<A, B>(send),
@@ -348,5 +359,6 @@ export interface JobsKind extends KindTypes {
 
 export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { checkpoint, error, result, value }) => ({
   table: jobsTable(handle, wire(value!), result && wire(result), error && wire(error), checkpoint && wire(checkpoint)),
-  client: (caller: Caller<JobsTable<any, any>>) => jobsHandle(caller, error && Schema.is(error))
+  client: (caller: Caller<JobsTable<any, any>>) =>
+    jobsHandle(caller, { isTyped: error && Schema.is(error), known: new KnownFields(checkpoint ?? Dropped).known })
 }))

@@ -62,6 +62,29 @@ it("a client saves checkpoints, also in the function that stores its work, and o
     })
   ))
 
+it("an older client does not go on from a checkpoint of which it would see only a part", () =>
+  run(
+    Effect.gen(function* () {
+      const row = { row: Schema.Int }
+      const jobsOf = (checkpoint: Schema.Codec<object, unknown>) => ({
+        jobs: DJobs.make("jobs", { value: Schema.Int, checkpoint, retry: Schedule.recurs(0) })
+      })
+      const newer = jobsOf(Schema.Struct({ ...row, sum: Schema.optionalKey(Schema.Int) }))
+      const older = Collections.remote(jobsOf(Schema.Struct(row)))
+      const { client, local } = yield* twoServers(newer)
+      const { use } = yield* client()
+      const resumeFrom = (checkpoint: object) => {
+        const save = newer.jobs.process((_, run) => Effect.andThen(run.saveCheckpoint(checkpoint), run.postpone(0)))
+        return Effect.andThen(
+          local(Effect.andThen(newer.jobs.add(0), save)),
+          use(older.jobs.process((_, run) => run.checkpoint))
+        )
+      }
+      expect(yield* resumeFrom({ row: 1 })).toEqual(Option.some({ row: 1 }))
+      expect((yield* Effect.flip(resumeFrom({ row: 1, sum: 7 }))).message).toMatch(/^Undecodable.*field sum/)
+    })
+  ))
+
 it("a client runs a batch, and each job gets its own outcome", () =>
   run(
     Effect.gen(function* () {
