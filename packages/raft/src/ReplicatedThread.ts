@@ -17,7 +17,7 @@ import type * as Scope from "effect/Scope"
 import { errorText } from "./core/clients/Replica.ts"
 import { inRealTime } from "./node/NodeRequests.ts"
 import { OutcomeUnknown, RaftError, Stopped } from "./RaftError.ts"
-import type { NodeStatus } from "./RaftNode.ts"
+import type { NodeStatus, RaftNode } from "./RaftNode.ts"
 import type { Definitions, MakeOptions, Replicated } from "./Replicated.ts"
 import { handlesOf, type ObjectsNode } from "./replicated/handles.ts"
 import { startObjects } from "./replicated/startObjects.ts"
@@ -36,7 +36,8 @@ export interface Options<Objects extends Definitions> {
  * The objects of a node in another thread. If the thread ends, commands that wait fail with `OutcomeUnknown`, and later
  * ones with `Stopped`. A local read then returns the state that was read last.
  */
-export interface ReplicatedThread<Objects extends Definitions> extends Omit<Replicated<Objects>, "node"> {
+export interface ReplicatedThread<Objects extends Definitions>
+  extends Omit<Replicated<Objects>, "node">, Pick<RaftNode, "switchVersion" | "transfer"> {
   readonly status: Effect.Effect<NodeStatus, RaftError>
   /** Waits until the thread has ended. Fails if the scope did not end it. */
   readonly stopped: Effect.Effect<void, RaftError>
@@ -44,6 +45,16 @@ export interface ReplicatedThread<Objects extends Definitions> extends Omit<Repl
 
 /** How long a thread may take to stop its node, in milliseconds. Then it is ended by force. */
 const stopMillis = 30_000
+
+/** What errors call each request. */
+const operations: Readonly<globalThis.Record<Request["_tag"], RaftError["operation"]>> = {
+  Start: "start",
+  Send: "propose",
+  Read: "read",
+  Status: "read",
+  SwitchVersion: "propose",
+  Transfer: "transfer"
+}
 
 /** The program's side of a thread. */
 class Thread {
@@ -77,7 +88,7 @@ class Thread {
 
   /** `use` runs for each result in the order of arrival, even if the caller was interrupted. */
   ask<R extends Request, A>(request: R, use: (result: Results[R["_tag"]]) => A): Effect.Effect<A, RaftError> {
-    const operation = request._tag === "Send" ? "propose" : request._tag === "Start" ? "start" : "read"
+    const operation = operations[request._tag]
     const unanswered = () =>
       operation === "propose"
         ? new RaftError({ node: this.id, operation, reason: new OutcomeUnknown({}) })
@@ -144,6 +155,8 @@ export const make = Effect.fnUntraced(function* <const Objects extends Definitio
   return {
     ...handlesOf(options.objects, { id, read, send }),
     status: thread.ask({ _tag: "Status" }, (status) => status),
+    switchVersion: (version) => thread.ask({ _tag: "SwitchVersion", version }, () => {}),
+    transfer: (to) => thread.ask({ _tag: "Transfer", to }, (leader) => leader),
     stopped: Deferred.await(thread.ended)
   }
 })
@@ -178,6 +191,10 @@ const answerOf = ({ machine, node, read, send }: Effect.Success<ReturnType<typeo
       }
       case "Status":
         return Effect.map(node.status, (status) => () => status)
+      case "SwitchVersion":
+        return Effect.as(node.switchVersion(request.version), () => {})
+      case "Transfer":
+        return Effect.map(node.transfer(request.to), (leader) => () => leader)
     }
   }
 }

@@ -24,11 +24,12 @@ export { Remote, type RemoteOptions } from "./client/Remote.ts"
 export type { RemoteJobs, RemoteRun } from "./collections/jobs.ts"
 export type { RemoteSubscription, RemoteTopic } from "./collections/topic.ts"
 export type { Client, Rpcs, Services } from "./collections/kinds.ts"
+export { ServerDefect } from "./protocol/protocolError.ts"
 export { layerHandlers, type ServerOptions } from "./serve/collectionHandlers.ts"
 
 /**
  * The RPCs of a record of collections, one per operation: `"users.get"`, `"inbox.offer"`, ... Each can fail with
- * `StoreError`.
+ * `StoreError` or `ServerDefect`.
  */
 export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>

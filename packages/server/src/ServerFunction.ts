@@ -12,11 +12,11 @@
  * // client: Collections.remote({ withdraw }).withdraw({ account: "ada", amount: 5 })
  * ```
  */
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
-import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import type { DJobs, JobLost, Run } from "@weft/domain/DJobs"
-import { ClientSessions, Description } from "@weft/domain/internal"
+import { ClientSessions, Description, millisOption } from "@weft/domain/internal"
 import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -24,20 +24,22 @@ import * as Tx from "@weft/domain/Tx"
 import { User } from "./auth/Rights.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
 import type { Options, ServerFunction } from "./collections/serverFunction.ts"
+import { sessionId } from "./locks/sessionHandlers.ts"
 import { hasNoSession } from "./protocol/sessionHeaders.ts"
 
 export { JobLease } from "./collections/jobs.ts"
-export type { Options, ServerFunction } from "./collections/serverFunction.ts"
+export type { CallOptions, Options, ServerFunction } from "./collections/serverFunction.ts"
 
 /**
  * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
  * directly, also within a transaction.
  *
  * `run` commits once for each call, even if the client retries the call at another server. It should not wait by
- * `Tx.retry`: after the client's `timeout`, the caller gets `CommitUnknown`.
+ * `Tx.retry`: after the client's `timeout`, the caller gets `CommitUnknown`. A caller that gives an `idempotencyKey` can
+ * then call again.
  *
  * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
- *   right.
+ *   right. If `run` has a defect, or its result does not fit `success`, the client's call dies with `ServerDefect`.
  * - Conflicts: writers of what `run` reads. Then it runs again on the server.
  * - Cost: 1 round trip for a client, and the transaction on the server.
  */
@@ -49,15 +51,26 @@ export const make = <
   Id = Store
 >(
   name: string,
-  { error, payload, run, store: given, success }: Options<F, S, ES, R, Id>
+  {
+    error,
+    payload,
+    rememberKeysFor = "1 day",
+    run,
+    store: given,
+    success
+  }: Options<F, S, ES, R, Id> & {
+    /** How long the server remembers the `idempotencyKey` of a call, and its outcome. Default: a day. */
+    readonly rememberKeysFor?: Duration.Input | undefined
+  }
 ): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R, Id>> => {
   const store: StoreKey<any> = given ?? Store
+  const keyMillis = millisOption("rememberKeysFor", rememberKeysFor)
   const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
     Tx.transactWith(
       Effect.suspend(() => run(input)),
       { label: name, store }
     )
-  return Object.assign(call, { "~serverFunction": { name, store, payload, success, error } })
+  return Object.assign(call, { "~serverFunction": { name, store, payload, success, error, keyMillis } })
 }
 
 /**
@@ -90,7 +103,7 @@ export const withRun = <A, B, R, C, X>(
   Effect.flatMap(User, (user) =>
     // `DJobs.make` has made it.
     (jobs as unknown as LocalJobs<A, B>).forClients.use(id, step).pipe(
-      Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, heldFor(user, session))),
+      Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, sessionId(user, session))),
       Effect.catchIf(hasNoSession, () => Effect.succeedNone),
       Effect.flatMap((done) => Effect.fromOption(done, () => jobLost(jobs.name, job)))
     )

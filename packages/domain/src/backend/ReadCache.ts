@@ -187,9 +187,11 @@ export class ReadCache implements Backend.ReadCache {
     asked: CacheRequest
   ): void {
     const own = new Map<Version, ReadonlyArray<Write>>()
+    const before = update.recent?.missedUpTo ?? update.version
     replies.forEach((reply, i) => {
-      // A request that changes nothing has the version of the commit before it.
-      if (reply._tag === "Committed" && !own.has(reply.version))
+      // A request that changes nothing has the version of the commit before it. A request with a known id has that of its
+      // first copy, which may have had other writes.
+      if (reply._tag === "Committed" && reply.version > before && !own.has(reply.version))
         own.set(reply.version, resolveTakes(requests[i]!.writes, reply.taken))
     })
     this.advance(update, asked, own)

@@ -60,7 +60,10 @@ export class InvalidInput extends Schema.TaggedError<InvalidInput>()("InvalidInp
   key: Schema.optionalKey(Schema.String)
 }) {}
 
-/** A stored value does not decode with the collection's Schema. It is unchanged. */
+/**
+ * A stored value does not decode with the collection's Schema. It is unchanged, except over RPC if only the client can't
+ * decode the result of a write. The message then says that the call has taken effect.
+ */
 export class Undecodable extends Schema.TaggedError<Undecodable>()("Undecodable", {
   message: Schema.String,
   key: Schema.String,

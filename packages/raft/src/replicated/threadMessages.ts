@@ -10,6 +10,8 @@ export type Request =
   | { readonly _tag: "Send"; readonly mode: Mode; readonly command: OutgoingCommand }
   | { readonly _tag: "Read"; readonly object: string; readonly consistency: Consistency }
   | { readonly _tag: "Status" }
+  | { readonly _tag: "SwitchVersion"; readonly version: number }
+  | { readonly _tag: "Transfer"; readonly to: string | undefined }
 
 /** The result of each request. */
 export interface Results {
@@ -18,6 +20,8 @@ export interface Results {
   /** The snapshot of the state, unless it is the one that was sent last. */
   readonly Read: ReadonlyArray<Uint8Array> | undefined
   readonly Status: NodeStatus
+  readonly SwitchVersion: void
+  readonly Transfer: string | undefined
 }
 
 export type ToThread = { readonly number: number; readonly request: Request } | "stop"

@@ -13,6 +13,7 @@ await ReplicatedThread.serve(
     objects,
     transport,
     storage: layer(new MemoryDisk(id)),
+    supports: 1,
     tickMillis: 20,
     leaderWaitMillis: 60_000,
     founderWaitMillis: 0,

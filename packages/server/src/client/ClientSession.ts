@@ -58,6 +58,8 @@ export class ClientSession extends SessionEnd {
   #sentMillis = 0
   /** Version of the commit that opened it. */
   #version = 0
+  /** When the last call was sent that a server has answered, by the wall clock. */
+  #heardMillis = Number.POSITIVE_INFINITY
   readonly #opened = Deferred.makeUnsafe<void, StoreError>()
 
   constructor(connection: Connection, store: string) {
@@ -126,7 +128,17 @@ export class ClientSession extends SessionEnd {
   )
 
   #call(operation: "open" | "renew" | "close", payload: object): Effect.Effect<any, StoreError> {
-    return this.connection.call(`${sessionsTag(this.name.store)}.${operation}`, { session: this.id, ...payload })
+    const sentMillis = this.connection.clock.currentTimeMillisUnsafe()
+    const call = this.connection.call(`${sessionsTag(this.name.store)}.${operation}`, { session: this.id, ...payload })
+    return Effect.tap(call, () => Effect.sync(() => (this.#heardMillis = sentMillis)))
+  }
+
+  /**
+   * Whether the lease is over by the wall clock. The machine may have slept, which the timer of the lease does not notice,
+   * or its clock may have been set.
+   */
+  mayBeOver(): boolean {
+    return this.connection.clock.currentTimeMillisUnsafe() - this.#heardMillis > this.leaseMillis
   }
 
   #now(): number {

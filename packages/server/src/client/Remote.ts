@@ -18,16 +18,18 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
-import { commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
+import { commitUnknown, denied, unavailable, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
 import { type Client, make as makeClient, noHeaders } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
+import { datedCalls } from "./datedCalls.ts"
 import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
 import type { Mode } from "../protocol/Mode.ts"
-import { type CallId, deduplicationMillis, toHeaders } from "../protocol/callId.ts"
+import { type CallId, deduplicationMillis, shownId } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
+import { isUnreadableResult } from "../protocol/protocolError.ts"
 import { LeaveServer } from "./leaveServer.ts"
 import { type Resume, resuming } from "./resume.ts"
 import { defaultRetry } from "./retry.ts"
@@ -97,7 +99,7 @@ export const make = (
       retry
     })
 
-    const write = writer({ ask, connection, retry, timeoutMillis })
+    const write = writer({ ask, connection, retry, timeoutMillis }, yield* datedCalls)
 
     const start = (tag: string, mode: Mode, payload: unknown) => (fiber: Fiber.Fiber<unknown, unknown>) => {
       const defect = misplaced(tag, fiber)
@@ -150,14 +152,14 @@ interface WriterOptions extends Pick<Client, "ask"> {
 }
 
 /** Returns the function that sends calls with an id, so that they take effect once. */
-const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions) => {
+const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions, dated: Effect.Success<typeof datedCalls>) => {
   const ids = new CallIds()
 
   /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
   const requeue = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
     const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, noHeaders, lost)
     return Effect.andThen(
-      Effect.retry(asked, Schedule.upTo(retry, { duration: timeoutMillis })),
+      Effect.retry(asked, { schedule: Schedule.upTo(retry, { duration: timeoutMillis }), while: isTemporary }),
       Effect.sync(() => ids.release(id))
     )
   }
@@ -166,11 +168,15 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions) => {
     const id = ids.next()
     let misunderstanding: string | undefined
     let isRequeued = false
-    const lost = (loss: string, isMisunderstood?: true) => {
-      if (isMisunderstood) misunderstanding = loss
-      return unknownOutcome(tag, id, loss)
+    const lost = (loss: string, defect?: unknown) => {
+      if (defect !== undefined) misunderstanding = loss
+      return mode === "write" && isUnreadableResult(defect)
+        ? unreadableResult(tag, loss)
+        : unknownOutcome(tag, id, loss)
     }
-    const sent = withSessionHeaders(fiber, connection, toHeaders(id), (headers) => ask(tag, payload, headers, lost))
+    const send = (own: typeof noHeaders) =>
+      withSessionHeaders(fiber, connection, own, (headers) => ask(tag, payload, headers, lost))
+    const sent = dated(id, mode === "await", send, lost)
     const asked = Effect.onExitPrimitive(sent, (exit) => {
       const isUndelivered =
         Exit.hasInterrupts(exit) ||
@@ -192,6 +198,8 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions) => {
   }
 }
 
+const isTemporary = (error: StoreError): boolean => error.isTemporary
+
 /** Whether the server has read or taken too much for one response. */
 const isTooLong = (error: unknown): boolean =>
   StoreError.is(error) && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
@@ -203,9 +211,12 @@ const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): Nam
 const notAnswered = (tag: string, loss: string): StoreError =>
   unavailable(`${tag} was not answered: ${loss}. Nothing was changed; try again later`)
 
-const unknownOutcome = (tag: string, { sequence, series }: CallId, loss: string): StoreError =>
+const unreadableResult = (tag: string, why: string): StoreError =>
+  undecodable(`${tag} has taken effect, but this client can't read its result. Do not repeat it. ${why}`, { key: tag })
+
+const unknownOutcome = (tag: string, id: CallId, loss: string): StoreError =>
   commitUnknown(
     `${tag} was sent and not answered: ${loss}. It has taken effect once or not at all; ` +
       `look at what it should have changed before you do it again`,
-    { client: series, sequence }
+    shownId(id)
   )

@@ -183,7 +183,9 @@ const callsOf = (
     const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), cache: cache.ask() }
     return Effect.map(timed(clock, client("Store.commit", payload, { headers })), (response): ReadonlyArray<Reply> => {
       const replies = response.replies.map(replyCodec.decode<Reply>)
-      cache.addCommits(requests, replies, response, payload.cache)
+      // The response does not tell whether an id was known. So the writes of others' requests may never have been stored.
+      const isRelayed = requests.some((request) => request.isRelayed)
+      cache.addCommits(requests, isRelayed ? [] : replies, response, payload.cache)
       return replies
     })
   }

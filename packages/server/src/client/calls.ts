@@ -13,7 +13,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { hasCallId } from "../protocol/callId.ts"
+import { hasCallId, speaksOfOneCopy } from "../protocol/callId.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
 import { denialOf, isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
@@ -43,8 +43,8 @@ export interface Client {
   ) => Stream.Stream<unknown, StoreError>
 }
 
-/** Makes the error of a call without a response. `isMisunderstood`: one side could not read the message of the other. */
-type Lost = (loss: string, isMisunderstood?: true) => StoreError
+/** Makes the error of a call without a response. `defect`: one side could not read the message of the other. */
+type Lost = (loss: string, defect?: unknown) => StoreError
 
 export interface Options {
   readonly group: RpcGroup.RpcGroup<any>
@@ -102,14 +102,18 @@ export const make = ({
             : millis <= 0
               ? Effect.fail(lost(whyUnanswered(cause)))
               : Effect.mapError(untilAnswered(call, retry, millis, !wasNotSent(cause)), (loss) =>
-                  typeof loss === "string" ? lost(loss) : loss
+                  typeof loss === "string"
+                    ? lost(loss)
+                    : hasCallId(headers) && !wasNotSent(cause) && speaksOfOneCopy(loss, waits.has(tag))
+                      ? lost(loss.reason.message)
+                      : loss
                 )
           return Effect.catchDefect(result, (defect) => {
             // The call is too long, and was not sent.
             if (StoreError.is(defect)) return Effect.fail(defect)
             const error = unencodable(tag, payload) ?? protocolError(tag, defect)
             const mayHaveWritten = hasCallId(headers) && error.reason._tag === "Denied" && !isUnknownCall(defect)
-            return Effect.fail(mayHaveWritten ? lost(misunderstanding(tag, defect), true) : error)
+            return Effect.fail(mayHaveWritten ? lost(misunderstanding(tag, defect), defect) : error)
           })
         })
       },

@@ -25,6 +25,23 @@ import type { RecentCalls } from "../serve/RecentCalls.ts"
 /** Requeues what a call has taken. */
 export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
 
+/** How a member requeues what a call has taken. */
+export interface Requeuing {
+  /** That of `undoBy`. */
+  readonly undo?: Undo | undefined
+  /** Default: `true`. An item of a queue goes back without the right, because it would be lost otherwise. */
+  readonly needsRight?: boolean | undefined
+}
+
+/** The key under which a caller may repeat a call. */
+export interface IdempotencyKey {
+  readonly key: string
+  /** The JSON of the payload, which must be the same each time. */
+  readonly payload: Effect.Effect<unknown>
+  /** How long the server remembers the key. */
+  readonly millis: number
+}
+
 /** What a server lends to an operation for one call. */
 export interface ServerCall {
   /** The id of a call that writes, if the client has sent one. */
@@ -53,8 +70,8 @@ export interface ServerCall {
   check(condition: boolean): Effect.Effect<void, never, any>
   /** The present version of the member's store. */
   readonly version: Effect.Effect<number, StoreError, any>
-  /** Requeues what the call with this id has taken from the member's store. `undo` is that of `undoBy`. */
-  requeue(id: CallId, undo?: Undo): Effect.Effect<void, StoreError, any>
+  /** Requeues what the call with this id has taken from the member. */
+  requeue(id: CallId, how?: Requeuing): Effect.Effect<void, StoreError, any>
   /** For a take that does more than delete its items. `requeue` gives `taken` to `undo`, unless it is empty. */
   undoBy(taken: string, undo: Undo): void
   /** Returns the handles of the members with a name. It checks no right. */
@@ -95,6 +112,8 @@ interface Described extends Options<Schema.Constraint> {
 export interface Call<in out P, out A, out E> extends Described {
   readonly mode: Exclude<Mode, "feed">
   readonly run: (payload: P, server: ServerCall) => Effect.Effect<A, E | StoreError, any>
+  /** For an operation that writes, and has one outcome for all calls with the same key. */
+  readonly keyOf?: ((payload: any) => IdempotencyKey) | undefined
 }
 
 /** An operation whose result is a stream. */

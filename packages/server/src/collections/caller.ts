@@ -2,12 +2,14 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as RpcClient from "effect/rpc/RpcClient"
+import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { OfferOptions } from "@weft/domain/DQueue"
 import { millisOf } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { make as makeRemote, Remote, type RemoteOptions, currentRemote } from "../client/Remote.ts"
+import { make as makeRemote, Remote, type RemoteOptions, type RemoteShape, currentRemote } from "../client/Remote.ts"
 import { waits } from "../protocol/Mode.ts"
+import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/readChunks.ts"
 import type { Caller, Member } from "./Kind.ts"
 import type { Plan } from "./plan.ts"
@@ -22,6 +24,11 @@ const timesInMillis = ({ delay, timeToLive }: OfferOptions): Effect.Effect<objec
     catch: (error) => error as StoreError
   })
 
+const isServerDefect: (error: unknown) => boolean = Schema.is(ServerDefect)
+
+const remotely = (call: (remote: RemoteShape) => Effect.Effect<any, StoreError>) =>
+  Effect.catchIf(Effect.flatMap(currentRemote, call), isServerDefect, Effect.die)
+
 /** Returns the caller of a member whose calls are tagged `tag.operation`. */
 const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => ({
   name,
@@ -30,17 +37,18 @@ const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => (
     const label = `${tag}.${operation}`
     const { isUpkeep, mode } = table[operation]!
     const twin = inChunks(operation)
-    if (twin in table) return Effect.flatMap(currentRemote, ({ list }) => list(label, `${tag}.${twin}`, payload))
+    if (twin in table) return remotely(({ list }) => list(label, `${tag}.${twin}`, payload))
     return options === undefined
-      ? Effect.flatMap(currentRemote, ({ call }) => call(label, mode, payload, isUpkeep))
+      ? remotely(({ call }) => call(label, mode, payload, isUpkeep))
       : Effect.flatMap(timesInMillis(options), (millis) =>
-          Effect.flatMap(currentRemote, ({ call }) => call(label, mode, { ...payload, ...millis }))
+          remotely(({ call }) => call(label, mode, { ...payload, ...millis }))
         )
   },
   listen: (name, payload) => {
     const operation = table[name]!
     const resume = operation.mode === "feed" ? operation.resume : undefined
-    return Stream.unwrap(Effect.map(currentRemote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
+    const parts = Stream.unwrap(Effect.map(currentRemote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
+    return Stream.catchIf(parts, isServerDefect, Stream.die)
   }
 })
 

@@ -1,7 +1,7 @@
 /** Fields of payloads, and operations, that several kinds share. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { rpc } from "./Kind.ts"
+import { type Requeuing, rpc } from "./Kind.ts"
 
 /** A `CallId`. */
 export const callIdFields = { series: Schema.String, sequence: Schema.Int }
@@ -24,11 +24,12 @@ export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonl
 })
 
 /** Requeues what an earlier call of this client took, if its caller was interrupted before the result arrived. */
-export const requeue = rpc("read", callIdFields, Schema.Void, (id, server) => server.requeue(id), {
-  runs: "unguarded",
-  right: "write",
-  isUpkeep: true
-})
+export const requeueCall = (how?: Requeuing) =>
+  rpc("read", callIdFields, Schema.Void, (id, server) => server.requeue(id, how), {
+    runs: "unguarded",
+    right: "write",
+    isUpkeep: true
+  })
 
 /** For `follow`, which begins with a snapshot: after a lost connection, it simply begins again. */
 export const fromStart = { resume: <P>(payload: P): P => payload }

@@ -196,7 +196,7 @@ export const jobsTable = <A, B>(
 type JobsTable<A, B> = ReturnType<typeof jobsTable<A, B>>
 
 /** Names a run of a job. A function of the server can complete the job by it (`ServerFunction.completeJob`). */
-export const JobLease = Schema.Struct({ job: Schema.String, session: Name, id: LeaseId })
+export const JobLease = Schema.Struct({ job: Schema.String, session: Name, id: LeaseId }).annotate({ isJobLease: true })
 
 /** One run of a job, for a handler in a client. */
 export interface RemoteRun<in out B, out C = unknown> extends Run<B, Remote, C> {

@@ -9,6 +9,7 @@ import type * as RpcSchema from "effect/rpc/RpcSchema"
 import type { StoreError } from "@weft/domain/StoreError"
 import { coordinationKind } from "../locks/coordination.ts"
 import { treeKind } from "../locks/tree.ts"
+import type { ServerDefect } from "../protocol/protocolError.ts"
 import type { Wire } from "../protocol/Wire.ts"
 import { bytesKind } from "./bytes.ts"
 import { counterKind } from "./counter.ts"
@@ -82,9 +83,9 @@ type TypesOf<H> =
 
 type RpcOf<Tag extends string, O> =
   O extends Call<infer P, infer A, infer E>
-    ? Rpc.Rpc<Tag, Wire<P>, Wire<A>, Wire<E | StoreError>>
+    ? Rpc.Rpc<Tag, Wire<P>, Wire<A>, Wire<E | StoreError | ServerDefect>>
     : O extends Feed<infer P, infer A, infer E>
-      ? Rpc.Rpc<Tag, Wire<P>, RpcSchema.Stream<Wire<A>, Wire<E | StoreError>>, typeof Schema.Never>
+      ? Rpc.Rpc<Tag, Wire<P>, RpcSchema.Stream<Wire<A>, Wire<E | StoreError | ServerDefect>>, typeof Schema.Never>
       : never
 
 type RpcsOf<N extends string, T> = { [O in keyof T & string]: RpcOf<`${N}.${O}`, T[O]> }[keyof T & string]

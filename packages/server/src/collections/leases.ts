@@ -165,7 +165,13 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
             return exit === undefined || (Exit.isSuccess(exit) && exit.value)
           })
         })
-      const taken = yield* Effect.exit(restore(orIfLost(session.run(calls.take(id)), Option.none())))
+      // The response may have waited while the machine slept. A copy of the call gets the item only if it is still ours.
+      const take = Effect.filterOrElse(
+        calls.take(id),
+        () => !session.mayBeOver(),
+        () => calls.take(id)
+      )
+      const taken = yield* Effect.exit(restore(orIfLost(session.run(take), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // A refusal would fail the handler, whose work would then be done again.
         const untilAccepted = { schedule: session.connection.retry, while: isOverloaded }

@@ -124,7 +124,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     size: rpc("read", {}, Schema.Int, () => h.size),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", Fields.limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
-    requeue: Fields.requeue,
+    requeue: Fields.requeueCall(),
     changes: changesFeed(changeOf(k, v), (p) => h.changes(p)),
     stream: feed(range, entry, (p) => h.stream(p.range)),
     follow: feed(range, followedOf(k, v), (p) => h.follow(p.range), Fields.fromStart)
@@ -166,7 +166,8 @@ const mapHandle = <K, V>(
                 const { value, version } = seen.value
                 return ifWritten(send("replace", { key, version, value: f(value), known }, options), Option.some(value))
               })
-        )
+        ),
+        key
       ),
     modifyAt: (key, f, options) =>
       retryUntilWritten<void>(
@@ -180,7 +181,8 @@ const mapHandle = <K, V>(
           const { version } = seen.value
           if (Option.isNone(next)) return ifWritten(send("compareAndRemove", { key, version }), undefined)
           return ifWritten(send("replace", { key, version, value: next.value, known }, options), undefined)
-        })
+        }),
+        key
       ),
     entries,
     results: (range) => send("results", Fields.rangePayload(range)),

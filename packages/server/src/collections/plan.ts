@@ -3,10 +3,10 @@ import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { JsonCodec } from "@weft/domain/internal"
-import { StoreError } from "@weft/domain/StoreError"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import { sessionMembers } from "../locks/sessionTable.ts"
 import { writes } from "../protocol/Mode.ts"
+import { failuresOf } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
 import type { Declarations, Member, Operation } from "./Kind.ts"
 import { memberOf } from "./kinds.ts"
@@ -21,11 +21,13 @@ export interface Plan {
   readonly group: RpcGroup.RpcGroup<any>
 }
 
+const commonFailures = failuresOf(undefined)
+
 const rpcOf = (tag: string, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
     payload: writes(mode) ? writePayload(payload) : JsonCodec.unambiguous(Schema.Struct(payload)),
     success: JsonCodec.unambiguous(wire(success)),
-    error: error === undefined ? StoreError : JsonCodec.unambiguous(Schema.Union([StoreError, wire(error)])),
+    error: error === undefined ? commonFailures : JsonCodec.unambiguous(failuresOf(error)),
     stream: mode === "feed"
   })
 

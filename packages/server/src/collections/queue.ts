@@ -16,7 +16,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { limitField, limitPayload, optionsOf, requeue } from "./fields.ts"
+import { limitField, limitPayload, optionsOf, requeueCall } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { endIfPermitted, ending, endOf, LeaseId, leasing, remoteHandlers } from "./leases.ts"
 
@@ -116,7 +116,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     retryDeadLetters: rpc("write", which, Schema.Int, (p) => h.retryDeadLetters(p.which)),
     removeDeadLetters: rpc("write", which, Schema.Int, (p) => h.removeDeadLetters(p.which)),
     ...leaseTable(h, value),
-    requeue,
+    requeue: requeueCall({ needsRight: false }),
     changes: changesFeed(changeOf(StampWire, value), (p) => h.changes(p))
   }
 }

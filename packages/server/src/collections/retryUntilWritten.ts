@@ -1,31 +1,76 @@
 /**
  * Helps remote operations that take a function, such as `modify`. The function runs on the client, and its result is
  * written only if the value has not changed meanwhile. Otherwise everything is retried.
+ *
+ * If n callers raced for one key, they would need n² attempts. So those of one connection take turns, and a caller that
+ * loses against other clients backs off.
  */
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
+import * as MutableHashMap from "effect/MutableHashMap"
 import * as Option from "effect/Option"
+import * as Random from "effect/Random"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
+import { Remote, type RemoteShape } from "../client/Remote.ts"
 
 /** Maximum number of attempts of one operation. */
 const maxSwapAttempts = 1_000
 
-/** Retries `attempt` until it succeeds. */
+/** So many attempts follow each other at once. Later ones wait for a random time, up to `maxBackoffMillis`. */
+const attemptsWithoutBackoff = 3
+const maxBackoffMillis = 64
+
+/** For each connection and key, the callers in the order of their turns. */
+const queues = sharedByCopies(
+  "remoteUpdates",
+  () => new WeakMap<RemoteShape, MutableHashMap.MutableHashMap<unknown, Set<Latch.Latch>>>()
+)
+
+const inTurn = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote>) =>
+  Effect.acquireUseRelease(
+    Effect.map(Remote, (remote) => {
+      const all = queues.get(remote) ?? MutableHashMap.empty()
+      queues.set(remote, all)
+      const queue = Option.getOrElse(MutableHashMap.get(all, key), () => new Set<Latch.Latch>())
+      MutableHashMap.set(all, key, queue)
+      const turn = Latch.makeUnsafe(queue.size === 0)
+      return { all, queue: queue.add(turn), turn }
+    }),
+    ({ turn }) => Effect.andThen(turn.await, update),
+    ({ all, queue, turn }, exit) =>
+      Effect.suspend(() => {
+        queue.delete(turn)
+        if (queue.size === 0) MutableHashMap.remove(all, key)
+        // In an outage, each caller would wait for the time limits of all before it.
+        const isOutage = Option.exists(Exit.findErrorOption(exit), (error) => error.isOutage)
+        const [first] = queue
+        return Effect.forEach(isOutage ? [...queue] : first === undefined ? [] : [first], (next) => next.open)
+      })
+  )
+
+/** Retries `attempt` until it succeeds. `key` says which part of the collection it updates. */
 export const retryUntilWritten = <A>(
   name: string,
-  attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>
+  attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>,
+  key?: unknown
 ): Effect.Effect<A, StoreError, Remote> =>
-  Effect.gen(function* () {
-    for (let i = 0; i < maxSwapAttempts; i++) {
-      const won = yield* attempt
-      if (Option.isSome(won)) return won.value
-    }
-    return yield* limitExceeded(
-      `${name} changed under each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
-      { limit: "maxSwapAttempts", max: maxSwapAttempts, actual: maxSwapAttempts + 1 }
-    )
-  })
+  inTurn(
+    [name, key],
+    Effect.gen(function* () {
+      for (let i = 0; i < maxSwapAttempts; i++) {
+        if (i >= attemptsWithoutBackoff) yield* Effect.sleep((yield* Random.next) * Math.min(2 ** i, maxBackoffMillis))
+        const won = yield* attempt
+        if (Option.isSome(won)) return won.value
+      }
+      return yield* limitExceeded(
+        `${name} changed under each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
+        { limit: "maxSwapAttempts", max: maxSwapAttempts, actual: maxSwapAttempts + 1 }
+      )
+    })
+  )
 
 /** Converts the server's response to the result of a successful attempt. */
 export const ifWritten = <A>(replaced: Effect.Effect<boolean, StoreError, Remote>, result: A) =>

@@ -1,11 +1,14 @@
 /** Functions of the server (`ServerFunction`) over RPC. */
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import { hasProperty } from "effect/Predicate"
-import type * as Schema from "effect/Schema"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
 import type { StoreKey } from "@weft/domain/extension"
-import type { StoreError } from "@weft/domain/StoreError"
+import { JsonCodec } from "@weft/domain/internal"
+import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
-import { type Call, type Caller, kind, type KindTypes, type Member, type Types } from "./Kind.ts"
+import { wire } from "../protocol/Wire.ts"
+import { type Call, type Caller, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
 
 /** The options of `ServerFunction.make` and of `ServerQuery.make`. */
 export interface Options<
@@ -41,19 +44,46 @@ export interface Declaration {
 /** A transaction with the input `P`, the result `A`, and the errors `E` and `StoreError`. */
 export interface ServerFunction<in out P, out A, out E, out R> {
   (payload: P): Effect.Effect<A, E | StoreError, R>
-  readonly "~serverFunction": Declaration
+  readonly "~serverFunction": Declaration & { readonly keyMillis: number }
 }
+
+/** Options of one call of a function by a client. */
+export interface CallOptions {
+  /**
+   * Makes it safe to repeat the call, for example after `CommitUnknown` or a reload of the page. All calls of one user
+   * with this key have the outcome of the first one, as long as the server remembers the key (`rememberKeysFor`, a day).
+   * With another payload, they fail with `InvalidInput`. Use a random string of up to 256 characters, such as a UUID.
+   */
+  readonly idempotencyKey?: string | undefined
+}
+
+interface Keyed<P> {
+  readonly idempotencyKey: string
+  readonly args: P
+}
+
+const IdempotencyKey = Schema.String.check(Schema.isMinLength(1), Schema.isMaxLength(256))
 
 interface FunctionTable<P, A, E> {
   readonly call: Call<P, A, E>
+  readonly callWithKey: Call<Keyed<P>, A, E>
 }
 
-type RemoteFunction<P, A, E> = (payload: P) => Effect.Effect<A, E | StoreError, Remote>
+type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Effect<A, E | StoreError, Remote>
 
+/** A refusal would fail the handler of a job, whose work would then be done again. The handler ends with its lease. */
+const untilAccepted = {
+  schedule: Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("500 millis")])),
+  while: (error: unknown) => StoreError.is(error) && error.reason._tag === "Overloaded"
+}
+
+/** `hasLease`: the payload has a `JobLease`. */
 const functionHandle =
-  <P, A, E>({ send }: Caller<FunctionTable<P, A, E>>): RemoteFunction<P, A, E> =>
-  (payload) =>
-    send("call", payload)
+  <P, A, E>({ send }: Caller<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
+  (args, { idempotencyKey } = {}) => {
+    const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
+    return hasLease ? (Effect.retry(call, untilAccepted) as typeof call) : call
+  }
 
 export interface FunctionKind extends KindTypes {
   readonly types: this["handle"] extends ServerFunction<infer P, infer A, infer E, infer R>
@@ -65,8 +95,24 @@ type AnyFunction = ServerFunction<unknown, unknown, unknown, unknown>
 
 /** A client has no `local`, and never runs the table. */
 export const functionMember = ({ error, name, payload, store, success }: Declaration, local?: AnyFunction): Member => {
-  const table = { call: { payload, success, error, mode: "write", run: local! } } as const
-  return { name, need: "function", store, table, client: functionHandle }
+  const hasLease = Object.values(payload).some(({ ast }) => ast.annotations?.["isJobLease"] === true)
+  const args = wire<unknown>(Schema.Struct(payload))
+  // The server checks the result before the commit.
+  const common = { success, error, mode: "write", runs: "transaction" } as const
+  const table: Table = {
+    call: { ...common, payload, run: (p) => local!(p) },
+    callWithKey: {
+      ...common,
+      payload: { idempotencyKey: IdempotencyKey, args },
+      run: (p) => local!(p.args),
+      keyOf: (p: Keyed<unknown>) => ({
+        key: p.idempotencyKey,
+        payload: Effect.orDie(Schema.encodeEffect(JsonCodec.of(args))(p.args)),
+        millis: local!["~serverFunction"].keyMillis
+      })
+    }
+  }
+  return { name, need: "function", store, table, client: (caller) => functionHandle(caller, hasLease) }
 }
 
 export const functionKind = kind<FunctionKind>((local: AnyFunction) =>

@@ -7,7 +7,7 @@ import type { DSet } from "@weft/domain/DSet"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { firstPayload, fromStart, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
+import { firstPayload, fromStart, limitField, limitPayload, optionsOf, rangePayload, requeueCall } from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
@@ -25,7 +25,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     size: rpc("read", {}, Schema.Int, () => h.size),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
-    requeue,
+    requeue: requeueCall(),
     changes: changesFeed(changeOf(value, Schema.Void), (p) => h.changes(p)),
     follow: feed(range, followedOf(value, Schema.Void), (p) => h.follow(p.range), fromStart)
   }

@@ -95,7 +95,8 @@ const structHandle = <A extends object>(
             }),
             value
           )
-        )
+        ),
+        field
       ),
     reset: send("reset", {}),
     changes: (options = {}) =>

@@ -26,12 +26,17 @@ type Modes = Named & { readonly modes: ReadonlyArray<string> }
 type Latch = Named & { readonly count: number }
 type Barrier = Named & { readonly parties: number }
 
+/** A member, and the tools that the server defines as members of their own in the same store. */
+interface Described extends CoordinationDescription {
+  readonly defined: ReadonlyArray<Tool>
+}
+
 /**
  * Runs a call of a tool, if the user has the right. `use` gets the server's definition of the tool, if it has one. A
  * call that `waits` ends when the user loses the right.
  */
 const callsOf =
-  ({ tool }: CoordinationDescription) =>
+  ({ defined, tool }: Described) =>
   <K extends Tool["kind"], A, E>(
     kinds: ReadonlyArray<K>,
     { name }: Named,
@@ -46,7 +51,8 @@ const callsOf =
         return Effect.fail(invalidInput(message))
       }
       try {
-        return use(tool)
+        // A member that offers all tools must not let a client redefine one of the server's.
+        return use(tool ?? defined.find(isOwn))
       } catch (cause) {
         // A client checks the numbers of its tools itself, but a server can't rely on that.
         if (cause instanceof RangeError) return Effect.fail(invalidInput(`${cause.message}. Nothing was done`))
@@ -58,7 +64,7 @@ const callsOf =
     return waits ? whileAllowed(needs, call) : Effect.andThen(outsideTransactions(requireRights(needs)), call)
   }
 
-const lockHandlers = (description: CoordinationDescription, all: Coordination.Coordination<any>) => {
+const lockHandlers = (description: Described, all: Coordination.Coordination<any>) => {
   const { store } = description
   const call = callsOf(description)
   return {
@@ -104,7 +110,7 @@ const untilQuestion = <A>(
   )
 }
 
-const synchronizerHandlers = (description: CoordinationDescription, all: Coordination.Coordination<any>) => {
+const synchronizerHandlers = (description: Described, all: Coordination.Coordination<any>) => {
   const { maxWaiters, store } = description
   const call = callsOf(description)
   const elections = Lock.make(electionTree, { store, maxWaiters })
@@ -147,7 +153,7 @@ const synchronizerHandlers = (description: CoordinationDescription, all: Coordin
   }
 }
 
-export const coordinationHandlers = (description: CoordinationDescription) => {
+export const coordinationHandlers = (description: Described) => {
   const all = Coordination.make(description)
   return { ...lockHandlers(description, all), ...synchronizerHandlers(description, all) }
 }

@@ -19,6 +19,7 @@ import { maxSessions, tooManySessions } from "../auth/ownCells.ts"
 import { requireAnyRight, rightsOf } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
 import * as Header from "../protocol/sessionHeaders.ts"
+import { digest } from "../serve/secrets.ts"
 
 /** The stores that a server's members are in, by the keys of their services. */
 export type Stores = ReadonlyMap<string, StoreKey<any>>
@@ -26,8 +27,14 @@ export type Stores = ReadonlyMap<string, StoreKey<any>>
 /** Cleanup actions to read at once. */
 const actionsPerRead = 1024
 
+/**
+ * Returns the id of a session in the store. Others see it, for example as the worker of a job. Callers without a token
+ * are all the same user, and could end a session whose name they know. So the id has only the hash of the name.
+ */
+export const sessionId = (user: string | undefined, name: string): string => heldFor(user, digest(name))
+
 const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreError, any>) =>
-  Effect.flatMap(User, (user) => use(heldFor(user, name)))
+  Effect.flatMap(User, (user) => use(sessionId(user, name)))
 
 /** Every process reads all sessions to find the dead ones, so a user must not open any number of them. */
 const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void, StoreError, any> =>
@@ -90,7 +97,7 @@ const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Con
   const name = Option.getOrUndefined(decodeSession(text))
   const store = name && stores.get(name.store)
   if (name === undefined || store === undefined) return malformed(Header.sessionHeader)
-  return Effect.map(User, (user) => ClientSessions.contextOf(store, heldFor(user, name.session)))
+  return Effect.map(User, (user) => ClientSessions.contextOf(store, sessionId(user, name.session)))
 }
 
 /** Lets every transaction of a call read the records of its locks, as under a lock of this process. */
@@ -101,7 +108,7 @@ const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<
     let lost: number | undefined
     const fences = names.map(({ kind, session, stamp, store }, index): Fence => ({
       engine: Context.getUnsafe(fiber.context, stores.get(store)!).engine,
-      recordKey: ClientLocks.recordKey(heldFor(fiber.getRef(User), session), kind, stamp),
+      recordKey: ClientLocks.recordKey(sessionId(fiber.getRef(User), session), kind, stamp),
       isReleased: () => false,
       markLost: () => void (lost = index)
     }))

@@ -45,17 +45,30 @@ export class RecentSpans {
   }
 }
 
+/** The labels of the transactions of locks and coordination tools: the kind, the name, and perhaps the step. */
+const labelsOfTools = [
+  /^(lock tree|lock with modes|semaphore) ".*"(\.\w+)?$/s,
+  /^(lock|latch|barrier|election)\..+(\.\w+)$/s
+]
+
+/** `/traces` needs no login, but the names of locks and tools are data, like keys. So are the ids of jobs. */
+const withoutNames = (label: string): string => labelsOfTools.reduce((text, form) => text.replace(form, "$1$2"), label)
+
+const jobId = "messaging.message.id"
+
 const toJson = (span: Tracer.Span): RecentSpan => {
   const { status } = span
   const endTime = status._tag === "Ended" ? status.endTime : status.startTime
   return {
-    name: span.name,
+    name: withoutNames(span.name),
     traceId: span.traceId,
     spanId: span.spanId,
     parentSpanId: Option.getOrUndefined(span.parent)?.spanId,
     startMillis: Number(status.startTime / 1_000_000n),
     durationMillis: Number(endTime - status.startTime) / 1e6,
     ok: status._tag === "Ended" && status.exit._tag === "Success",
-    attributes: Object.fromEntries(Array.from(span.attributes, ([name, value]) => [name, String(value)]))
+    attributes: Object.fromEntries(
+      Array.from(span.attributes).flatMap(([name, value]) => (name === jobId ? [] : [[name, String(value)]]))
+    )
   }
 }

@@ -1,28 +1,41 @@
 /**
- * The idempotency key of an RPC call that writes. It lets a server recognize a retried call, so that the call takes
- * effect once.
+ * The id of an RPC call that writes. It lets a server recognize a retried call, so that the call takes effect once.
  *
- * A client numbers its calls within a series. It begins the next call of a series when it no longer needs the result of
- * the last one. So a server keeps only one result for each series.
+ * A client numbers its calls within a series. It begins the next call of a series when it no longer needs the outcome of
+ * the last one. So a server keeps only one outcome for each series.
+ *
+ * Servers forget outcomes, and a client can't tell how long it has slept. So an id also says when the call began, by the
+ * server's clock. A server does not run a copy that is so old that it may have forgotten another one.
  */
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
-import { commitUnknown, invalidInput } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import { commitUnknown, denied, invalidInput } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import { hasNoSession, lostFenceOf } from "./sessionHeaders.ts"
 
 export interface CallId {
+  /** A secret of the client. Secret results are encrypted with it. */
   readonly series: string
   /** From 1. */
   readonly sequence: number
+  /** When the call began, in milliseconds since 1970. Without it, a server runs a call of any age. */
+  readonly atMillis?: number | undefined
 }
 
-/** How long servers keep a result, in milliseconds. */
+/** How long servers keep an outcome at least, in milliseconds. */
 export const deduplicationMillis = 3_600_000
+
+/**
+ * A server runs a call only if its time is within these bounds, in milliseconds. Their sum is less than
+ * `deduplicationMillis`, so the outcome of the first copy outlives the last moment at which another one could run.
+ */
+export const maxAgeMillis = 2_400_000
+export const maxLeadMillis = 600_000
 
 const header = "weft-call"
 
-export const toHeaders = ({ sequence, series }: CallId): Record<string, string> => ({
-  [header]: `${series}:${sequence}`
+export const toHeaders = ({ atMillis, sequence, series }: CallId): Record<string, string> => ({
+  [header]: atMillis === undefined ? `${series}:${sequence}` : `${series}:${sequence}:${atMillis}`
 })
 
 export const hasCallId = (headers: Readonly<Record<string, string>>): boolean => header in headers
@@ -31,17 +44,54 @@ export const hasCallId = (headers: Readonly<Record<string, string>>): boolean =>
 export const fromHeaders = (headers: Headers): CallId | undefined | StoreError => {
   const text = headers[header]
   if (text === undefined) return undefined
-  const match = /^([\w-]{1,64}):(\d{1,15})$/.exec(text)
-  if (match !== null) return { series: match[1]!, sequence: Number(match[2]) }
-  const message = `The header ${header} must be series:number, not ${JSON.stringify(text.slice(0, 100))}. Nothing was done`
-  return invalidInput(message)
+  const match = /^([\w-]{1,64}):(\d{1,15})(?::(-?\d{1,16}))?$/.exec(text)
+  if (match === null) {
+    const message = `The header ${header} must be series:number:time, not ${JSON.stringify(text.slice(0, 100))}. Nothing was done`
+    return invalidInput(message)
+  }
+  const [, series, sequence, atMillis] = match
+  return {
+    series: series!,
+    sequence: Number(sequence),
+    atMillis: atMillis === undefined ? undefined : Number(atMillis)
+  }
 }
 
+/** The fields of `CommitUnknown` for a call. Errors get into logs, so they have only the beginning of the series. */
+export const shownId = ({ sequence, series }: CallId) => ({ client: series.slice(0, 4), sequence })
+
 /** The error for a copy of a call that arrives when its caller has the result, or has given up. */
-export const late = ({ sequence, series }: CallId): Effect.Effect<never, StoreError> =>
+export const late = (id: CallId): Effect.Effect<never, StoreError> =>
   Effect.fail(
-    commitUnknown(`Call ${sequence} came after its client had its response or had given it up. This copy did nothing`, {
-      client: series,
-      sequence
-    })
+    commitUnknown(
+      `Call ${id.sequence} came after its client had its response or had given it up. This copy did nothing`,
+      shownId(id)
+    )
   )
+
+/** The refusal of a copy whose time is out of bounds. It tells the client the server's time. */
+export const untimely = (atMillis: number, nowMillis: number): StoreError => {
+  const minutes = Math.round(Math.abs(nowMillis - atMillis) / 60_000)
+  const when = atMillis < nowMillis ? `${minutes} minutes ago` : `${minutes} minutes in the future`
+  return denied(`By the server's clock the call began ${when}, so the server can't tell whether it has run before`, {
+    key: `${header} ${Math.floor(nowMillis)}`
+  })
+}
+
+/** Returns the `nowMillis` of `untimely`, or `undefined` for other errors. */
+export const serverMillisOf = (error: unknown): number | undefined => {
+  const key = StoreError.is(error) && error.reason._tag === "Denied" ? error.reason.key : undefined
+  return key?.startsWith(`${header} `) ? Number(key.slice(header.length)) : undefined
+}
+
+/**
+ * Whether a refusal says nothing of the other copies of a call, which may have run, or may still run. After a lost copy,
+ * the outcome is then unknown. A lost session or lock stops all copies, and the take of a call that `waits` is requeued.
+ */
+export const speaksOfOneCopy = (error: unknown, waits: boolean): error is StoreError =>
+  serverMillisOf(error) !== undefined ||
+  (!waits &&
+    StoreError.is(error) &&
+    error.reason._tag === "Denied" &&
+    !hasNoSession(error) &&
+    lostFenceOf(error) === undefined)

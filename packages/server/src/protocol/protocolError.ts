@@ -3,8 +3,22 @@
  * an unknown call, a wrong payload or an unreadable response as a defect. Callers get a typed error instead.
  */
 import type * as Cause from "effect/Cause"
+import * as Schema from "effect/Schema"
 import { denied } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
+import { wire } from "./Wire.ts"
+
+/**
+ * A bug on the server: a function has thrown, or its result does not fit its Schema. The call has changed nothing, and
+ * the server's log has the details. A remote handle dies with it, as a local one would die of the bug.
+ */
+export class ServerDefect extends Schema.TaggedError<ServerDefect>()("ServerDefect", { message: Schema.String }) {}
+
+/** All that a call can fail with. `error`: the errors that its operation declares. */
+export const failuresOf = (error: Schema.Constraint | undefined) =>
+  wire<unknown>(
+    Schema.Union(error === undefined ? [StoreError, ServerDefect] : [StoreError, ServerDefect, wire(error)])
+  )
 
 /** Returns the defect that came instead of a response, if any. */
 export const defectOf = (cause: Cause.Cause<unknown>): { readonly defect: unknown } | undefined => {
@@ -21,6 +35,10 @@ export const misunderstanding = (call: string, defect: unknown): string =>
 /** The error of a call that changed nothing. */
 export const protocolError = (call: string, defect: unknown): StoreError =>
   denied(`${misunderstanding(call, defect)}. Nothing was changed`)
+
+/** Whether a call has succeeded, and only its result does not fit the client's Schema. */
+export const isUnreadableResult = (defect: unknown): boolean =>
+  Schema.isSchemaError(defect) && /\n\s+at \["value"\]/.test(defect.message)
 
 /** Whether the server has refused a call that it does not know. */
 export const isUnknownCall = (defect: unknown): boolean => textOf(defect).startsWith("Unknown request tag")

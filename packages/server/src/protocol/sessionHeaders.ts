@@ -1,6 +1,7 @@
 /**
  * How a call names the session that it runs under, and the locks that fence it. A client chooses the name of its session.
- * The server puts the user before it, so nobody can name the session or a lock of another user.
+ * The name is a secret: the store has only the user and the hash of the name. So nobody can name the session or a lock
+ * of another client.
  */
 import * as Schema from "effect/Schema"
 import { denied } from "@weft/domain/internal/errors"

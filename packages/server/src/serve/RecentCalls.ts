@@ -1,28 +1,34 @@
 /**
- * Makes a call take effect once, even if the client retries it after a broken connection. It keeps the results in the
+ * Gives a call one outcome, even if the client retries it after a broken connection. It keeps the outcomes in the
  * server's memory. This is enough for data that is in the same memory: tuple spaces, and stores in memory.
  * `idempotency.ts` does the same for other stores.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
+import * as Option from "effect/Option"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import { monotonicMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
-import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
+import { type CallId, deduplicationMillis, late, maxAgeMillis, maxLeadMillis, untimely } from "../protocol/callId.ts"
+import { finalErrorOf, type Outcome } from "./outcomes.ts"
 
 /** The last call of a series. */
 interface LastCall {
   readonly sequence: number
+  /** When it came, by the monotonic clock. */
   readonly atMillis: number
+  /** No call of the series can say that it began later than this, by the wall clock. */
+  readonly latestMillis: number
   /** Works on the call. `undefined` if its caller left before it came. */
   readonly fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** `left`: the caller was interrupted, and what the call took went back. */
   state: "running" | "done" | "left"
-  result: unknown
+  outcome: Outcome<unknown> | undefined
   requeue: Effect.Effect<unknown, StoreError, any> | undefined
 }
 
@@ -36,11 +42,13 @@ export type Done<A> = (result: A, requeue?: Effect.Effect<unknown, StoreError, a
 const seriesPerSweep = 1024
 
 /** Keeps the series of users apart. Otherwise one could ask for the result of another, or make its calls do nothing. */
-export const ownSeries = (fiber: Fiber.Fiber<unknown, unknown>, { series }: CallId): string =>
+const ownSeries = (fiber: Fiber.Fiber<unknown, unknown>, { series }: CallId): string =>
   heldFor(fiber.getRef(User), series)
 
 export class RecentCalls {
   readonly #last = new Map<string, LastCall>()
+  /** No removed call began later than this. So an unknown call that did can't have run. */
+  #forgottenMillis = Number.NEGATIVE_INFINITY
 
   /** Whether this call of an administrator, or a later one of its series, has come. */
   knows({ sequence, series }: CallId): boolean {
@@ -48,27 +56,42 @@ export class RecentCalls {
   }
 
   /** Runs a call at most once for its id. Without one, runs it in any case. */
-  once<A, R = never>(
+  once<A, E = StoreError, R = never>(
     id: CallId | undefined,
-    run: (done: Done<A>) => Effect.Effect<A, StoreError, R>
-  ): Effect.Effect<A, StoreError, R> {
+    run: (done: Done<A>) => Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E | StoreError, R> {
     if (id === undefined) return run(identity)
-    return Effect.withFiber((fiber) => {
+    return Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
       const own = { ...id, series: ownSeries(fiber, id) }
       const last = this.#last.get(own.series)
+      const clock = fiber.getRef(Clock.Clock)
       const begin = () => {
-        const call = this.#begin(own, fiber.getRef(Clock.Clock), fiber)
-        return run((result, requeue) => {
+        const call = this.#begin(own, clock, fiber)
+        const end = (outcome: Outcome<A>) => {
           call.state = "done"
-          call.result = result
+          call.outcome = outcome
+        }
+        const ran = run((result, requeue) => {
+          end(Exit.succeed(result))
           call.requeue = requeue
           return result
         })
+        return Effect.onExitPrimitive(ran, (exit) => {
+          if (call.state === "running" && Exit.isFailure(exit) && Option.isSome(finalErrorOf(exit.cause))) end(exit)
+          return undefined
+        })
       }
-      if (last === undefined || last.sequence < id.sequence) return begin()
+      if (last === undefined || last.sequence < id.sequence) {
+        const { atMillis } = id
+        const now = clock.currentTimeMillisUnsafe()
+        // A take may have waited for hours, so age alone is no reason to refuse it.
+        const oldest = Math.min(this.#forgottenMillis, now - maxAgeMillis)
+        const isUntimely = atMillis !== undefined && (atMillis <= oldest || atMillis > now + maxLeadMillis)
+        return isUntimely ? Effect.fail(untimely(atMillis, now)) : begin()
+      }
       if (last.sequence > id.sequence || last.state === "left") return late(id)
-      // The same call had this result.
-      if (last.state === "done") return Effect.succeed(last.result as A)
+      // The same call had this outcome.
+      if (last.state === "done") return last.outcome as Exit.Exit<A, E>
       // The connection of the first copy is lost, even if the server has not noticed it yet. Others may wait for its end,
       // too. Only one of them may begin.
       return isRunning(last) ? Effect.andThen(Fiber.interrupt(last.fiber), this.once(id, run)) : begin()
@@ -103,17 +126,29 @@ export class RecentCalls {
   #begin({ sequence, series }: CallId, clock: Clock.Clock, fiber: LastCall["fiber"]): LastCall {
     const atMillis = monotonicMillis(clock)
     if (!this.#last.has(series) && this.#last.size % seriesPerSweep === seriesPerSweep - 1) this.#sweep(atMillis)
-    const call: LastCall = { sequence, atMillis, fiber, state: "running", result: undefined, requeue: undefined }
+    const latestMillis = clock.currentTimeMillisUnsafe() + maxLeadMillis
+    const call: LastCall = {
+      sequence,
+      atMillis,
+      latestMillis,
+      fiber,
+      state: "running",
+      outcome: undefined,
+      requeue: undefined
+    }
     this.#last.set(series, call)
     return call
   }
 
   #sweep(now: number): void {
-    for (const [series, call] of this.#last)
-      if (!isRunning(call) && now - call.atMillis > deduplicationMillis) this.#last.delete(series)
+    for (const [series, call] of this.#last) {
+      if (isRunning(call) || now - call.atMillis <= deduplicationMillis) continue
+      this.#last.delete(series)
+      this.#forgottenMillis = Math.max(this.#forgottenMillis, call.latestMillis)
+    }
   }
 }
 
-/** A call that has failed or was interrupted has ended, too, but without a result. */
+/** A call that was interrupted, or has failed for the moment, has ended without an outcome. */
 const isRunning = (call: LastCall): call is LastCall & { readonly fiber: Fiber.Fiber<unknown, unknown> } =>
   call.state === "running" && call.fiber !== undefined && call.fiber.pollUnsafe() === undefined

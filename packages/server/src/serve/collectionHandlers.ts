@@ -3,8 +3,7 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import type * as Layer from "effect/Layer"
-import * as Result from "effect/Result"
-import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
 import { Description, type InTurn, IsYielding, outsideTransactions } from "@weft/domain/internal"
@@ -15,15 +14,16 @@ import { sharedByCopies } from "@weft/domain/internal/copies"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
-import type { Call, Member, Operation, ServerCall, Undo } from "../collections/Kind.ts"
+import type { Call, IdempotencyKey, Member, Operation, Requeuing, ServerCall, Undo } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
 import { refusalOf } from "../collections/sentFields.ts"
-import { locksIn } from "../locks/lockHandlers.ts"
+import { type Locks, locksIn } from "../locks/lockHandlers.ts"
 import { sessionsIn, type Stores, streamUnderHeaders, underHeaders } from "../locks/sessionHandlers.ts"
 import { type CallId, fromHeaders } from "../protocol/callId.ts"
 import { waits, writes } from "../protocol/Mode.ts"
-import { wire } from "../protocol/Wire.ts"
+import { conforming } from "./conforming.ts"
+import { reportingDefects, streamReportingDefects } from "./defects.ts"
 import * as idempotency from "./idempotency.ts"
 import { guards } from "./middleware.ts"
 import { RecentCalls } from "./RecentCalls.ts"
@@ -38,6 +38,8 @@ const recentCalls = sharedByCopies("recentCallsOfMembers", () => new WeakMap<Mem
 /** What a call may need of the other members. */
 interface Others {
   readonly stores: Stores
+  /** By the keys of the stores. */
+  readonly locks: ReadonlyMap<string, Locks>
   readonly named: (name: string) => ReadonlyArray<unknown>
 }
 
@@ -48,6 +50,7 @@ class MemberCall implements ServerCall {
   readonly permit: Permit
   readonly inTurn: InTurn
   took: { readonly taken: string; readonly undo: Undo } | undefined
+  key: IdempotencyKey | undefined
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, inTurn: InTurn = identity) {
     this.#member = member
@@ -64,7 +67,7 @@ class MemberCall implements ServerCall {
   }
 
   get locks() {
-    return locksIn(this.#member.store!)
+    return this.#others.locks.get(this.#member.store!.key)!
   }
 
   get sessions() {
@@ -114,8 +117,8 @@ class MemberCall implements ServerCall {
     )
   }
 
-  requeue(id: CallId, undo?: Undo) {
-    return idempotency.requeue(this.#member.store!, id, this.permit, undo)
+  requeue(id: CallId, how?: Requeuing) {
+    return idempotency.requeue({ name: this.#member.name, store: this.#member.store! }, id, this.permit, how)
   }
 
   undoBy(taken: string, undo: Undo) {
@@ -144,31 +147,19 @@ const dryRun = (operation: Effect.Effect<unknown, any, any>, label: string, stor
 const storeOf = ({ store }: Member, { runs }: Operation) =>
   runs === "standalone" || runs === "unguarded" ? undefined : store
 
-/** Turns all errors but `StoreError` into results. */
-const outcomeOf = (run: Effect.Effect<unknown, unknown, any>) =>
-  Effect.matchEffect(run, {
-    onSuccess: (value) => Effect.succeed(Result.succeed(value)),
-    onFailure: (error) => (StoreError.is(error) ? Effect.fail(error) : Effect.succeed(Result.fail(error)))
-  })
-
 /** Returns what runs around an operation and the check of its right. */
 const wrapperOf = (
   label: string,
+  { name }: Member,
   store: StoreKey<any> | undefined,
   { error, mode, runs, success }: Call<any, any, any>
-): ((id: CallId | undefined, run: Effect.Effect<any, any, any>, call: MemberCall) => Effect.Effect<any, any, any>) => {
-  if (store === undefined) return (_, run) => run
+): ((run: Effect.Effect<any, any, any>, call: MemberCall) => Effect.Effect<any, any, any>) => {
+  if (store === undefined) return identity
   const transact = runs === "transaction"
-  if (writes(mode) && error !== undefined) {
-    // The error is stored like a result. Otherwise a late copy of the call could succeed after its caller has failed.
-    const outcome = Schema.Result(wire(success), wire(error))
-    const once = idempotency.deduplicate({ label, store, success: outcome, takes: mode === "take", transact: true })
-    return (id, run) => Effect.flatMap(once(id, outcomeOf(Tx.transactWith(run, { label, store }))), Effect.fromResult)
-  }
   if (writes(mode))
-    return idempotency.deduplicate({ label, store, success: wire(success), takes: mode === "take", transact })
-  if (mode === "wait") return (_, run) => dryRun(run, label, store)
-  return (_, run) => (transact ? Tx.transactWith(run, { label, store }) : run)
+    return idempotency.deduplicate({ label, name, store, success, error, takes: mode === "take", transact })
+  if (mode === "wait") return (run) => dryRun(run, label, store)
+  return (run) => (transact ? Tx.transactWith(run, { label, store }) : run)
 }
 
 const handlerOf = (
@@ -192,29 +183,27 @@ const handlerOf = (
     isLease: mode === "wait" && runs === "standalone",
     isUpkeep
   }
+  const checks = conforming(member, operation)
   if (operation.mode === "feed") {
     const permitPart: Permit = (run) =>
       Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
-    return guard.stream(label, target, (payload, { client, headers }, permit) =>
-      streamUnderHeaders(
-        stores,
-        headers,
-        permit(
-          operation.run(payload, new MemberCall(member, others, undefined, permitPart, guard.inTurn(label, client)))
-        )
-      )
-    )
+    return guard.stream(label, target, (payload, { client, headers }, permit) => {
+      const call = new MemberCall(member, others, undefined, permitPart, guard.inTurn(label, client))
+      const parts = Stream.suspend(() => checks.stream(operation.run(payload, call)))
+      return streamUnderHeaders(stores, headers, permit(streamReportingDefects(label, parts)))
+    })
   }
-  const around = wrapperOf(label, store, operation)
+  const around = wrapperOf(label, member, store, operation)
   return guard.call(label, target, (payload, { headers }, permit) => {
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (StoreError.is(id)) return Effect.fail(id)
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit)
+    call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
-    const run = refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal)
-    if (runs === "unguarded") return underHeaders(stores, headers, run)
-    return underHeaders(stores, headers, around(id, right === "own" ? run : permit(run), call))
+    const run = refusal === undefined ? checks.call(operation.run(payload, call)) : Effect.fail(refusal)
+    const handled = runs === "unguarded" ? run : around(right === "own" ? run : permit(run), call)
+    return underHeaders(stores, headers, isUpkeep === true ? handled : reportingDefects(label, handled))
   })
 }
 
@@ -229,11 +218,12 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
   const { group, served } = planOf(collections)
   const stores = new Map(served.flatMap(([, { store }]) => (store === undefined ? [] : [[store.key, store] as const])))
   const named = (name: string) => served.flatMap(([tag, member]) => (member.name === name ? [collections[tag]] : []))
+  const locks = new Map(Array.from(stores, ([key, store]) => [key, locksIn(store, Object.values(collections))]))
   const guard = guards(limits)
   const handlers = served.flatMap(([tag, member]) =>
     Object.entries(member.table).map(([name, operation]) => {
       const label = `${tag}.${name}`
-      return [label, handlerOf(guard, { stores, named }, label, member, operation)] as const
+      return [label, handlerOf(guard, { stores, locks, named }, label, member, operation)] as const
     })
   )
   // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.

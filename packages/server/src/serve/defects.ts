@@ -9,41 +9,58 @@ import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
 import { ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
-import { defectOf, faultName } from "../protocol/protocolError.ts"
+import { defectOf, faultName, ServerDefect } from "../protocol/protocolError.ts"
 
-const reasonOf = (name: string, defect: unknown, commit: CommitId | undefined) => {
-  const what = `The server has failed at ${name}: ${defect instanceof Error ? defect.message : String(defect)}`
-  return commit === undefined
+const reasonOf = (what: string, commit: CommitId | undefined) =>
+  commit === undefined
     ? new Unavailable({
         message: `${what}. Nothing was changed. The log of the server has more`,
-        cause: Object.assign(new Error(String(defect)), { name: faultName })
+        cause: Object.assign(new Error(what), { name: faultName })
       })
     : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
-}
 
 /** A function runs with the server's rights, so its defect may quote what the caller may not read. */
 const hidden = "it has a defect, which only administrators see"
 
-/** `commit`: the call may have made this commit before the defect. */
-const failed = (name: string, defect: unknown, commit?: CommitId): Effect.Effect<never, StoreError> =>
+/** Logs a defect, and returns what the caller may know of it. */
+const report = (name: string, defect: unknown): Effect.Effect<string> =>
   Effect.andThen(
     Effect.logError(`${name} has a defect`, Cause.die(defect)),
-    Effect.flatMap(Effect.all([User, ReachesRawStore]), ([user, reaches]) =>
-      Effect.fail(storeError(reasonOf(name, user === undefined && reaches ? defect : hidden, commit)))
-    )
+    Effect.map(Effect.all([User, ReachesRawStore]), ([user, reaches]) => {
+      const shown = user === undefined && reaches ? defect : hidden
+      return `The server has failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`
+    })
   )
 
+/** `commit`: the call may have made this commit before the defect. */
+const failed = (name: string, defect: unknown, commit?: CommitId): Effect.Effect<never, StoreError> =>
+  Effect.flatMap(report(name, defect), (what) => Effect.fail(storeError(reasonOf(what, commit))))
+
+const failedAsDefect = (name: string, defect: unknown): Effect.Effect<never, ServerDefect> =>
+  Effect.flatMap(
+    report(name, defect),
+    (what) => new ServerDefect({ message: `${what}. Nothing was changed. The log of the server has more` })
+  )
+
+/** For the calls of a store and for upkeep, whose callers are parts of Weft, and can wait for a server that works. */
 export const withoutDefects = <A, R>(
   name: string,
   call: Effect.Effect<A, StoreError, R>,
   commit?: CommitId
 ): Effect.Effect<A, StoreError, R> => Effect.catchDefect(call, (defect) => failed(name, defect, commit))
 
-export const streamWithoutDefects = <A, R>(
-  name: string,
-  feed: Stream.Stream<A, StoreError, R>
-): Stream.Stream<A, StoreError, R> =>
-  Stream.catchCause(feed, (cause) => {
-    const died = defectOf(cause)
-    return died === undefined ? Stream.failCause(cause) : Stream.fromEffect(failed(name, died.defect))
-  })
+/** For the calls of an application, which should see a bug as a bug. */
+export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E, R>) =>
+  Effect.catchDefect(call, (defect) => failedAsDefect(name, defect))
+
+const catchingDefects =
+  <F>(fail: (name: string, defect: unknown) => Effect.Effect<never, F>) =>
+  <A, E, R>(name: string, feed: Stream.Stream<A, E, R>): Stream.Stream<A, E | F, R> =>
+    Stream.catchCause(feed, (cause): Stream.Stream<never, E | F> => {
+      const died = defectOf(cause)
+      return died === undefined ? Stream.failCause(cause) : Stream.fromEffect(fail(name, died.defect))
+    })
+
+export const streamWithoutDefects = catchingDefects(failed)
+
+export const streamReportingDefects = catchingDefects(failedAsDefect)

@@ -1,138 +1,42 @@
 /**
- * Lets calls that write take effect exactly once. The transaction of a call also stores its result, in the store of the
+ * Gives each call that writes one outcome. The transaction of a call also stores its result, in the store of the
  * collection. If the client retries the call, on this server or another one of the same store, it gets the stored
- * result, and nothing else happens. `callId.ts` explains why one result for each series is enough. Cost: one read and
+ * result, and nothing else happens. `callId.ts` explains why one outcome for each series is enough. Cost: one read and
  * one write per call.
+ *
+ * A call that fails has changed nothing, but a late copy of it could still succeed. So a second transaction stores the
+ * failure before the caller hears of it. If another copy was faster, the caller gets the outcome of that one.
  *
  * For a call that takes something, the items are stored with the result. If the caller is interrupted before the result
  * arrives, the client asks to requeue them. A copy of the call that arrives later does nothing.
  *
- * A store in the memory of this process does not outlive it. There the results are kept outside the store
+ * A store in the memory of this process does not outlive it. There the outcomes are kept outside the store
  * (`RecentCalls.ts`), which costs a tenth.
  */
-import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import type * as Fiber from "effect/Fiber"
 import type { Capabilities } from "@weft/domain/Backend"
-import * as DMap from "@weft/domain/DMap"
 import { requeueTaken, type TakenItems, itemsTakenBy } from "@weft/domain/core/commits/TakenItems"
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
-import { attemptOf, JsonCodec, storeMillis } from "@weft/domain/internal"
-import { Store } from "@weft/domain/Store"
-import { commitUnknown, limitExceeded } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import { attemptOf } from "@weft/domain/internal"
+import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { reserved } from "../auth/needs.ts"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
-import type { Undo } from "../collections/Kind.ts"
-import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
-import { type Done, ownSeries, RecentCalls } from "./RecentCalls.ts"
-
-/** The last call of a series. */
-interface LastCall {
-  readonly sequence: number
-  /** When the next call must prolong the life of this entry. */
-  readonly renewMillis: number
-  /** What the call took, as JSON. Empty if nothing. */
-  readonly taken: string
-  /** The result as JSON, or `left`. */
-  readonly result: string
-}
-
-/** Stored instead of the result if the caller was interrupted. */
-const left = ""
-
-/** An entry is one text, because every call reads and writes one, and a struct takes several times as long. */
-const toText = ({ renewMillis, result, sequence, taken }: LastCall): string =>
-  `${sequence} ${renewMillis} ${taken.length} ${taken}${result}`
-
-const fromText = (text: string): LastCall => {
-  const [sequence, renewMillis, length] = text.split(" ", 3) as [string, string, string]
-  const start = sequence.length + renewMillis.length + length.length + 3
-  const end = start + Number(length)
-  return {
-    sequence: Number(sequence),
-    renewMillis: Number(renewMillis),
-    taken: text.slice(start, end),
-    result: text.slice(end)
-  }
-}
-
-type LastCalls = DMap.DMap<string, string, any>
-
-const maps = new Map<StoreKey<any>, LastCalls>()
-
-/** The last call of each series. No user may reach it: it has the results of others, and cells to put back. */
-export const lastCallsOf = (store: StoreKey<any>): LastCalls => {
-  let map = maps.get(store)
-  if (map === undefined) {
-    const timeToLive = 2 * deduplicationMillis
-    map = DMap.make(`${reserved}calls`, { key: Schema.String, value: Schema.String, store, timeToLive })
-    maps.set(store, map)
-  }
-  return map
-}
-
-/**
- * Ends each part of a long text but the last one. A string never ends with it, because JSON does not. A long text has
- * what the call took twice, so it may be too long for one value.
- */
-const more = "+"
-
-/** The key of a further part. No series has a dot. */
-const keyOf = (series: string, part: number): string => (part === 0 ? series : `${series}.${part}`)
-
-/** Splits a string into parts of about `length`, but never within a character. */
-const split = (text: string, length: number): ReadonlyArray<string> => {
-  const parts: Array<string> = []
-  let start = 0
-  while (text.length - start > length) {
-    const last = start + length - 1
-    const end = text.codePointAt(last)! > 0xffff ? last : last + 1
-    parts.push(text.slice(start, end) + more)
-    start = end
-  }
-  return [...parts, text.slice(start)]
-}
-
-const textFrom = (calls: LastCalls, series: string, part = 0): Effect.Effect<string, StoreError, any> =>
-  Effect.flatMap(calls.get(keyOf(series, part)), (found) => {
-    const text = Option.getOrElse(found, () => "")
-    return text.endsWith(more)
-      ? Effect.map(textFrom(calls, series, part + 1), (rest) => text.slice(0, -more.length) + rest)
-      : Effect.succeed(text)
-  })
-
-const lastOf = (calls: LastCalls, series: string): Effect.Effect<LastCall | undefined, StoreError, any> =>
-  Effect.map(textFrom(calls, series), (text) => (text === "" ? undefined : fromText(text)))
-
-/** Keeps the expiry time of the entry while it is far away, because a new one costs two more writes. */
-const storeResult = (
-  store: StoreKey<any>,
-  series: string,
-  last: LastCall | undefined,
-  next: Omit<LastCall, "renewMillis">
-): Effect.Effect<unknown, StoreError, any> =>
-  Effect.withFiber((fiber) => {
-    const calls = lastCallsOf(store)
-    const { capabilities } = Context.getUnsafe(fiber.context, store)
-    const now = storeMillis(capabilities, fiber.getRef(Clock.Clock))
-    const keeps = last !== undefined && now < last.renewMillis
-    const text = toText({ ...next, renewMillis: keeps ? last.renewMillis : now + deduplicationMillis })
-    const { valueBytes } = capabilities.limits
-    // A character has at most 3 bytes.
-    const [first, ...rest] = split(text, Math.ceil(valueBytes / 4) + 1)
-    const written = keeps ? calls.modify(series, () => first!) : calls.set(series, first!)
-    return rest.length === 0
-      ? written
-      : Effect.andThen(written, calls.setMany(rest.map((part, i) => [keyOf(series, i + 1), part])))
-  })
+import type { IdempotencyKey, Requeuing, Undo } from "../collections/Kind.ts"
+import { type CallId, late, maxAgeMillis, maxLeadMillis, untimely } from "../protocol/callId.ts"
+import { reportingDefects } from "./defects.ts"
+import { finalErrorOf, type Outcome, outcomeCodec } from "./outcomes.ts"
+import { type Done, RecentCalls } from "./RecentCalls.ts"
+import { fingerprint } from "./secrets.ts"
+import { entryOf, left, storedCalls } from "./storedCalls.ts"
 
 const TakenJson = Schema.fromJsonString(
   Schema.Struct({
@@ -198,39 +102,45 @@ const recentOf = (
   return shared.has(capabilities) && (id === undefined || !recent.knows(id)) ? undefined : recent
 }
 
+/** All members of a store share the series of a client. So what a call took begins with the name of its member. */
+const takenFrom = (member: string): string => `${JSON.stringify(member)} `
+
 /**
- * Requeues what a call has taken. If the call has not arrived yet, it will do nothing. Only recording that needs the
- * right. Idempotent.
+ * Requeues what a call has taken from a member. If the call has not arrived yet, it will do nothing. Recording that needs
+ * the right. Idempotent.
  */
 export const requeue = (
-  store: StoreKey<any>,
+  { name, store }: { readonly name: string; readonly store: StoreKey<any> },
   id: CallId,
   permit: Permit,
-  undo?: Undo
+  {
+    needsRight = true,
+    undo = (text) => Effect.flatMap(takenOf(text), (taken) => requeueInto(store, taken))
+  }: Requeuing = {}
 ): Effect.Effect<void, StoreError, any> =>
-  Effect.withFiber(
-    (fiber) =>
-      recentOf(fiber, store, id)?.requeue(id, permit) ??
-      requeueStored(store, { ...id, series: ownSeries(fiber, id) }, permit, undo)
-  )
+  Effect.withFiber((fiber) => {
+    const recent = recentOf(fiber, store, id)
+    if (recent !== undefined) return recent.requeue(id, permit)
+    const { sequence } = id
+    const [calls, entry, prefix] = [storedCalls(store), entryOf(fiber, id.series), takenFrom(name)]
+    return Effect.gen(function* () {
+      const last = yield* calls.last(entry)
+      if (last !== undefined && last.sequence > sequence) return
+      if (last?.sequence === sequence && last.taken !== "") {
+        if (!last.taken.startsWith(prefix))
+          return yield* invalidInput(
+            `Call ${sequence} took nothing from ${prefix}but from another member. Nothing was requeued`
+          )
+        const undone = undo(last.taken.slice(prefix.length))
+        yield* needsRight ? permit(undone) : undone
+      }
+      const stored = calls.replace(entry, last, { sequence, outcome: left, taken: "" }, yield* calls.now)
+      yield* last === undefined ? ifPermitted(permit, stored) : stored
+    }).pipe(Tx.transactWith({ label: "calls.requeue", store }))
+  })
 
 const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
   Operation.make(store, "requeue", (tx) => void requeueTaken(tx, taken))
-
-const requeueStored = (
-  store: StoreKey<any>,
-  { sequence, series }: CallId,
-  permit: Permit,
-  undo: Undo = (text) => Effect.flatMap(takenOf(text), (taken) => requeueInto(store, taken))
-): Effect.Effect<void, StoreError, any> =>
-  Effect.gen(function* () {
-    const calls = lastCallsOf(store)
-    const last = yield* lastOf(calls, series)
-    if (last !== undefined && last.sequence > sequence) return
-    if (last?.sequence === sequence && last.taken !== "") yield* undo(last.taken)
-    const stored = storeResult(store, series, last, { sequence, result: left, taken: "" })
-    yield* last === undefined ? ifPermitted(permit, stored) : stored
-  }).pipe(Tx.transactWith({ label: "calls.requeue", store }))
 
 /** A call that may say by itself what it has taken (`ServerCall.undoBy`). Otherwise that is what it has deleted. */
 interface Taker {
@@ -246,55 +156,117 @@ const takenNow = (fiber: Fiber.Fiber<unknown, unknown>, store: StoreKey<any>, { 
   return { bytes, undo: taken && requeueInto(store, taken) }
 }
 
-interface Options<A> {
+interface Options {
   readonly label: string
-  readonly store: StoreKey<any> | undefined
-  readonly success: Schema.Codec<A, any>
+  /** The name of the member. */
+  readonly name: string
+  readonly store: StoreKey<any>
+  readonly success: Schema.Constraint
+  readonly error: Schema.Constraint | undefined
   /** Whether what the call took must be requeued if its caller was interrupted. */
   readonly takes: boolean
   /** Whether a call without an id needs a transaction, too. */
   readonly transact: boolean
 }
 
-/** A server with another Schema has stored the result. Any other error would tell the caller that nothing was done. */
-const unreadable = ({ sequence, series }: CallId, why: string): StoreError =>
-  commitUnknown(
-    `Call ${sequence} has taken effect, but its response does not fit this server's Schema: ${why}. Do not repeat it`,
-    { client: series, sequence }
+interface Call extends Taker {
+  readonly id: CallId | undefined
+  readonly permit: Permit
+  readonly key?: IdempotencyKey | undefined
+}
+
+type Run<A> = Effect.Effect<A, unknown, any>
+
+const isDenied = (error: unknown): boolean => StoreError.is(error) && error.reason._tag === "Denied"
+
+const usedKey = (name: string): StoreError =>
+  invalidInput(
+    `An earlier call of ${JSON.stringify(name)} had the same idempotency key and another payload. Its outcome stands, and this call did nothing. Use a new key for each thing that is to happen`
   )
 
-/**
- * Returns a function that runs the calls of one operation, each at most once for its id. What it runs joins the
- * transaction.
- */
-export const deduplicate = <A>({ label, store = Store, success, takes, transact }: Options<A>) => {
-  const resultJson = Schema.fromJsonString(JsonCodec.of(success))
-  const decode = Schema.decodeEffect(resultJson, { onExcessProperty: "error" })
-  const encode = Schema.encodeEffect(resultJson)
-  const calls = lastCallsOf(store)
-  const options = { label, store }
-  /** Runs a call, and stores its result in the same transaction. */
-  const inside = ({ sequence, series }: CallId, key: string, run: Effect.Effect<A, StoreError, any>, call: Taker) => {
+/** Returns a function that runs calls, and stores their outcomes in the store. */
+const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
+  const { decode, encode } = outcomeCodec<A>(success, error)
+  const calls = storedCalls(store)
+  const prefix = takenFrom(name)
+
+  /** Returns the outcome of the first call with a key. If there is none, this call is the first. */
+  const byKey = (fiber: Fiber.Fiber<unknown, unknown>, { id, key, permit }: Call, next: Run<Outcome<A>>) => {
+    if (key === undefined) return next
+    const secret = prefix + key.key
+    const entry = entryOf(fiber, secret)
+    return Effect.gen(function* () {
+      const payload = `${fingerprint(secret, yield* key.payload)} `
+      // Unlike a copy, a new call needs the right even for a stored outcome.
+      const text = yield* permit(calls.read(entry))
+      if (text.startsWith(payload)) return yield* decode(text.slice(payload.length), secret, id ?? noId)
+      if (text !== "") return Exit.fail(usedKey(name))
+      const outcome = yield* next
+      yield* calls.write(entry, payload + (yield* encode(outcome, secret)), { timeToLive: key.millis })
+      return outcome
+    })
+  }
+
+  /** Returns the outcome of the first copy of a call. If there is none, this copy is the first. */
+  const byId = (fiber: Fiber.Fiber<unknown, unknown>, call: Call, next: Run<Outcome<A>>, isRefused = false) => {
+    const { id } = call
+    if (id === undefined) return next
+    const { atMillis, sequence, series } = id
+    const entry = entryOf(fiber, series)
     // Combinators take a third less time here than a generator.
-    const body = Effect.flatMap(lastOf(calls, key), (last) => {
-      if (last !== undefined && last.sequence >= sequence) {
-        if (last.sequence > sequence || last.result === left) return late({ sequence, series })
-        return Effect.mapError(decode(last.result), ({ message }) => unreadable({ sequence, series }, message))
-      }
-      return Effect.flatMap(run, (value) =>
-        Effect.flatMap(Effect.orDie(encode(value)), (result) =>
-          Effect.flatMap(takes ? takenBy(call) : nothingTaken, (taken) =>
-            Effect.as(storeResult(store, key, last, { sequence, result, taken }), value)
+    return Effect.flatMap(calls.last(entry), (last): Run<Outcome<A>> => {
+      if (last !== undefined && last.sequence >= sequence)
+        return last.sequence > sequence || last.outcome === left ? late(id) : decode(last.outcome, series, id)
+      return Effect.flatMap(calls.now, (now) => {
+        if (atMillis !== undefined && (atMillis < now - maxAgeMillis || atMillis > now + maxLeadMillis))
+          return Effect.fail(untimely(atMillis, now))
+        return Effect.tap(next, (outcome) =>
+          Effect.flatMap(encode(outcome, series), (text) =>
+            Effect.flatMap(takes && Exit.isSuccess(outcome) ? takenBy(call) : nothingTaken, (taken) => {
+              const stored = calls.replace(
+                entry,
+                last,
+                { sequence, outcome: text, taken: taken && prefix + taken },
+                now
+              )
+              // A user without the right must not fill the store.
+              return isRefused && last === undefined ? ifPermitted(call.permit, stored) : stored
+            })
           )
         )
-      )
+      })
     })
-    return Tx.transactWith(body, options)
   }
+
+  const options = { label, store }
+  return (fiber: Fiber.Fiber<unknown, unknown>, run: Run<A>, call: Call): Run<A> => {
+    const first = Tx.transactWith(byId(fiber, call, byKey(fiber, call, Effect.map(run, Exit.succeed))), options)
+    const settled = Effect.catchCause(reportingDefects(label, first), (cause) => {
+      const found = finalErrorOf(cause)
+      if (Option.isNone(found)) return Effect.failCause(cause)
+      const failure = Effect.succeed(Exit.fail(found.value))
+      // A key does not keep a denial, so the caller can use it again when it has the right.
+      const isRefused = isDenied(found.value)
+      return Tx.transactWith(byId(fiber, call, isRefused ? failure : byKey(fiber, call, failure), isRefused), options)
+    })
+    return Effect.flatten(settled)
+  }
+}
+
+const noId: CallId = { series: "", sequence: 0 }
+
+/**
+ * Returns a function that runs the calls of one operation, each at most once for its id and for its idempotency key. What
+ * it runs joins the transaction.
+ */
+export const deduplicate = <A>(given: Options) => {
+  const { label, store, takes, transact } = given
+  const options = { label, store }
+  const inside = inStore<A>(given)
   /** Runs a call on a store in memory. No interruption comes between its commit and `done`. */
   const outside =
-    (run: Effect.Effect<A, StoreError, any>, call: Taker) =>
-    (done: Done<A>): Effect.Effect<A, StoreError, any> => {
+    (run: Run<A>, call: Taker) =>
+    (done: Done<A>): Run<A> => {
       if (!takes)
         return Effect.uninterruptible(
           Effect.map(transact ? Tx.transactWith(run, options) : run, (value) => done(value))
@@ -308,15 +280,13 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
       )
       return Effect.uninterruptible(Effect.map(Tx.transactWith(taking, options), ([value, undo]) => done(value, undo)))
     }
-  return (
-    id: CallId | undefined,
-    run: Effect.Effect<A, StoreError, any>,
-    call: Taker = {}
-  ): Effect.Effect<A, StoreError, any> => {
-    if (id === undefined) return transact ? Tx.transactWith(run, options) : run
+  return (run: Run<A>, call: Call): Run<A> => {
+    const { id, key } = call
+    if (id === undefined && key === undefined) return transact ? Tx.transactWith(run, options) : run
     return Effect.withFiber((fiber) => {
-      const recent = recentOf(fiber, store, id)
-      return recent === undefined ? inside(id, ownSeries(fiber, id), run, call) : recent.once(id, outside(run, call))
+      const recent = key === undefined ? recentOf(fiber, store, id) : undefined
+      if (recent === undefined) return inside(fiber, run, call)
+      return recent.once(id, (done) => reportingDefects(label, outside(run, call)(done)))
     })
   }
 }

@@ -155,8 +155,10 @@ const read = (
     nowMillis
   }))
 
+const relayed = (request: CommitRequest): CommitRequest => ({ ...request, isRelayed: true })
+
 const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined) =>
-  Effect.zipWith(store.commit(requests), timeOf(store), (replies, nowMillis) => {
+  Effect.zipWith(store.commit(requests.map(relayed)), timeOf(store), (replies, nowMillis) => {
     const version = replies.reduce(
       (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
       -1

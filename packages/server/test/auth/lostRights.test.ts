@@ -137,8 +137,8 @@ it("the defect of a function does not reach a user", () =>
   run(
     Effect.gen(function* () {
       const { use } = yield* ownServer(600_000)
-      const { reason } = yield* use(Effect.flip(faulty({})))
-      expect(reason._tag).toBe("Unavailable")
-      expect(JSON.stringify([reason.message, String(reason.cause)])).not.toContain("classified")
+      const defect = yield* use(Effect.catchDefect(faulty({}), Effect.succeed))
+      expect(defect).toMatchObject({ _tag: "ServerDefect" })
+      expect(JSON.stringify(defect)).not.toContain("classified")
     })
   ))

@@ -203,7 +203,7 @@ it("a caller without a token does not get the message of a defect", () =>
     Effect.gen(function* () {
       const messageOf = Effect.fnUntraced(function* (options: { readonly token?: Redacted.Redacted }) {
         const client = Client.layer(offered, `ws://${(yield* serve(options)).at}`, options)
-        return JSON.stringify(yield* Effect.flip(Effect.provide(remote.broken({}), client)))
+        return String(yield* Effect.catchDefect(Effect.provide(remote.broken({}), client), Effect.succeed))
       })
       expect(yield* messageOf({})).not.toContain("her hash")
       expect(yield* messageOf({ token })).toContain("her hash")

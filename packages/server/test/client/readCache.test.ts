@@ -9,6 +9,7 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { ReadCache } from "@weft/domain/BackendKit"
 import type { ReadCheck, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { Value } from "@weft/domain/core/values/Value"
@@ -170,3 +171,31 @@ it("the chunks of a large reply are joined to the same cells and ranges", () =>
       expect(calls).toHaveLength(1)
     })
   ))
+
+it("a client that sends an id again with other writes does not change the cache of a server", () =>
+  run(
+    Effect.gen(function* () {
+      const { port, store } = yield* serve()
+      const behind = yield* connect(port)
+      const client = yield* connect(yield* Effect.provideService(listen(storeServer), Backend, behind))
+      yield* get(behind, "k")
+      yield* set(store, "k", 3)
+      sequence--
+      expect(yield* set(client, "k", 9)).toMatchObject([{ _tag: "Committed", version: 1 }])
+      expect((yield* get(behind, "k", 1)).cells[0]!.value.size).toBe(3)
+    })
+  ))
+
+it("a cache keeps the writes of a request only if the call has committed them", () => {
+  const sizeAfter = (missedUpTo: number) => {
+    const cache = new ReadCache()
+    const id = { client: "test", sequence: 1 }
+    const writes = [{ _tag: "Set", key: "k", value: new Value(new Uint8Array(9)) } as const]
+    const request = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes }
+    const update = { version: 1, recent: { from: 0, missedUpTo, commits: [{ version: 1, keys: ["k"] }] } }
+    cache.addCommits([request], [{ _tag: "Committed", version: 1 }], update, cache.ask())
+    const cell = cache.cell("k")
+    return cell === "unknown" ? cell : cell?.value.size
+  }
+  expect([sizeAfter(0), sizeAfter(1)]).toEqual([9, "unknown"])
+})

@@ -1,5 +1,6 @@
 /** Values whose JSON would be ambiguous reach the server and come back as they were. */
 import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -37,23 +38,24 @@ it.each(["ndjson", "binary"] as const)("over %s", (format) =>
   }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise)
 )
 
+const options = { label: "take", name: "it", store: Store, error: undefined, takes: false, transact: false }
+const callOf = (sequence: number) => ({ id: { series: "a", sequence }, permit: identity })
+
 it("a retry gets the response of the first call", () =>
   Effect.gen(function* () {
     share(yield* Store)
-    const once = deduplicate({ label: "take", store: Store, success: Mixed, takes: false, transact: false })
+    const once = deduplicate({ ...options, success: Mixed })
     for (const [sequence, value] of values.entries()) {
-      yield* once({ series: "a", sequence }, Effect.succeed(value))
-      expect(yield* once({ series: "a", sequence }, Effect.die("ran twice"))).toEqual(value)
+      yield* once(Effect.succeed(value), callOf(sequence))
+      expect(yield* once(Effect.die("ran twice"), callOf(sequence))).toEqual(value)
     }
   }).pipe(Effect.provide(Store.layerMemory), (self) => Effect.runPromise(self as Effect.Effect<void, unknown>)))
 
 it("a retry fails if a new Schema would drop a field of the first response", () =>
   Effect.gen(function* () {
     share(yield* Store)
-    const once = (success: Schema.Codec<unknown, unknown>) =>
-      deduplicate({ label: "take", store: Store, success, takes: false, transact: false })
-    const id = { series: "a", sequence: 1 }
-    yield* once(Schema.Struct({ phone: Schema.String }))(id, Effect.succeed({ phone: "1" }))
-    const retry = once(Schema.Struct({ mobile: Schema.optionalKey(Schema.String) }))(id, Effect.die("ran twice"))
-    expect((yield* Effect.flip(retry)).reason._tag).toBe("CommitUnknown")
+    const once = (success: Schema.Codec<unknown, unknown>) => deduplicate({ ...options, success })
+    yield* once(Schema.Struct({ phone: Schema.String }))(Effect.succeed({ phone: "1" }), callOf(1))
+    const retry = once(Schema.Struct({ mobile: Schema.optionalKey(Schema.String) }))(Effect.die("ran twice"), callOf(1))
+    expect(yield* Effect.flip(retry)).toMatchObject({ reason: { _tag: "CommitUnknown" } })
   }).pipe(Effect.provide(Store.layerMemory), (self) => Effect.runPromise(self as Effect.Effect<void, unknown>)))

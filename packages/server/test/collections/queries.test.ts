@@ -75,13 +75,11 @@ it.live("a client runs a query once or follows it, and gets its typed errors", (
 it.live("a query that writes or has a defect fails, and is not retried", () =>
   connected(
     Effect.gen(function* () {
-      for (const [query, reason] of [
-        [remote.writing, "InvalidInput"],
-        [remote.broken, "Unavailable"]
-      ] as const) {
-        assert.strictEqual((yield* Effect.flip(query({}))).reason._tag, reason)
-        assert.strictEqual((yield* Effect.flip(Stream.runHead(query.live({})))).reason._tag, reason)
-      }
+      const { broken, writing } = remote
+      assert.strictEqual((yield* Effect.flip(writing({}))).reason._tag, "InvalidInput")
+      assert.strictEqual((yield* Effect.flip(Stream.runHead(writing.live({})))).reason._tag, "InvalidInput")
+      for (const call of [Effect.asVoid(broken({})), Stream.runDrain(broken.live({}))])
+        assert.instanceOf(yield* Effect.catchDefect(call, Effect.succeed), Collections.ServerDefect)
       assert.strictEqual(yield* scores.size, 0)
       // On the server, a query joins a transaction that writes.
       assert.deepStrictEqual(yield* Tx.transact(Effect.andThen(scores.set("a", 1), above({ points: 0 }))), ["a"])

@@ -55,7 +55,7 @@ it("derives the RPCs, the handles and the services of a record", () => {
   expectTypeOf<Rpc.Payload<Of<"users.get">>>().toEqualTypeOf<{ readonly key: bigint }>()
   expectTypeOf<Rpc.Success<Of<"users.get">>>().toEqualTypeOf<Option.Option<string>>()
   expectTypeOf<Rpc.Success<Of<"users.by.length">>>().toEqualTypeOf<ReadonlyArray<readonly [bigint, string]>>()
-  expectTypeOf<Rpc.Error<Of<"inbox.peek">>>().toEqualTypeOf<StoreError>()
+  expectTypeOf<Rpc.Error<Of<"inbox.peek">>>().toEqualTypeOf<StoreError | Collections.ServerDefect>()
   expectTypeOf<Collections.Services<typeof collections>>().toEqualTypeOf<Store>()
   const { alarms, inbox } = Collections.remote(collections)
   void alarms.offer(new Date(0), { priority: 1 })

@@ -16,7 +16,6 @@ import type { Backend } from "@weft/domain/Backend"
 import * as Backup from "@weft/domain/Backup"
 import * as Coordination from "@weft/domain/Coordination"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
-import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import * as LocalLock from "@weft/domain/LocalLock"
 import { Holding } from "@weft/domain/internal/client"
 import * as Lock from "@weft/domain/Lock"
@@ -28,6 +27,7 @@ import { removeSession } from "@weft/domain/testing/locks/deadSessions"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
 import { rights } from "../../src/auth/Rights.ts"
+import { sessionId } from "../../src/locks/sessionHandlers.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -74,8 +74,9 @@ const sessionName = Effect.map(
   ({ id }) => id
 )
 
-const reasonOf = <A, E extends { readonly reason: { readonly _tag: string } }, R>(self: Effect.Effect<A, E, R>) =>
-  Effect.map(Effect.flip(self), ({ reason }) => reason._tag)
+const reasonOf = <A, E extends { readonly _tag: string; readonly reason?: { readonly _tag: string } }, R>(
+  self: Effect.Effect<A, E, R>
+) => Effect.map(Effect.flip(self), ({ reason }) => reason?._tag)
 
 /** A round trip begins whenever the client sends after it has received. */
 const roundTripsOf = (log: ReadonlyArray<string>) =>
@@ -262,7 +263,7 @@ describe("a client's session", () => {
       Effect.gen(function* () {
         // So long that only the fence can tell the client.
         const as = yield* connect(Layer.provide(clientOf([port]), Layer.succeed(Sessions.Lease, "10 minutes")))
-        const removal = Effect.flatMap(sessionName, (name) => removeSession(heldFor(undefined, name)))
+        const removal = Effect.flatMap(sessionName, (name) => removeSession(sessionId(undefined, name)))
         const work = Effect.all([writes.add(1), removal, writes.add(10)])
         expect(yield* as(reasonOf(desk.write("/a").withLock(Effect.uninterruptible(work))))).toBe("LockLost")
         yield* as(desk.write("/a").withLock(removal))

@@ -137,7 +137,7 @@ describe("a user of served collections", () => {
       })
     ))
 
-  it("gets the result of a call that is retried after the end of the right, and can requeue what it took", () =>
+  it("gets the result of a call that is retried after the end of the right, but can't bring back the entry that it took", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
@@ -153,7 +153,13 @@ describe("a user of served collections", () => {
           yield* Effect.provide(rights.remove("ada"), shared)
           expect(yield* removed).toMatchObject({ value: long })
           expect(yield* reasonOf(client.notes.remove("a"))).toBe("Denied")
-          yield* raw["notes.requeue"]({ series: "me", sequence: 1 })
+          const id = { series: "me", sequence: 1 }
+          expect(yield* Effect.flip(raw["notes.requeue"](id))).toMatchObject({ reason: { _tag: "Denied" } })
+          // A queue takes its own items back without the right.
+          expect(yield* Effect.flip(raw["inbox.requeue"](id))).toMatchObject({ reason: { _tag: "InvalidInput" } })
+          expect(yield* Effect.provide(notes.size, shared)).toBe(0)
+          yield* Effect.provide(rights.set("ada", { write: ["notes"] }), shared)
+          yield* raw["notes.requeue"](id)
         })
         yield* connect(Effect.scoped(repeated), users.ada)
         expect(yield* notes.get("a")).toMatchObject({ value: long })
@@ -192,6 +198,7 @@ describe("a user of served collections", () => {
           const raw = yield* RpcClient.make(Collections.rpcs(collections))
           yield* raw["notes.requeue"]({ series: "me", sequence: 1 })
           yield* raw["tasks.requeue"]({ series: "me", sequence: 1 })
+          expect(yield* reasonOf(client.notes.set("a", "b"))).toBe("Denied")
         })
         yield* connect(Effect.scoped(requeue), users.ada)
         expect(yield* Catalog.list).toEqual([])
@@ -308,14 +315,15 @@ it("a call without a response ends after its timeout, and is not sent again then
   expect(reads).toBe(1)
 })
 
-describe("a defect ends only its own call, with a typed error", () => {
+describe("a defect ends only its own call", () => {
   it("in a collection", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served()
         const program = Effect.gen(function* () {
           const waits = yield* Effect.forkChild(client.inbox.take)
-          expect(yield* reasonOf(client.faulty.set("a", "b"))).toBe("Unavailable")
+          const defect = yield* Effect.catchDefect(client.faulty.set("a", "b"), Effect.succeed)
+          expect(defect).toBeInstanceOf(Collections.ServerDefect)
           yield* client.inbox.offer(7)
           expect(yield* Fiber.join(waits)).toBe(7)
         })

@@ -285,8 +285,8 @@ export class PostgresStore {
     // A request with a known id is answered with the version of its first copy, which may have had other writes.
     const isNew = replies.map((reply) => reply._tag === "Committed" && reply.version > version - own.length)
     const ifNew = (_: unknown, i: number) => isNew[i]
-    this.cache.addCommits(requests.filter(ifNew), replies.filter(ifNew), updateOf(row, asked, own), asked)
-    this.fronts.addCommits(requests, replies)
+    this.cache.addCommits(requests, replies, updateOf(row, asked, own), asked)
+    this.fronts.addCommits(requests.filter(ifNew), replies.filter(ifNew))
     const { announce } = this.options
     const channels = new Set(own.flat().flatMap(channelsOf))
     if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")

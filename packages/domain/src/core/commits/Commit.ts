@@ -203,6 +203,8 @@ export interface CommitRequest {
    * its users would end together with the data that is lost (docs/internals/CONTRACT.md, "Relaxed commits").
    */
   readonly durability?: Durability | undefined
+  /** A server passes the request on for a client, which may have used its id before with other writes. It is not stored. */
+  readonly isRelayed?: true | undefined
 }
 
 /** A weaker durability than the store's usual one. */

@@ -10,14 +10,16 @@ import type { Remote } from "../../client/Remote.ts"
 import { timeToLive, wire } from "../../protocol/Wire.ts"
 import { callIdFields, optionsOf } from "../fields.ts"
 import { type Caller, feed, kind, type KindTypes, rpc, type Types } from "../Kind.ts"
-import { methodsOf, noticeOf, templateField, templateOf as decode, type WithTemplate } from "./templates.ts"
+import { noticeOf, templateField, type Templates, templatesOf } from "./templates.ts"
 
 const unguarded = { runs: "unguarded" } as const
 
-const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, any>) => {
+const tupleTable = <T extends ReadonlyArray<unknown>>(
+  space: LocalTupleSpace<T, any>,
+  { decode: templateOf }: Templates
+) => {
   const tuple = wire<T>(byLength(space.definition.tuple))
   const template = templateField
-  const templateOf = (payload: WithTemplate) => decode(space.name, payload)
   return {
     out: rpc(
       "write",
@@ -80,8 +82,10 @@ export type RemoteTupleSpace<T extends ReadonlyArray<unknown>, Ps> = Omit<
 
 type TupleTable<T extends ReadonlyArray<unknown>> = ReturnType<typeof tupleTable<T>>
 
-const tupleHandle = ({ listen, name, send }: Caller<TupleTable<any>>): RemoteTupleSpace<any, any> => {
-  const ask = methodsOf(name)
+const tupleHandle = (
+  { listen, name, send }: Caller<TupleTable<any>>,
+  { method: ask }: Templates
+): RemoteTupleSpace<any, any> => {
   const takeIfPresent = ask((p) => send("takeUpTo", { ...p, max: 1 }))
   return {
     name,
@@ -103,6 +107,14 @@ export interface LocalTuplesKind extends KindTypes {
     : never
 }
 
-export const localTuplesKind = kind<LocalTuplesKind>((handle) =>
-  isLocal(handle) ? { name: handle.name, store: undefined, table: tupleTable(handle), client: tupleHandle } : undefined
-)
+export const localTuplesKind = kind<LocalTuplesKind>((handle) => {
+  if (!isLocal(handle)) return undefined
+  const { definition, name } = handle
+  const templates = templatesOf(name, definition.tuple)
+  return {
+    name,
+    store: undefined,
+    table: tupleTable(handle, templates),
+    client: (caller) => tupleHandle(caller, templates)
+  }
+})

@@ -21,10 +21,10 @@ import { upkeep } from "../../locks/sessionTable.ts"
 import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
-import { callIdFields, optionsOf } from "../fields.ts"
+import { optionsOf, requeueCall } from "../fields.ts"
 import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { acquire, type LeaseCalls, LeaseId, leasing } from "../leases.ts"
-import { methodsOf, noticeOf, templateField, templateOf, type WithTemplate } from "./templates.ts"
+import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
 
 type Tuple = ReadonlyArray<unknown>
 
@@ -40,20 +40,20 @@ const shown = (template: Tuple): ReadonlyArray<Schema.Json> =>
  * Calls run in transactions, where the space would not index its tuples for a new template. A space has few indexes, and
  * each slows its writers. So a user who may only read adds none.
  */
-const preparedTemplate = (h: SpaceForClients<any>, p: WithTemplate, server: ServerCall) =>
-  Effect.tap(templateOf(h.space.name, p), (fields) => server.ifWriter(h.prepare(fields)))
+const preparedTemplate = (h: SpaceForClients<any>, { decode }: Templates, p: WithTemplate, server: ServerCall) =>
+  Effect.tap(decode(p), (fields) => server.ifWriter(h.prepare(fields)))
 
 const usingTemplate =
-  (h: SpaceForClients<any>) =>
+  (h: SpaceForClients<any>, templates: Templates) =>
   <P extends WithTemplate, A>(run: (template: any, p: P, server: ServerCall) => Effect.Effect<A, StoreError, any>) =>
   (p: P, server: ServerCall) =>
-    Effect.flatMap(preparedTemplate(h, p, server), (fields) => run(fields, p, server))
+    Effect.flatMap(preparedTemplate(h, templates, p, server), (fields) => run(fields, p, server))
 
-const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
+const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const template = templateField
   const tuples = Schema.Array(tuple)
   const id = { id: LeaseId }
-  const using = usingTemplate(h)
+  const using = usingTemplate(h, templates)
   const undoable = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
     Effect.map(taking, ({ tuples, undo }) => (server.undoBy(undo, h.requeue), tuples))
   return {
@@ -84,16 +84,12 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
       (p) => h.end(p.id, p.how),
       upkeep
     ),
-    requeue: rpc("read", callIdFields, Schema.Void, (p, server) => server.requeue(p, h.requeue), {
-      runs: "unguarded",
-      right: "write",
-      isUpkeep: true
-    })
+    requeue: requeueCall({ undo: (taken) => h.requeue(taken), needsRight: false })
   }
 }
 
 /** The first element of these streams has only the position. From there they go on after a lost connection. */
-const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
+const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const payload = { ...templateField, ...positionField }
   const resume = <P>(p: P, { position }: { readonly position: typeof Position.Type }) => ({ ...p, from: position })
   const following = <A>(
@@ -102,7 +98,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => 
     rest: (template: any, from: typeof Position.Type) => Stream.Stream<A, StoreError, any>
   ) =>
     Stream.unwrap(
-      Effect.map(preparedTemplate(h, p, server), (fields) =>
+      Effect.map(preparedTemplate(h, templates, p, server), (fields) =>
         afterStart(
           p.from,
           server,
@@ -151,15 +147,15 @@ const target = (name: string, server: ServerCall) =>
     return found === undefined ? Effect.fail(invalidInput(message)) : Effect.succeed(found.space)
   })
 
-const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
+const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const template = templateField
   const tuples = Schema.Array(tuple)
-  const using = usingTemplate(h)
+  const using = usingTemplate(h, templates)
   const into = { ...template, into: Schema.String }
   return {
     out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p))),
-    ...takeTable(h, tuple),
-    ...streamTable(h, tuple),
+    ...takeTable(h, tuple, templates),
+    ...streamTable(h, tuple, templates),
     readIfPresent: rpc(
       "read",
       template,
@@ -251,9 +247,11 @@ const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => 
   return { waitAndTake, takeLeased }
 }
 
-const storedTuplesHandle = (caller: Caller<StoredTuplesTable<any>>): TupleSpace<any, any, Remote> => {
+const storedTuplesHandle = (
+  caller: Caller<StoredTuplesTable<any>>,
+  { method }: Templates
+): TupleSpace<any, any, Remote> => {
   const { listen, name, send } = caller
-  const method = methodsOf(name)
   const { takeLeased, waitAndTake } = waitingTakes(caller)
   return {
     name,
@@ -301,7 +299,11 @@ export const storedTuplesMember = (
   name: string,
   { store, tuple }: Pick<SpaceForClients<any>, "store" | "tuple">,
   local?: SpaceForClients<any>
-): Member => ({ name, store, table: storedTuplesTable(local!, wire(byLength(tuple))), client: storedTuplesHandle })
+): Member => {
+  const templates = templatesOf(name, tuple)
+  const table = storedTuplesTable(local!, wire(byLength(tuple)), templates)
+  return { name, store, table, client: (caller) => storedTuplesHandle(caller, templates) }
+}
 
 export const storedTuplesKind = /* @__PURE__ */ kind<StoredTuplesKind>((handle) => {
   const h = forClients(handle)

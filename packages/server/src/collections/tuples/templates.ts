@@ -1,10 +1,14 @@
 /** A template says which tuples match. It travels as JSON. This file has what both kinds of tuple spaces share. */
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
+import { JsonCodec } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/internal/client"
-import type { Wire } from "../../protocol/Wire.ts"
+import { wire, type Wire } from "../../protocol/Wire.ts"
 
 export const templateField = { template: Schema.String }
 
@@ -18,22 +22,55 @@ export const noticeOf = <T>(tuple: Wire<T>) =>
 const invalid = (name: string, detail: string): StoreError =>
   invalidInput(`Invalid template for "${name}": ${detail}. No tuple was taken`)
 
-/** For the server. The space checks the template. */
-export const templateOf = (name: string, { template }: WithTemplate): Effect.Effect<any, StoreError> =>
-  Effect.try({ try: () => fromData(JSON.parse(template)), catch: (error) => invalid(name, String(error)) })
+const membersOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> =>
+  ast._tag === "Union" ? ast.types.flatMap(membersOf) : ast._tag === "Suspend" ? membersOf(ast.thunk()) : [ast]
 
-/** Returns a function that makes a method of a client from a call. The types of the method are those of the space. */
-export const methodsOf =
-  (name: string) =>
-  <R>(call: (payload: WithTemplate) => Effect.Effect<unknown, StoreError, R>) =>
-  (template: unknown): Effect.Effect<any, StoreError, R> => {
-    const data = Array.isArray(template) ? toData(template) : undefined
-    return data === undefined
-      ? Effect.fail(
-          invalid(
-            name,
-            "it is no array, or has a Schema or a function that the server does not know. Use where(predicate)"
-          )
-        )
-      : call({ template: JSON.stringify(data) })
+/** Returns what the tuples of a Schema may have at an index. */
+const fieldsAt = (tuple: SchemaAST.AST, index: number): ReadonlyArray<SchemaAST.AST> =>
+  membersOf(tuple).flatMap((ast) =>
+    ast._tag !== "Arrays" ? [Schema.Unknown.ast] : index < ast.elements.length ? [ast.elements[index]!] : ast.rest
+  )
+
+/** Converts the templates of a space. A value that JSON would change, such as a `Date`, is encoded by the space's Schema. */
+export const templatesOf = (name: string, tuple: Schema.Constraint) => {
+  const codecs = new Map<number, Schema.Codec<unknown, Schema.Json>>()
+  const longest = Math.max(0, ...membersOf(tuple.ast).map((ast) => (ast._tag === "Arrays" ? ast.elements.length : 0)))
+  const codecAt = (given: number) => {
+    const index = Math.min(given, longest)
+    if (!codecs.has(index)) {
+      const fields = fieldsAt(tuple.ast, index).map((ast) => Schema.make<Schema.Top>(ast))
+      codecs.set(index, JsonCodec.of(wire(Schema.Union(fields))))
+    }
+    return codecs.get(index)!
   }
+  /** Encoding drops unknown fields of an object, and the template would then match another tuple. */
+  const encodeValue = (value: unknown, i: number) =>
+    Option.filter(Schema.encodeOption(codecAt(i))(value), (json) =>
+      Option.exists(Schema.decodeOption(codecAt(i))(json), (back) => Equal.equals(back, value))
+    )
+  const fieldToData = (field: unknown, i: number) =>
+    toData([field])?.[0] ?? Option.getOrUndefined(Option.map(encodeValue(field, i), (encoded) => ({ encoded })))
+  const fieldFromData = (field: any, i: number) =>
+    "encoded" in field ? Schema.decodeSync(codecAt(i))(field.encoded) : fromData([field])[0]
+  return {
+    /** For the server. The space checks the template. */
+    decode: ({ template }: WithTemplate): Effect.Effect<any, StoreError> =>
+      Effect.try({
+        try: () => JSON.parse(template).map(fieldFromData),
+        catch: (error) => invalid(name, String(error))
+      }),
+    /** Makes a method of a client from a call. The types of the method are those of the space. */
+    method:
+      <R>(call: (payload: WithTemplate) => Effect.Effect<unknown, StoreError, R>) =>
+      (template: unknown): Effect.Effect<any, StoreError, R> => {
+        if (!Array.isArray(template)) return Effect.fail(invalid(name, "it is no array"))
+        const data = Array.from(template, fieldToData)
+        const wrong = data.indexOf(undefined)
+        if (wrong < 0) return call({ template: JSON.stringify(data) })
+        const why = `field ${wrong} is a value that the space's Schema does not allow there, or a Schema or a function that the server does not know. For these, use where(predicate)`
+        return Effect.fail(invalid(name, why))
+      }
+  }
+}
+
+export type Templates = ReturnType<typeof templatesOf>

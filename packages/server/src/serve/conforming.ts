@@ -1,0 +1,35 @@
+/**
+ * Checks what the functions and queries of an application return. `effect/rpc` would notice a result that misses its
+ * Schema only after the commit, would log nothing, and the client would take it for another version. Here it is a defect.
+ */
+import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { JsonCodec } from "@weft/domain/internal"
+import type { Member, Operation } from "../collections/Kind.ts"
+import { failuresOf } from "../protocol/protocolError.ts"
+import { wire } from "../protocol/Wire.ts"
+
+interface Checks {
+  readonly call: (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
+  readonly stream: (run: Stream.Stream<any, any, any>) => Stream.Stream<any, any, any>
+}
+
+const checkOf = (what: string, schema: Schema.Constraint) => {
+  const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
+  return (value: unknown) =>
+    Effect.catchEager(encode(value), ({ message }) =>
+      Effect.die(new TypeError(`its ${what} does not fit its Schema: ${message}`))
+    )
+}
+
+/** Collections have decoded their values with the same Schemas, and need no check. */
+export const conforming = ({ need }: Member, { error, success }: Operation): Checks => {
+  if (need !== "function") return { call: identity, stream: identity }
+  const [result, failure] = [checkOf("result", success), checkOf("error", failuresOf(error))]
+  return {
+    call: (run) => Effect.tap(Effect.tapError(run, failure), result),
+    stream: (run) => Stream.tap(Stream.tapError(run, failure), result)
+  }
+}

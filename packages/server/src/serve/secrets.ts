@@ -1,0 +1,76 @@
+/**
+ * Keeps the secrets of calls out of the store and its backups. The store has only the hash of a call's series or
+ * idempotency key. An outcome with a `Redacted` is encrypted with that series or key, which each copy of the call brings
+ * along. So the servers need no key of their own.
+ */
+import type * as Crypto from "node:crypto"
+import type * as SchemaAST from "effect/SchemaAST"
+
+/** Pages import the main entry of this package, and their bundlers would refuse an import of `node:crypto`. */
+const crypto = (): typeof Crypto => process.getBuiltinModule("node:crypto")
+
+/** Returns 132 bits of the SHA-256 of a secret, as a name that does not give the secret away. */
+export const digest = (secret: string): string => crypto().hash("sha256", secret, "base64url").slice(0, 22)
+
+/** Returns a text that is the same for equal JSON, whatever the order of its fields. Without the secret, it tells nothing. */
+export const fingerprint = (secret: string, json: unknown): string => {
+  const sorted = (_: string, part: unknown) =>
+    typeof part !== "object" || part === null || Array.isArray(part)
+      ? part
+      : Object.fromEntries(Object.entries(part).sort(([a], [b]) => (a < b ? -1 : 1)))
+  return crypto()
+    .createHmac("sha256", keyOf(secret, "payload"))
+    .update(JSON.stringify(json, sorted))
+    .digest("base64url")
+}
+
+const keyOf = (secret: string, purpose: string): Uint8Array =>
+  new Uint8Array(crypto().hkdfSync("sha256", secret, "weft", purpose, 32))
+
+const [cipherName, nonceBytes, authTagLength] = ["aes-256-gcm", 12, 16] as const
+
+export const encrypt = (secret: string, text: string): string => {
+  const nonce = crypto().randomBytes(nonceBytes)
+  const cipher = crypto().createCipheriv(cipherName, keyOf(secret, "outcome"), nonce, { authTagLength })
+  return Buffer.concat([nonce, cipher.update(text, "utf8"), cipher.final(), cipher.getAuthTag()]).toString("base64url")
+}
+
+/** Throws if the text was changed, or encrypted with another secret. */
+export const decrypt = (secret: string, text: string): string => {
+  const bytes = Buffer.from(text, "base64url")
+  const nonce = bytes.subarray(0, nonceBytes)
+  const decipher = crypto().createDecipheriv(cipherName, keyOf(secret, "outcome"), nonce, { authTagLength })
+  decipher.setAuthTag(bytes.subarray(-authTagLength))
+  return Buffer.concat([decipher.update(bytes.subarray(nonceBytes, -authTagLength)), decipher.final()]).toString()
+}
+
+const partsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
+  switch (ast._tag) {
+    case "Objects":
+      return [...ast.propertySignatures, ...ast.indexSignatures].map(({ type }) => type)
+    case "Arrays":
+      return [...ast.elements, ...ast.rest]
+    case "Union":
+      return ast.types
+    case "Suspend":
+      return [ast.thunk()]
+    case "Declaration":
+      return ast.typeParameters
+    default:
+      return []
+  }
+}
+
+/** A recursive Schema may make new nodes for ever. One with more nodes than this counts as secret. */
+const maxNodes = 10_000
+
+/** Whether a Schema has a `Redacted` anywhere, also on its encoded side. */
+export const hasRedacted = (root: SchemaAST.AST): boolean => {
+  const nodes = new Set([root])
+  for (const ast of nodes) {
+    const representation = ast.annotations?.["representation"] as { readonly id?: string } | undefined
+    if (representation?.id === "effect/schema/Redacted" || nodes.size > maxNodes) return true
+    for (const part of [...partsOf(ast), ...(ast.encoding ?? []).map(({ to }) => to)]) nodes.add(part)
+  }
+  return false
+}
