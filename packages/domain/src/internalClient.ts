@@ -10,6 +10,7 @@ export {
   type TreeDescription
 } from "./locks/internal/LockDescription.ts"
 export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
+export { Renewals } from "./sessions/Renewals.ts"
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./jobs/types/JobSchemas.ts"
 export { BulkAction, bulkActions, BulkStep, Criteria, type Search, searchOf } from "./jobs/operations/bulkSteps.ts"

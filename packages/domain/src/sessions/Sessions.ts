@@ -25,7 +25,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
-import type { Entry } from "../core/commits/Commit.ts"
+import type { Cell, Entry } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
@@ -40,6 +40,9 @@ import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import { leaseOf, OfClient, type Session } from "./sessionContext.ts"
 import { Lease, newEpoch, Owner, SessionEnd } from "./SessionEnd.ts"
 import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
+import { Renewals } from "./Renewals.ts"
+import { outsideTurns } from "./Turns.ts"
+import { versioned } from "../transaction/run/withVersion.ts"
 import * as sessionOps from "./sessionOps.ts"
 import { withDefaultPolicy } from "../transaction/engine/Policy.ts"
 import { inBackground } from "../transaction/engine/timers.ts"
@@ -78,22 +81,15 @@ const monotonicMillis: Effect.Effect<number> = Effect.map(Clock.monotonicTimeNan
 class OpenSession extends SessionEnd implements Session {
   readonly leaseMillis: number
   readonly existsKey: Key
-  /** Monotonic time at which the last acknowledged heartbeat was sent, in milliseconds. */
-  sentMillis = 0
-  /**
-   * Monotonic time at which the fiber that sends the heartbeats should run next, in milliseconds. If it runs later, the
-   * event loop was blocked.
-   */
-  dueMillis = Number.POSITIVE_INFINITY
-  private blockedMillis = 0
-
+  readonly renewals: Renewals
   readonly epoch: number
   readonly firstToken: number
   readonly #engine: Engine
   readonly #origin: TokenOrigin
 
-  constructor(id: string, leaseMillis: number, engine: Engine, origin: TokenOrigin) {
+  constructor(id: string, leaseMillis: number, engine: Engine, origin: TokenOrigin, renewals: Renewals) {
     super(id)
+    this.renewals = renewals
     this.epoch = epochOf(origin.version)
     this.firstToken = origin.token
     this.#engine = engine
@@ -119,18 +115,7 @@ class OpenSession extends SessionEnd implements Session {
 
   nextSlot = (): Key => encodePart(this.#slots++)
 
-  /** Sleeps for a quarter of a lease. Records by how much the sleep was too long, which shows a blocked event loop. */
-  readonly pause: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
-    this.blockedMillis = yield* this.longestBlock
-    this.dueMillis = (yield* monotonicMillis) + this.leaseMillis / 4
-    yield* Effect.sleep(this.leaseMillis / 4)
-    this.blockedMillis = yield* this.longestBlock
-    this.dueMillis = Number.POSITIVE_INFINITY
-  })
-
-  readonly longestBlock: Effect.Effect<number> = Effect.map(monotonicMillis, (now) =>
-    Math.max(this.blockedMillis, now - this.dueMillis)
-  )
+  readonly longestBlock: Effect.Effect<number> = Effect.sync(() => this.renewals.longestBlock())
 }
 
 /** Opens a session until the scope closes. From then on this process observes the others. */
@@ -156,24 +141,24 @@ const openSession = <Id>(
     const id = givenId ?? Cells.ownPrefix(engine.user) + (yield* yield* SessionNames)
     const name = yield* Owner
     const clock = yield* Clock.Clock
-    const sentMillis = yield* monotonicMillis
-    const origin = yield* Operation.make(store, "session.open", (tx) => {
+    let sinceMillis = 0
+    const { value: origin, version } = yield* versioned(store, "session.open", (tx) => {
       refuseDuringRestore(tx)
       const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
       sessionOps.open(tx, id, leaseMillis, name)
+      // The reads are done, so the lease need not pay for their round trips.
+      sinceMillis = Number(clock.monotonicTimeNanosUnsafe()) / 1e6
       return origin
     })
-    const session = new OpenSession(id, leaseMillis, engine, origin)
-    session.sentMillis = sentMillis
-    // The callers that wait for this session may block the event loop before the first `pause`. That must count for
-    // `longestBlock`, too.
-    session.dueMillis = yield* monotonicMillis
+    const renewals = new Renewals({ clock, leaseMillis, sinceMillis, asksAfterPause: true })
+    const session = new OpenSession(id, leaseMillis, engine, origin, renewals)
+    const existsCell = { value: Cells.existsValue(leaseMillis, name), version }
     // Closing waits only so long for the store. If the session stays behind, another process removes it after its
     // lease.
     const patienceMillis = Math.min(leaseMillis, engine.options.commitGraceMillis)
     yield* Effect.addFinalizer(() => Effect.ignore(Effect.timeoutOption(close(store, session), patienceMillis)))
-    yield* Effect.forkScoped(inBackground(sendHeartbeats(store, session, leaseMillis)))
-    yield* Effect.forkScoped(inBackground(observeOthers(store, session)))
+    yield* Effect.forkScoped(inBackground(sendHeartbeats(store, session, existsCell)))
+    yield* Effect.forkScoped(inBackground(outsideTurns(observeOthers(store, session))))
     yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
     return session
   })
@@ -198,33 +183,35 @@ const closeInNewEpoch = <Id>(store: StoreKey<Id>, engine: Engine, session: OpenS
     yield* Effect.ignore(close(store, session))
   })
 
-/** Sends a heartbeat every quarter of a lease, until the session ends or no heartbeat is acknowledged for a lease. */
+/**
+ * Sends heartbeats until the session ends, or none is acknowledged for a lease. A heartbeat assumes the session's cell
+ * instead of reading it, so it needs one round trip.
+ */
 const sendHeartbeats = <Id>(
   store: StoreKey<Id>,
   session: OpenSession,
-  leaseMillis: number
-): Effect.Effect<void, never, Id> =>
-  Effect.gen(function* () {
-    for (let count = 1; !session.isLost(); count++) {
-      yield* session.pause
-      const sent = yield* monotonicMillis
-      // The heartbeat gets the rest of the lease, but at least a quarter of a lease. After this process was paused, the
-      // lease may be over although no other process has removed the session. One more heartbeat finds that out.
-      const left = Math.max(leaseMillis / 4, session.sentMillis + leaseMillis - sent)
-      const heartbeat = Operation.make(
-        store,
-        "session.heartbeat",
-        (tx) => exists(tx, session) && sessionOps.heartbeat(tx, session.id, count)
-      )
-      const result = yield* Effect.result(Effect.timeoutOption(heartbeat, left))
-      if (result._tag === "Success" && result.success._tag === "Some") {
-        if (!result.success.value) session.end("another process removed it, because it sent no heartbeat for a lease")
-        session.sentMillis = sent
-      } else if ((yield* monotonicMillis) - session.sentMillis >= leaseMillis) {
-        session.end(`the store did not acknowledge a heartbeat for ${leaseMillis} ms`)
-      }
+  existsCell: Cell
+): Effect.Effect<void, never, Id> => {
+  let sent = 0
+  const heartbeat = Effect.suspend(() => {
+    const count = ++sent
+    return Operation.make(store, "session.heartbeat", (tx) => {
+      tx.assume(session.existsKey, existsCell)
+      return sessionOps.heartbeat(tx, session.id, count)
+    })
+  })
+  const isAcknowledged = Effect.match(heartbeat, {
+    onFailure: () => false,
+    onSuccess: (isOpen) => {
+      if (!isOpen) session.end("another process removed it, because it sent no heartbeat for a lease")
+      return isOpen
     }
   })
+  const expired = Effect.map(session.renewals.run(isAcknowledged), () =>
+    session.end(`the store did not acknowledge a heartbeat for ${session.leaseMillis} ms`)
+  )
+  return Effect.ignore(session.guard(expired))
+}
 
 /**
  * Reads all heartbeats every quarter of a lease, and removes the sessions that have expired. Goes on after failures.

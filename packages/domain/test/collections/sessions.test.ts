@@ -172,6 +172,7 @@ describe("sessions", () => {
         const result = yield* Fiber.join(held)
         expect(result._tag === "Failure" && result.failure._tag).toBe("SessionLost")
         silent.state.frozen = false
+        yield* Deferred.succeed(thaw, undefined)
         // Its next use opens another one.
         const again = yield* a.run(Sessions.current(Store))
         expect(again.id).not.toBe(session.id)

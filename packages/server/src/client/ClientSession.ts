@@ -13,7 +13,7 @@ import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import * as Scope from "effect/Scope"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { inMillis, Lease, SessionEnd, SessionLost } from "@weft/domain/internal/client"
+import { inMillis, Lease, Renewals, SessionEnd, SessionLost } from "@weft/domain/internal/client"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
@@ -54,8 +54,6 @@ export class ClientSession extends SessionEnd {
   /** Whether a server has said that the session is gone or outdated. Otherwise no server has answered for a lease. */
   isEndedByStore = false
   #isOutdated = false
-  /** When the last renewal was sent that was answered, in milliseconds. */
-  #sentMillis = 0
   /** Version of the commit that opened it. */
   #version = 0
   /** When the last call was sent that a server has answered, by the wall clock. */
@@ -108,7 +106,7 @@ export class ClientSession extends SessionEnd {
 
   /** Opens the session, renews it until it ends, and closes it when the work under it has ended. */
   live(lease: Effect.Effect<number | undefined, StoreError>): Effect.Effect<void> {
-    const renewals = Effect.andThen(Effect.flatMap(lease, this.#open), Effect.forever(this.#renewOnTime))
+    const renewals = Effect.flatMap(lease, this.#openAndRenew)
     const ended = Effect.catch(Effect.raceFirst(renewals, this.lost), (error) =>
       Effect.sync(() => this.abandon(StoreError.is(error) ? error : unanswered(error.message)))
     )
@@ -145,45 +143,44 @@ export class ClientSession extends SessionEnd {
     return steadyMillis(this.connection.clock)
   }
 
-  readonly #open = (leaseMillis: number | undefined) =>
+  /** Ends the session when no renewal has been answered for a lease. */
+  readonly #openAndRenew = (givenMillis: number | undefined) =>
     Effect.gen({ self: this }, function* () {
-      this.#sentMillis = this.#now()
-      const opened: { readonly version: number; readonly leaseMillis: number } = yield* this.#call("open", {
-        leaseMillis
-      })
-      this.#version = opened.version
-      this.leaseMillis = opened.leaseMillis
-      // The call may have waited for a connection, or for its response.
-      if (this.#now() - this.#sentMillis > this.leaseMillis / 2) yield* this.#renew(this.leaseMillis)
-      this.isOpen = true
-      yield* Deferred.succeed(this.#opened, undefined)
+      const sentMillis = this.#now()
+      const { leaseMillis, version }: { readonly version: number; readonly leaseMillis: number } = yield* this.#call(
+        "open",
+        { leaseMillis: givenMillis }
+      )
+      this.#version = version
+      this.leaseMillis = leaseMillis
+      // The call may have waited for a connection, or for its response, and the rest of the lease may be too short for
+      // a renewal. The session then counts as open only after its first renewal, which gets a whole lease.
+      const isLate = this.#now() - sentMillis > leaseMillis / 4
+      if (!isLate) this.#confirm()
+      const sinceMillis = isLate ? this.#now() : sentMillis
+      const renewals = new Renewals({ clock: this.connection.clock, leaseMillis, sinceMillis, asksAfterPause: false })
+      yield* renewals.run(this.#renew, isLate ? sinceMillis : undefined)
+      this.abandon(unanswered(`no server has answered a renewal for ${leaseMillis} ms`))
     })
 
-  readonly #renewOnTime: Effect.Effect<void, StoreError | SessionLost> = Effect.suspend(() =>
-    Effect.andThen(
-      Effect.sleep(Math.max(0, this.#sentMillis + this.leaseMillis / 4 - this.#now())),
-      Effect.suspend(() => this.#renew(this.#sentMillis + this.leaseMillis - this.#now()))
-    )
-  )
+  #confirm(): void {
+    this.isOpen = true
+    Deferred.doneUnsafe(this.#opened, Effect.void)
+  }
 
-  /** Fails unless a renewal is answered within `leftMillis`. */
-  #renew(leftMillis: number): Effect.Effect<void, StoreError | SessionLost> {
-    const late = Effect.suspend(() => unanswered(`no server has answered a renewal for ${this.leaseMillis} ms`))
-    if (leftMillis <= 0) return late
-    const renewal = Effect.suspend(() => {
-      const sentMillis = this.#now()
-      return Effect.flatMap(this.#call("renew", { version: this.#version }), (state) => {
-        if (state === "open") return Effect.sync(() => void (this.#sentMillis = sentMillis))
+  /** Returns whether the session is renewed. If not, it has ended. */
+  readonly #renew: Effect.Effect<boolean> = Effect.suspend(() => {
+    const renewal = Effect.suspend(() => this.#call("renew", { version: this.#version }))
+    return Effect.match(Effect.retry(renewal, { schedule: this.connection.retry, while: isRetryable }), {
+      onFailure: (error) => (this.abandon(error), false),
+      onSuccess: (state) => {
+        if (state === "open") return (this.#confirm(), true)
         this.#isOutdated = state === "outdated"
         this.#endByStore()
-        return this.lost
-      })
+        return false
+      }
     })
-    return Effect.timeoutOrElse(Effect.retry(renewal, { schedule: this.connection.retry, while: isRetryable }), {
-      duration: leftMillis,
-      orElse: () => late
-    })
-  }
+  })
 
   #endByStore(): void {
     this.isEndedByStore ||= !this.isLost() || this.#isOutdated

@@ -11,6 +11,7 @@ import * as Metric from "effect/Metric"
 import * as Tracer from "effect/Tracer"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
+import { inTurns } from "../../sessions/Turns.ts"
 
 /** The buckets of the histograms, from 1 ms to 4.7 hours. */
 const boundaries = Array.from({ length: 13 }, (_, i) => 4 ** i)
@@ -83,7 +84,7 @@ export class RunObserver {
   }
 
   /**
-   * Runs a handler, with metrics and a span. Logs and counts its failure, unless the handler has put its job off
+   * Runs a handler in its turn, with metrics and a span. Logs and counts its failure, unless the handler has put its job off
    * (`isPostponed`).
    */
   observe<A, E, R>(
@@ -91,7 +92,7 @@ export class RunObserver {
     handler: () => Effect.Effect<A, E, R>,
     isPostponed: () => boolean
   ): Effect.Effect<A, E, R> {
-    return Effect.withFiber((fiber) => {
+    const started = Effect.withFiber((fiber) => {
       const clock = fiber.getRef(Clock.Clock)
       const began = monotonicMillis(clock)
       this.#metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
@@ -103,6 +104,7 @@ export class RunObserver {
       })
       return isTraced(fiber) ? this.#withSpan(run, observed) : observed
     })
+    return inTurns(started)
   }
 
   /**

@@ -6,6 +6,7 @@ import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
+import { inTurns } from "../../sessions/Turns.ts"
 import * as Lock from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
 import { lost, notHeld } from "./lockErrors.ts"
@@ -81,7 +82,7 @@ export abstract class Guard<R> {
             child.interruptUnsafe()
           })
         )
-        return Effect.updateContext(self, (context: Context.Context<R2>) =>
+        return Effect.updateContext(inTurns(self), (context: Context.Context<R2>) =>
           Context.add(this.fence(context), Lock.Holding, [...Context.get(context, Lock.Holding), this])
         )
       })

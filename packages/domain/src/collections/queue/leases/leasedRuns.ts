@@ -4,6 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { Session } from "../../../sessions/sessionContext.ts"
+import { inTurns } from "../../../sessions/Turns.ts"
 
 interface UnderSession {
   readonly session: Pick<Session, "isLost" | "whenLost">
@@ -42,6 +43,6 @@ export const runWhileLeased = <H extends UnderSession, A, E, R>(
         unsubscribe()
         running?.delete(fiber)
       })
-      return handler(held)
+      return inTurns(Effect.suspend(() => handler(held)))
     })
   ])

@@ -1,0 +1,241 @@
+/**
+ * Keeps handlers that compute from starving the heartbeats of their process. Clients of a server use this too, so it
+ * imports nothing of the engine.
+ *
+ * Many handlers can become runnable in one *turn* of the event loop: a take brings 16 jobs, their timers are due
+ * together, or one response answers them all. If each then computes for a second, no heartbeat leaves for 16 seconds.
+ * So once a turn is long, handlers that want to start or to go on wait for a later turn. If a heartbeat is due then,
+ * they also wait for its response. A handler is never stopped between two of its waits, so an endless loop still costs
+ * the lease.
+ *
+ * All sessions of a process share its event loop. So there is one `Turns` for all stores, queues and locks.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Scheduler from "effect/Scheduler"
+import { sharedByCopies } from "../backend/copies.ts"
+import { typeId } from "../core/typeId.ts"
+import { isHostClock } from "../transaction/engine/timers.ts"
+
+/** A turn is long after this time, in milliseconds. */
+const longTurnMillis = 50
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+type Task = () => void
+
+/** What `Turns` needs of the event loop. */
+export interface EventLoop {
+  /** A monotonic time. */
+  readonly nowMillis: () => number
+  /** Runs a task after the I/O and the timers that are ready. */
+  readonly afterTurn: (task: Task) => void
+  /** Runs a task after a time. The returned function cancels that. */
+  readonly after: (millis: number, task: Task) => () => void
+}
+
+/** The heartbeats of one session. */
+export interface Heartbeats {
+  /** Whether a heartbeat should be sent, or waits for its response. */
+  readonly isDue: () => boolean
+}
+
+export class Turns {
+  readonly #loop: EventLoop
+  readonly #heartbeats = new Set<Heartbeats>()
+  /** The handlers that wait for their start, and those that wait to go on. */
+  readonly #starts: Array<Task> = []
+  readonly #resumptions: Array<Task> = []
+  /** The present turn, from when a handler first ran in it. */
+  #turn: { readonly beganMillis: number } | undefined
+  /** Set while the handlers wait for a heartbeat. Cancels the time limit of that wait. */
+  #endHold: (() => void) | undefined
+  #isStartNext = false
+
+  constructor(loop: EventLoop) {
+    this.#loop = loop
+  }
+
+  /** Lets handlers wait for these heartbeats. The returned function ends that. */
+  protect(heartbeats: Heartbeats): () => void {
+    this.#heartbeats.add(heartbeats)
+    return () => {
+      this.#heartbeats.delete(heartbeats)
+      this.noteHeartbeat()
+    }
+  }
+
+  /** Call this when a heartbeat was acknowledged. */
+  noteHeartbeat(): void {
+    if (this.#endHold === undefined || this.#isHeartbeatDue()) return
+    this.#endHold()
+    // The caller is the fiber of a heartbeat, which must not run the handlers.
+    this.#endHold = () => {}
+    const hold = this.#endHold
+    this.#loop.afterTurn(() => {
+      if (this.#endHold === hold) this.#release()
+    })
+  }
+
+  /** Whether a handler that wants to run now must wait. If not, the turn has begun. */
+  mustWait(): boolean {
+    if (this.#endHold !== undefined) return true
+    const now = this.#loop.nowMillis()
+    if (this.#turn !== undefined) return now - this.#turn.beganMillis > longTurnMillis
+    this.#turn = { beganMillis: now }
+    this.#endTurnLater()
+    return false
+  }
+
+  /** Like `mustWait`, for a handler that has not started. Handlers start in their order. */
+  mustWaitToStart(): boolean {
+    return this.mustWait() || this.#starts.length > 0
+  }
+
+  startLater(task: Task): void {
+    this.#enqueue(this.#starts, task)
+  }
+
+  resumeLater(task: Task): void {
+    this.#enqueue(this.#resumptions, task)
+  }
+
+  #enqueue(queue: Array<Task>, task: Task): void {
+    // The fake timers of a test may have dropped the task that ends this turn. All handlers would then wait for ever.
+    if (queue.push(task) === 1) this.#endTurnLater()
+  }
+
+  #isHeartbeatDue(): boolean {
+    return [...this.#heartbeats].some(({ isDue }) => isDue())
+  }
+
+  #endTurnLater(): void {
+    const turn = this.#turn
+    this.#loop.afterTurn(() => {
+      if (turn === undefined || turn !== this.#turn) return
+      this.#turn = undefined
+      const millis = this.#loop.nowMillis() - turn.beganMillis
+      // The heartbeat may get no response: the store is away, or a waiting handler has the connection that it needs.
+      // So the handlers wait only for as long as the turn has taken.
+      if (millis > longTurnMillis && this.#isHeartbeatDue()) this.#endHold = this.#loop.after(millis, this.#release)
+      else this.#release()
+    })
+  }
+
+  /**
+   * Runs waiting handlers until the turn is long. Those that have started come first, so that their jobs end and their
+   * time limits don't pass. But if one of them has used up a turn, the next turn begins with a start.
+   */
+  readonly #release = (): void => {
+    this.#endHold = undefined
+    const [starts, resumptions] = [this.#starts, this.#resumptions]
+    for (let isFirst = true; starts.length + resumptions.length > 0 && !this.mustWait(); isFirst = false) {
+      const isStart = starts.length > 0 && (resumptions.length === 0 || (isFirst && this.#isStartNext))
+      this.#isStartNext = !isStart
+      ;(isStart ? starts : resumptions).shift()!()
+    }
+  }
+}
+
+const hostLoop: EventLoop = {
+  nowMillis: () => performance.now(),
+  afterTurn: (task) => new Scheduler.MixedScheduler().makeDispatcher().scheduleTask(task, 0),
+  after: (millis, task) => {
+    const timer = setTimeout(task, millis)
+    return () => clearTimeout(timer)
+  }
+}
+
+const hostTurns = /* @__PURE__ */ sharedByCopies("turns", () => new Turns(hostLoop))
+
+/** Replaces the turns of the host's event loop, for a simulation. */
+export const SimulatedTurns = Context.Reference<Turns | undefined>("@weft/domain/Sessions/SimulatedTurns", {
+  defaultValue: () => undefined
+})
+
+/** Returns `undefined` under the clock of a test. Its leases don't pass in real time, and it must be repeatable. */
+export const turnsOf = (fiber: AnyFiber): Turns | undefined => {
+  const clock = fiber.getRef(Clock.Clock)
+  return isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock)) ? hostTurns : fiber.getRef(SimulatedTurns)
+}
+
+/**
+ * Delays the interruptions of a fiber until it has run `task`. The fiber has just been resumed, perhaps with an item or
+ * a permit that it has taken. Effect never interrupts a fiber at that point, and doing so would lose what it took.
+ */
+const withInterruptionsAfter = (fiber: AnyFiber, task: Task): Task => {
+  const delayed: Array<Parameters<AnyFiber["interruptUnsafe"]>> = []
+  // The method is on the prototype, so deleting the property restores it.
+  Object.assign(fiber, { interruptUnsafe: (...call: (typeof delayed)[number]) => void delayed.push(call) })
+  return () => {
+    Reflect.deleteProperty(fiber, "interruptUnsafe")
+    task()
+    for (const call of delayed) fiber.interruptUnsafe(...call)
+  }
+}
+
+/** The scheduler of one handler, and of the fibers that it forks. */
+class HandlerScheduler implements Scheduler.Scheduler {
+  static readonly is = typeId(this, "HandlerScheduler")
+  readonly executionMode = "async"
+  readonly inner: Scheduler.Scheduler
+  readonly #turns: Turns
+  #newestFiberId: number
+  /** The fiber that `shouldYield` has just stopped. The next task that is scheduled continues it. */
+  #stopped: AnyFiber | undefined
+
+  constructor(turns: Turns, fiber: AnyFiber) {
+    this.inner = fiber.cache.scheduler
+    this.#turns = turns
+    this.#newestFiberId = fiber.id
+  }
+
+  shouldYield(fiber: AnyFiber): boolean {
+    // The count is 1 if the fiber has just been started or resumed. A fiber that starts is not stopped, because its
+    // parent may rely on `startImmediately`.
+    if (fiber.currentOpCount === 1) {
+      if (fiber.id > this.#newestFiberId) this.#newestFiberId = fiber.id
+      else if (this.#turns.mustWait()) {
+        this.#stopped = fiber
+        return true
+      }
+    }
+    return this.inner.shouldYield(fiber)
+  }
+
+  makeDispatcher(): Scheduler.SchedulerDispatcher {
+    const [inner, turns] = [this.inner.makeDispatcher(), this.#turns]
+    return {
+      scheduleTask: (task, priority) => {
+        const stopped = this.#stopped
+        this.#stopped = undefined
+        if (stopped !== undefined) turns.resumeLater(withInterruptionsAfter(stopped, task))
+        else inner.scheduleTask(() => (turns.mustWait() ? turns.resumeLater(task) : task()), priority)
+      },
+      flush: () => inner.flush()
+    }
+  }
+}
+
+/** Runs a handler that takes turns with the other handlers of this process, and with its heartbeats. */
+export const inTurns = <A, E, R>(handler: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const { scheduler } = fiber.cache
+    const turns = turnsOf(fiber)
+    if (turns === undefined || scheduler.executionMode === "sync") return handler
+    if (HandlerScheduler.is(scheduler)) {
+      // This is a part of another handler, so it does not wait behind those that have not started.
+      return turns.mustWait() ? Effect.callback<A, E, R>((resume) => turns.resumeLater(() => resume(handler))) : handler
+    }
+    const scheduled = Effect.provideService(handler, Scheduler.Scheduler, new HandlerScheduler(turns, fiber))
+    return turns.mustWaitToStart()
+      ? Effect.callback<A, E, R>((resume) => turns.startLater(() => resume(scheduled)))
+      : scheduled
+  })
+
+/** Runs work that handlers wait for, such as heartbeats. A handler may have started it, but it must not wait in line. */
+export const outsideTurns = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.withFiber(({ cache: { scheduler } }) =>
+    HandlerScheduler.is(scheduler) ? Effect.provideService(self, Scheduler.Scheduler, scheduler.inner) : self
+  )

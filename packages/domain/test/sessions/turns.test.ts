@@ -1,0 +1,186 @@
+/** A process that makes progress keeps its lease. Time is simulated: a handler computes by moving the clock. */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Logger from "effect/Logger"
+import * as Queue from "effect/Queue"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import { describe, expect, it } from "vitest"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { isHeartbeat } from "../../src/core/sessions/upkeep.ts"
+import { type Backend, DCounter, DJobs, DQueue, Lock, type Store } from "../../src/index.ts"
+import { inTurns, SimulatedTurns, Turns } from "../../src/sessions/Turns.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
+
+const leaseMillis = 10_000
+const upTo = (length: number) => Array.from({ length }, (_, i) => i)
+
+/** A store, and the event loop of its processes. */
+class World {
+  readonly sim = new Sim()
+  readonly warnings: Array<unknown> = []
+  readonly #server = MemoryBackend.make()
+  readonly #heartbeats: Array<number> = []
+  roundTripMillis = 2
+
+  readonly compute = (millis = 1_000) => Effect.sync(() => void (this.sim.elapsedMillis += millis))
+
+  readonly open = Effect.suspend(() => {
+    const oneWay = Effect.suspend(() => Effect.sleep(this.roundTripMillis / 2))
+    const commit: Backend["Service"]["commit"] = (requests) => {
+      if (requests.some(({ writes }) => isHeartbeat(writes))) this.#heartbeats.push(this.sim.elapsedMillis)
+      return this.#server.commit(requests)
+    }
+    return FarStore.openProcess(FarStore.remote({ ...this.#server, commit }, { there: oneWay, back: oneWay }))
+  })
+
+  /** The longest time in which the store has got no heartbeat. */
+  longestSilence(): number {
+    const times = [...this.#heartbeats, this.sim.elapsedMillis]
+    return Math.max(...times.slice(1).map((time, i) => time - times[i]!))
+  }
+
+  run<A, E>(program: Effect.Effect<A, E, Scope.Scope | Store>): Promise<A> {
+    const { sim } = this
+    const turns = new Turns({
+      nowMillis: () => sim.elapsedMillis,
+      afterTurn: (task) => sim.makeDispatcher().scheduleTask(task, 0),
+      after: (millis, task) => {
+        const timer = Effect.runFork(sim.provide(Effect.delay(Effect.sync(task), millis)))
+        return () => timer.interruptUnsafe()
+      }
+    })
+    return Effect.flatMap(this.open, ({ run }) => run<A, E, Scope.Scope | Store>(program)).pipe(
+      Effect.scoped,
+      Effect.provideService(SimulatedTurns, turns),
+      Effect.provide(Logger.layer([Logger.make(({ message }) => this.warnings.push(message))])),
+      (self) => sim.run(self)
+    )
+  }
+}
+
+const counter = DCounter.make("counter")
+
+/** Runs jobs by workers with 16 handlers in all. Returns how often a handler has started. */
+const runJobs = (count: number, handler: Effect.Effect<unknown, unknown, Store>, queueCount = 1) =>
+  Effect.gen(function* () {
+    let starts = 0
+    const queues = upTo(queueCount).map((i) => DJobs.make(`q${i}`, { value: Schema.Int, keepCompleted: "1 day" }))
+    for (const jobs of queues) yield* jobs.addMany(upTo(count / queueCount).map((value) => ({ value })))
+    const options = { concurrency: 16 / queueCount }
+    for (const jobs of queues) yield* Effect.forkScoped(jobs.worker(() => (starts++, handler), options))
+    for (const jobs of queues) {
+      const until = ({ completed }: { completed: number }) => completed === count / queueCount || starts > count
+      yield* Effect.repeat(jobs.counts, { schedule: Schedule.spaced(1_000), until })
+    }
+    return starts
+  })
+
+describe("handlers that each compute for a second don't delay the heartbeats", () => {
+  const shapes: Record<string, (world: World) => Effect.Effect<unknown, unknown, Store>> = {
+    "at their start": ({ compute }) => compute(),
+    "after timers that are due together": ({ compute }) => Effect.delay(compute(), 100),
+    "before and after a commit": ({ compute }) => Effect.all([compute(10), counter.add(1), compute()]),
+    "in steps, between which they yield": ({ compute }) =>
+      Effect.replicateEffect(Effect.tap(compute(), Effect.yieldNow), 3),
+    "in fibers of their own": ({ compute }) => Effect.flatMap(Effect.forkChild(Effect.delay(compute(), 5)), Fiber.join),
+    "under a time limit": ({ compute }) => Effect.timeout(Effect.delay(compute(), 5), "1 hour")
+  }
+  for (const [name, shape] of Object.entries(shapes)) {
+    it.each([1, 8])(`${name}, in %i queues`, async (queues) => {
+      const world = new World()
+      expect(await world.run(runJobs(32, shape(world), queues))).toBe(32)
+      expect(world.longestSilence()).toBeLessThan(leaseMillis / 2)
+      expect(world.warnings).toEqual([])
+    })
+  }
+
+  it("in `process` of a queue, and under locks", async () => {
+    const world = new World()
+    const items = DQueue.make("items", { value: Schema.Int })
+    const work = Effect.andThen(world.compute(), Effect.delay(world.compute(), 5))
+    const all = (each: (i: number) => Effect.Effect<unknown, unknown, Store>) =>
+      Effect.forEach(upTo(16), each, { concurrency: "unbounded" })
+    await world.run(
+      Effect.all([
+        all((i) => items.offer(i)),
+        all(() => items.process(() => work)),
+        all((i) => Lock.write(`/${i}`).withLock(work))
+      ])
+    )
+    expect(world.longestSilence()).toBeLessThan(leaseMillis / 2)
+  })
+})
+
+it.each([
+  ["handlers that wait", 0, 2_500],
+  ["handlers that compute for a second", 1_000, 2_500],
+  ["handlers that compute for half a lease", 5_000, 20]
+])("%s keep their jobs (%i ms of work, round trips of %i ms)", async (_, millis, roundTripMillis) => {
+  const world = new World()
+  world.roundTripMillis = roundTripMillis
+  expect(await world.run(runJobs(48, Effect.delay(world.compute(millis), "3 seconds")))).toBe(48)
+  expect(world.longestSilence()).toBeLessThan(leaseMillis)
+  expect(world.warnings).toEqual([])
+})
+
+it("a job's time limit does not count the time for which it has waited to start", async () => {
+  const world = new World()
+  const jobs = DJobs.make("limited", { value: Schema.Int, result: Schema.Int, timeout: "5 seconds" })
+  await world.run(
+    Effect.gen(function* () {
+      const added = yield* jobs.addMany(upTo(16).map((value) => ({ value })))
+      const handler = (value: number) => Effect.as(Effect.andThen(world.compute(), Effect.sleep(1)), value)
+      yield* Effect.forkScoped(jobs.worker(handler, { concurrency: 16 }))
+      for (const { id } of added) yield* jobs.awaitResult(id)
+    })
+  )
+  expect(world.warnings).toEqual([])
+})
+
+it("a handler that waits for its turn gets what it has taken before it is interrupted", async () => {
+  const world = new World()
+  const events: Array<string> = []
+  await world.run(
+    Effect.gen(function* () {
+      const item = Deferred.makeUnsafe<string>()
+      const take = Effect.uninterruptibleMask((restore) =>
+        Effect.map(restore(Deferred.await(item)), (taken) => events.push(taken))
+      )
+      const taker = yield* Effect.forkChild(inTurns(Effect.andThen(take, Effect.never)))
+      yield* Effect.sleep(1)
+      yield* inTurns(world.compute())
+      const unstarted = yield* Effect.forkChild(inTurns(Effect.sync(() => events.push("started"))), {
+        startImmediately: true
+      })
+      yield* Deferred.succeed(item, "taken")
+      events.push("interrupting")
+      yield* Fiber.interruptAll([unstarted, taker])
+      yield* Effect.sleep(1)
+    })
+  )
+  expect(events).toEqual(["interrupting", "taken"])
+})
+
+it("handlers go on while the store does not answer, and those that never end let others start", async () => {
+  const world = new World()
+  await world.run(
+    Effect.gen(function* () {
+      yield* Lock.write("/a").withLock(Effect.void)
+      world.roundTripMillis = 60_000
+      const steps = yield* Queue.unbounded<number>()
+      const loop = (i: number) =>
+        inTurns(Effect.forever(Effect.all([world.compute(100), Queue.offer(steps, i), Effect.sleep(1)])))
+      yield* Effect.sleep("3 seconds")
+      const began = world.sim.elapsedMillis
+      const loops = yield* Effect.forEach(upTo(4), (i) => Effect.forkChild(loop(i)))
+      expect(new Set(yield* Effect.replicateEffect(Queue.take(steps), 12)).size).toBe(4)
+      expect(world.sim.elapsedMillis - began).toBeLessThan(3_000)
+      yield* Fiber.interruptAll(loops)
+      world.roundTripMillis = 2
+    })
+  )
+})
