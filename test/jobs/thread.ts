@@ -1,0 +1,66 @@
+/** A thread that does what its jobs say. The tests and their workers also use the queue. */
+import { appendFileSync } from "node:fs"
+import { isMainThread, threadId } from "node:worker_threads"
+import * as NodeWorkerRunner from "@effect/platform-node/NodeWorkerRunner"
+import { Effect, Option, Schema } from "effect"
+import { DJobs, JobThreads, type StoreError } from "@weft/domain"
+
+export class TooLarge extends Schema.TaggedError<TooLarge>()("TooLarge", { bytes: Schema.BigInt }) {}
+
+const Order = Schema.TaggedUnion({
+  Double: { amount: Schema.BigInt },
+  Compute: { millis: Schema.Number, usesCpu: Schema.Boolean },
+  Wait: { farewellFile: Schema.String },
+  PutOff: {},
+  Fail: {},
+  Throw: {},
+  Crash: {},
+  Exit: {}
+})
+
+export const orders = DJobs.make("orders", {
+  value: Order,
+  result: Schema.Struct({ thread: Schema.Int, amount: Schema.optional(Schema.BigInt) }),
+  error: TooLarge,
+  checkpoint: Schema.BigInt
+})
+
+/** Blocks the thread. Without `usesCpu`, that costs the other tests nothing. */
+export const compute = (millis: number, usesCpu: boolean) =>
+  Effect.sync(() => {
+    if (!usesCpu) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, millis)
+    else for (const end = performance.now() + millis; performance.now() < end;);
+  })
+
+function renderTemplate(): never {
+  throw new TypeError("no template")
+}
+
+const handle = Effect.fnUntraced(function* (order: typeof Order.Type, run: JobThreads.ThreadRun<never, bigint>) {
+  yield* run.progress(`attempt ${run.attempts} of ${run.id}`)
+  const work: Effect.Effect<bigint | void, TooLarge | DJobs.JobLost | StoreError> = Order.match(order, {
+    Double: ({ amount }) => Effect.succeed(2n * amount),
+    Compute: ({ millis, usesCpu }) => compute(millis, usesCpu),
+    Wait: ({ farewellFile }) =>
+      Effect.ensuring(
+        Effect.andThen(run.progress("waiting"), Effect.never),
+        Effect.sync(() => appendFileSync(farewellFile, "finalized"))
+      ),
+    PutOff: () =>
+      Effect.gen(function* () {
+        yield* run.check
+        const saved = yield* run.checkpoint
+        if (Option.isSome(saved)) return saved.value
+        yield* run.saveCheckpoint(7n)
+        return yield* run.postpone("1 day")
+      }),
+    Fail: () => Effect.fail(new TooLarge({ bytes: 2n ** 70n })),
+    Throw: () => Effect.sync(renderTemplate),
+    Crash: () => Effect.callback<void>(() => void setImmediate(renderTemplate)),
+    Exit: () => Effect.sync(() => process.exit(3))
+  })
+  return { thread: threadId, amount: (yield* work) ?? undefined }
+})
+
+if (!isMainThread && process.argv[1] === import.meta.filename)
+  await Effect.runPromise(Effect.provide(JobThreads.serve(orders, handle), NodeWorkerRunner.layer))
