@@ -1,6 +1,6 @@
 /** What the layers for Effect's interfaces do beyond their contracts, and Effect's own programs on them. */
 import { assert, describe, it, layer } from "@effect/vitest"
-import { Context, Duration, Effect, Layer, Random, Schema } from "effect"
+import { Context, Deferred, Duration, Effect, Layer, Random, Schema } from "effect"
 import {
   ClusterSchema,
   ClusterWorkflowEngine,
@@ -94,6 +94,19 @@ describe("Persistence", () => {
 describe("PersistedQueue", () => {
   const queues = () => PersistedQueue.layer.pipe(Layer.provide(WeftPersistedQueue.layerStore()))
   const mails = PersistedQueue.make({ name: "mails", schema: Schema.String })
+
+  it("an element that is always too slow for its taker does not keep the front", () =>
+    Effect.gen(function* () {
+      const queue = yield* mails
+      yield* Effect.forEach(["slow", "quick"], (mail) => queue.offer(mail))
+      const takeAndGiveUp = Effect.flatMap(Deferred.make<string>(), (taken) =>
+        Effect.raceFirst(
+          queue.take((mail) => Effect.andThen(Deferred.succeed(taken, mail), Effect.never)),
+          Deferred.await(taken)
+        )
+      )
+      assert.deepStrictEqual(yield* Effect.replicateEffect(takeAndGiveUp, 3), ["slow", "slow", "quick"])
+    }).pipe(Effect.provide(Layer.provide(queues(), Store.layerMemory)), Effect.runPromise))
 
   it.live("a take ends with its handler, even if its element was removed meanwhile", () =>
     Effect.gen(function* () {

@@ -36,6 +36,7 @@ import { batchLaws } from "./jobs/batchLaws.ts"
 import { checkpointLaws } from "./jobs/checkpointLaws.ts"
 import { reportLaws } from "./jobs/reportLaws.ts"
 import { failureLaws } from "./jobs/failureLaws.ts"
+import { runEndLaws } from "./jobs/runEndLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
 import { filterLaws } from "./jobs/filterLaws.ts"
 import { finishedLaws } from "./jobs/finishedLaws.ts"
@@ -151,6 +152,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...reportLaws,
       ...checkpointLaws,
       ...batchLaws,
+      ...runEndLaws,
       ...eventLaws,
       ...flowLaws
     ]) {

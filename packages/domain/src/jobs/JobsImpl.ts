@@ -32,7 +32,7 @@ import type { QueueControls } from "./types/ControlTypes.ts"
 import { withTimeLimit } from "./worker/timeLimit.ts"
 import { Batches } from "./worker/Batches.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
-import { attemptsOf, isDecided, isDone, listPositionOf } from "./stored/JobCells.ts"
+import { attemptsOf, isDecided, isDone, isLastAttempt, listPositionOf } from "./stored/JobCells.ts"
 import type { StoredJob } from "./stored/JobKeys.ts"
 import { states } from "./types/JobSchemas.ts"
 import type { Completion, JobStates } from "./stored/JobStates.ts"
@@ -153,7 +153,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       label: this.#label,
       keys: [limits.controls],
       take: (tx, count, session) => this.#take(tx, count, session),
-      cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.endInterrupted(tx, stored))
+      cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
     this.#maintenance = new Maintenance(base, cells, settings.keepMillis, settings.keepCounts)
@@ -377,10 +377,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   }
 
   /**
-   * Ends a run whose handler has failed or was interrupted. After an interruption the job waits again at once. After a
+   * Ends a run whose handler has failed or was interrupted. After an interruption the job waits again. After a
    * failure it is retried after a backoff, or is dead. Returns `false` if the job no longer belongs to this run.
    */
-  #fail(job: ActiveJob<A>, cause: Cause.Cause<unknown>): Effect.Effect<boolean, StoreError, any> {
+  #fail(job: ActiveJob<A>, cause: Cause.Cause<unknown>, refusal?: StoreError): Effect.Effect<boolean, StoreError, any> {
     const cells = this.#cells
     if (Cause.hasInterruptsOnly(cause)) {
       return this.#base.operation("interrupted", (tx) =>
@@ -390,7 +390,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     return Effect.gen({ self: this }, function* () {
       const now = yield* this.#base.now
       const { failures = 0, firstFailed = now } = job.record
-      const isLast = failures + 1 >= (job.record.maxAttempts ?? Number.POSITIVE_INFINITY)
+      const isLast = isLastAttempt(job.record)
       const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
       const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
@@ -401,11 +401,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff)
         })
       )
-      // `RunObserver` has logged ordinary failures already. It skips two cases, because only the stored job shows
-      // whether they are failures: a handler that was interrupted may have been cancelled, and the transaction of a
-      // `postpone` may have failed.
+      // `RunObserver` has logged ordinary failures already. It skips three cases, because only the stored job shows
+      // whether they are failures: a handler that was interrupted may have been cancelled, the transaction of a
+      // `postpone` may have failed, and a result that was refused may not be needed.
       const isByItself = Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause
-      if (isFailure && (isByItself || job.isPostponed)) yield* this.#observer.failed(observedOf(job), cause)
+      if (isFailure) job.refusal = refusal
+      if (isFailure && (isByItself || job.isPostponed || refusal !== undefined))
+        yield* this.#observer.failed(observedOf(job), cause)
       if (isOurs && isFailure && backoff === undefined) {
         yield* Effect.logWarning(
           `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.record)}. \`retry\` starts it again. ${reason.message}`
@@ -420,7 +422,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   ) => {
     const run = this.#handlers.handle(
       (job) => this.#cancels.runOrFail(job, () => this.#handle(job, handler)),
-      this.#endRun
+      this.#endRun,
+      ({ refusal }) => refusal
     )
     return Effect.andThen(this.#maintenance.runAtTimes, run)
   }
@@ -540,9 +543,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
    */
   #completeOrFail(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return Effect.catch(this.#complete(job, result), (error) =>
-      error.isTemporary
-        ? Effect.fail(error)
-        : Effect.andThen(this.#observer.failed(observedOf(job), Cause.fail(error)), this.#fail(job, Cause.fail(error)))
+      error.isTemporary ? Effect.fail(error) : this.#fail(job, Cause.fail(error), error)
     )
   }
 

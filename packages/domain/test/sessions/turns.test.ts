@@ -1,6 +1,7 @@
 /** A process that makes progress keeps its lease. Time is simulated: a handler computes by moving the clock. */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Logger from "effect/Logger"
 import * as Queue from "effect/Queue"
@@ -97,6 +98,20 @@ describe("handlers that each compute for a second don't delay the heartbeats", (
       expect(world.warnings).toEqual([])
     })
   }
+
+  it("in the calls of a batch worker", async () => {
+    const world = new World()
+    const jobs = DJobs.make("batches", { value: Schema.Int, keepCompleted: "1 day" })
+    await world.run(
+      Effect.gen(function* () {
+        const added = yield* jobs.addMany(upTo(32).map((value) => ({ value })))
+        const work = Effect.as(Effect.delay(world.compute(), 5), [Exit.void, Exit.void])
+        yield* Effect.forkScoped(jobs.batchWorker(() => work, { size: 2, concurrency: 16 }))
+        for (const { id } of added) yield* jobs.awaitResult(id)
+      })
+    )
+    expect(world.longestSilence()).toBeLessThan(leaseMillis / 2)
+  })
 
   it("in `process` of a queue, and under locks", async () => {
     const world = new World()

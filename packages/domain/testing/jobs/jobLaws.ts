@@ -247,7 +247,7 @@ const completing: Law = {
     ensure((yield* sum.get) === 5 && Option.getOrThrow(done.result).getTime() === 7, JSON.stringify(done))
     // A result that can't be stored is a failure.
     yield* jobs.add(4, { id: "c" })
-    yield* jobs.process(() => Effect.succeed("no date" as unknown as Date))
+    yield* Effect.flip(jobs.process(() => Effect.succeed("no date" as unknown as Date)))
     const refused = Option.getOrThrow(yield* jobs.get("c"))
     ensure(refused.attempts === 1 && refused.failure?.includes("Schema") === true, JSON.stringify(refused))
     yield* jobs.remove("c")

@@ -231,7 +231,7 @@ const lossyResults: Law = {
     const result = Schema.OptionFromNullOr(Schema.NullOr(Schema.Int))
     const jobs = DJobs.make("law-lossy-results", { value: Schema.Int, result })
     const id = yield* jobs.add(1)
-    yield* jobs.process(() => Effect.succeedSome(null))
+    yield* Effect.flip(jobs.process(() => Effect.succeedSome(null)))
     const { failure, state } = Option.getOrThrow(yield* jobs.get(id))
     ensure(state !== "completed" && failure?.includes("would read back") === true, `${state}: ${failure}`)
   })

@@ -239,7 +239,12 @@ interface OwnSchemas {
   readonly known: Known
 }
 
-type Taken<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, unknown>["take"]>>>
+type Taken<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, unknown>["take"]>>> & {
+  /** Set when the handler has put the job off. Its result or error is then ignored. */
+  isPostponed?: boolean
+}
+
+const isKept = ({ item }: Lease<Taken<unknown>, any>) => item.isPostponed !== true
 
 const runOf = ({ item, session }: Lease<Taken<unknown>, any>) => ({ session, id: item.id, started: item.started })
 
@@ -270,7 +275,6 @@ const workersOf = <A, B>(
     () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step, false), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
-      let isPostponed = false
       const handled = () =>
         handler(item, {
           queue: name,
@@ -286,10 +290,10 @@ const workersOf = <A, B>(
           progress: (progress) => orLost(send("progress", { id, progress })),
           postpone: (delay) =>
             Effect.flatMap(inMillis("A delay", delay), (delayMillis) =>
-              Effect.map(orLost(send("postpone", { id, delayMillis })), () => void (isPostponed = true))
+              Effect.map(orLost(send("postpone", { id, delayMillis })), () => void (item.isPostponed = true))
             )
         })
-      return observer.observe(item, handled, () => isPostponed)
+      return observer.observe(item, handled, () => item.isPostponed === true)
     }
   const work = <R>(
     handler: (item: Taken<A>, run: RemoteRun<B, any>) => Effect.Effect<B, unknown, R>,
@@ -308,7 +312,7 @@ const workersOf = <A, B>(
       })
     })
   return {
-    process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease))),
+    process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease)), isKept),
     worker: (handler, options) => work(timed(handler), options),
     batchWorker: (handler, options) =>
       Effect.flatMap(Batches.make(observer, handler, options), (batches) =>

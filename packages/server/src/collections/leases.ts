@@ -124,6 +124,8 @@ export interface Lease<A, B> {
    * in the background.
    */
   readonly end: (end: End<B>) => Effect.Effect<boolean>
+  /** Returns why the result of the handler could not be sent or stored, if `end` has reported a failure instead. */
+  readonly refusedResult: () => StoreError | undefined
 }
 
 const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, result: A) =>
@@ -143,6 +145,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     for (;;) {
       const session = yield* remote.session(calls.store)
       const id = session.requests.next()
+      let refused: StoreError | undefined
       const end = (how: End<B>, refusal?: StoreError): Effect.Effect<boolean> =>
         Effect.suspend(() => {
           if (session.isLost()) return Effect.succeed(false)
@@ -152,8 +155,11 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
               (how._tag === "Succeeded" || (how._tag === "Failed" && how.error !== undefined)) &&
               isRefusedResult(error) &&
               !hasNoSession(error),
-            (error) =>
-              calls.end(id, how._tag === "Failed" ? { ...how, error: undefined } : toEnd<B>(Exit.fail(error), worker))
+            (error) => {
+              if (how._tag === "Failed") return calls.end(id, { ...how, error: undefined })
+              refused = error
+              return calls.end(id, toEnd<B>(Exit.fail(error), worker))
+            }
           )
           const settled = session.settle(
             Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
@@ -177,7 +183,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         const untilAccepted = { schedule: session.connection.retry, while: isOverloaded }
         const call = <C>(call: Calling<C>, ifLost: C) =>
           orIfLost(session.run(Effect.retry(provided(call), untilAccepted)), ifLost)
-        return { item: taken.value.value, id, session, call, end }
+        return { item: taken.value.value, id, session, call, end, refusedResult: () => refused }
       }
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
       yield* taken
@@ -201,16 +207,22 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
       return Effect.as(Effect.logWarning(warning), !isLost || (Exit.isFailure(exit) && !Exit.hasInterrupts(exit)))
     })
 
-  /** Takes an item and runs `handler`. Ends like the handler. If the lease was lost, takes the next item. */
+  /**
+   * Takes an item and runs `handler`. Ends like the handler, but fails if its result was needed and refused. If the
+   * lease was lost, takes the next item.
+   */
   const handle = <C extends B, E, R>(
-    handler: (lease: Lease<A, B>) => Effect.Effect<C, E, R>
+    handler: (lease: Lease<A, B>) => Effect.Effect<C, E, R>,
+    needsResult: (lease: Lease<A, B>) => boolean = () => true
   ): Effect.Effect<C, E | StoreError, R | Remote> =>
     Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
         for (;;) {
           const lease = yield* acquire(calls, restore)
           const exit = yield* Effect.exit(restore(runWhileLeased(lease, handler)))
-          if (yield* finish(lease, yield* failIfInterruptedByItself(lease, exit, restore))) return yield* exit
+          if (!(yield* finish(lease, yield* failIfInterruptedByItself(lease, exit, restore)))) continue
+          const refusal = needsResult(lease) ? lease.refusedResult() : undefined
+          return yield* refusal === undefined ? exit : Effect.fail(refusal)
         }
       })
     )

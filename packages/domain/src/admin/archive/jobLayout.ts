@@ -40,6 +40,7 @@ const record = {
   failures: optionalCount,
   firstFailed: optionalMillis,
   crashes: optionalCount,
+  interruptions: optionalCount,
   failure: Schema.optionalKey(Schema.String),
   logged: optionalCount,
   retried: optionalMillis,

@@ -64,6 +64,10 @@ export const maxTakenJobs = 128
 export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): number =>
   failures + crashes + (state === "active" || state === "completed" ? 1 : 0)
 
+/** Whether the run of an active job is the last that its `maxAttempts` allows. */
+export const isLastAttempt = (record: JobRecord): boolean =>
+  attemptsOf(record) >= (record.maxAttempts ?? Number.POSITIVE_INFINITY)
+
 /** Whether a job has ended permanently. */
 export const isDone = ({ state }: Pick<JobRecord, "state">): boolean =>
   state === "completed" || state === "dead" || state === "cancelled" || state === "used"

@@ -14,10 +14,19 @@ import type { Reason } from "./failureOf.ts"
 import * as Flows from "./flows.ts"
 import * as Gates from "./gates.ts"
 import * as Groups from "./groups.ts"
-import { attemptsOf, isDecided, isDone, JobCells, maxRecordBytes, maxTimedJobs, withoutRun } from "./JobCells.ts"
+import {
+  attemptsOf,
+  isDecided,
+  isDone,
+  isLastAttempt,
+  JobCells,
+  maxRecordBytes,
+  maxTimedJobs,
+  withoutRun
+} from "./JobCells.ts"
 import { isTaken, type StoredJob, usedUntil } from "./JobKeys.ts"
 import type { Follows, JobRecord } from "./JobValue.ts"
-import { finiteMillis } from "./newJob.ts"
+import { finiteMillis, startMillis } from "./newJob.ts"
 import * as Outcomes from "./outcomes.ts"
 import type { Report } from "./reportCodec.ts"
 import { scheduledId, timeAfter, unlessEnded } from "./StoredSchedule.ts"
@@ -44,6 +53,10 @@ export const fractionOf = (seed: string): number => (murmur3(seed) + 1) / 2 ** 3
  */
 const backoffAfterCrash = (crashes: number, seed: string): number =>
   crashes < 2 ? 0 : 1_000 * 4 ** (Math.min(crashes, maxCrashes - 1) - 1) * fractionOf(seed)
+
+/** From its fourth interruption on, a job waits for 1 second, then twice as long each time, up to a minute. */
+const backoffAfterInterruption = (interruptions: number): number =>
+  interruptions < 4 ? 0 : Math.min(60_000, 1_000 * 2 ** (interruptions - 4))
 
 /**
  * A schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
@@ -599,19 +612,30 @@ export class JobStates extends JobCells {
     this.failures.set(tx, id, 1, failure)
   }
 
+  /** Undoes the take of a job that no handler has seen. The job waits again at its old position. */
+  undoTake(tx: TxView, job: StoredJob): void {
+    this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
+  }
+
   /**
-   * Ends a run that does not count as an attempt, for example after an interruption. The job waits again at its old
-   * position.
+   * Ends a run whose handler was interrupted. That is no attempt, so the job never dies of it. But a job that is always
+   * too slow for its caller must not keep the others from running. So it keeps its position only the first time. Later
+   * it goes behind the jobs of its priority, and at last it backs off, which lets all other jobs pass.
    */
   endInterrupted(tx: TxView, job: StoredJob): void {
-    this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
+    if (isDecided(job.record)) return this.undoTake(tx, job)
+    const interruptions = (job.record.interruptions ?? 0) + 1
+    const backoff = backoffAfterInterruption(interruptions)
+    const ready = interruptions === 1 ? job.record.ready : startMillis(tx) + backoff
+    this.move(tx, job, { ...withoutRun(job.record), interruptions, ready, state: backoff > 0 ? "delayed" : "waiting" })
   }
 
   /**
    * Ends up to `max` runs of a session that has ended, and returns how many. Each counts as a crash of its job.
    *
    * A job with `maxCrashes` crashes is dead, because it probably kills its processes. But if another job with many
-   * crashes ran beside it, either job may be the culprit. Then both are retried.
+   * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was
+   * the last of its `maxAttempts`.
    */
   endAbandoned(tx: TxView, session: string, max: number): number {
     const keys = this.activeEntries(tx, encodePart(session))
@@ -635,7 +659,8 @@ export class JobStates extends JobCells {
       const now = tx.nowMillis()
       const end = (fields: Partial<JobRecord>) =>
         this.#endAttempt(tx, job, { isCrash: true, finished: now, message, cause: message }, { ...fields, crashes })
-      if (inARow >= maxCrashes && suspects.length === 1) end({ state: "dead", finished: now })
+      if (isLastAttempt(job.record) || (inARow >= maxCrashes && suspects.length === 1))
+        end({ state: "dead", finished: now })
       else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })
     }
     // Normally these entries are gone by now. But a damaged entry that belongs to no job would stay, and the cleanup

@@ -43,6 +43,8 @@ export interface JobRecord {
   readonly firstFailed?: number | undefined
   /** How often the job's process has died during a run. `undefined` means 0. */
   readonly crashes?: number | undefined
+  /** How often a handler of the job was interrupted since its last new checkpoint. `undefined` means 0. */
+  readonly interruptions?: number | undefined
   readonly failure?: string | undefined
   /** How many failures the job has logged, including those before a `retry` (`FailureLog.ts`). */
   readonly logged?: number | undefined
@@ -70,7 +72,7 @@ export interface JobRecord {
   /** Set if the handler has put the job off. When the run ends, the job is delayed until this time. */
   readonly postponed?: number | undefined
   readonly schedule?: StoredSchedule | undefined
-  /** The job is dead after so many failures at the latest. */
+  /** The job is dead after so many attempts at the latest. */
   readonly maxAttempts?: number | undefined
   /** How long the result is kept after the job has completed, in milliseconds. */
   readonly keepResult?: number | undefined

@@ -40,7 +40,8 @@ export const withCheckpoint = <C>(tx: TxView, reports: Reports<C> | undefined, k
   checkRoomToGrow(tx, key, entryOf({ ...job, record: { ...record, checkpoint } }), maxRecordBytes)
   // A handler that saves the same checkpoint and then kills its process must not go on for ever.
   const isNew = text !== JSON.stringify(record.checkpoint?.value)
-  return { checkpoint, forgiven: isNew ? record.crashes : record.forgiven }
+  const interruptions = isNew ? undefined : record.interruptions
+  return { checkpoint, interruptions, forgiven: isNew ? record.crashes : record.forgiven }
 }
 
 /**

@@ -48,8 +48,8 @@ export interface JobOptions {
   /** Replaces the `timeout` of the queue for this job. `Duration.infinity` means none. */
   readonly timeout?: Duration.Input | undefined
   /**
-   * The job is dead after its handler has failed this often, or earlier if the queue's `retry` ends. Runs whose process
-   * has died don't count. Default: only `retry` decides.
+   * The job is dead after this many attempts, or earlier if the queue's `retry` ends. A run whose process has died
+   * counts, and one that was interrupted or put off does not. Default: only `retry` decides.
    */
   readonly maxAttempts?: number | undefined
 }

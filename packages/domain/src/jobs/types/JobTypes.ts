@@ -404,7 +404,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. Fails with `JobLost` if a cancel interrupts the handler.
    *
-   * - Errors: also those of the handler, and `JobTimedOut` after the job's time limit.
+   * - Errors: also those of the handler, `JobTimedOut` after the job's time limit, and `InvalidInput` or
+   *   `LimitExceeded` if the result can't be stored. The attempt has then failed.
    * - Conflicts: other takes from this queue. The handler does not run again for a conflict.
    * - Cost: 2 transactions. The take has 2 ranges, 2 reads and 3 writes.
    *

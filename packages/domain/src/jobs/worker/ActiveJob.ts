@@ -1,4 +1,5 @@
 /** What a process remembers of a job while one of its handlers runs it. */
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { LeasedItem } from "../../collections/queue/leases/LeasedHandlers.ts"
@@ -25,6 +26,8 @@ export interface ActiveJob<A> extends LeasedItem {
   isCompleted: boolean
   /** Whether the handler has called `run.postpone`. The transaction around that call may still have failed. */
   isPostponed: boolean
+  /** Set if the attempt has failed although its handler has succeeded: why the result could not be stored. */
+  refusal?: StoreError | undefined
 }
 
 /** A job whose handler has returned a result. */

@@ -10,6 +10,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { inTurns } from "../../sessions/Turns.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
@@ -144,6 +145,6 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     })
     const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))
     const handled = this.#handler(members.map(({ run, value }) => ({ value, run })))
-    return withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis)
+    return inTurns(withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis))
   }
 }

@@ -408,7 +408,7 @@ export class Dispatcher<A, B> {
         const entries = cells.activeEntries(tx, runSuffix(session.id, started))
         for (const { key } of entries.slice(0, max)) {
           const job = cells.jobWithKey(tx, key)
-          if (job !== undefined) cells.endInterrupted(tx, job)
+          if (job !== undefined) cells.undoTake(tx, job)
         }
         for (const key of keys) cells.idleWorkers.leave(tx, key)
         cells.idleWorkers.wakeOne(tx)

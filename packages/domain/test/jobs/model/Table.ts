@@ -30,6 +30,7 @@ export interface Job extends Omit<Given, "keepsResult"> {
   keepsResult: boolean
   phase: "ready" | "delayed" | "active" | Ending
   failures: number
+  interruptions: number
   mark: "cancelled" | "removed" | "putOff" | "woken" | undefined
   isDebounced: boolean
   /** Whether only its id or its result is kept. */
@@ -116,7 +117,16 @@ export class Table {
 
   #make(given: Given): Job {
     const phase = given.isDelayed ? "delayed" : "ready"
-    return { ...given, phase, failures: 0, mark: undefined, isDebounced: false, isGone: false, waiters: [] }
+    return {
+      ...given,
+      phase,
+      failures: 0,
+      interruptions: 0,
+      mark: undefined,
+      isDebounced: false,
+      isGone: false,
+      waiters: []
+    }
   }
 
   #replace(old: Job, job: Job, keepsPlace: boolean): void {
@@ -149,7 +159,16 @@ export class Table {
     if (mark === "cancelled" || mark === "removed") return this.#end(job, mark)
     if (mark === undefined && isSuccess) return this.#end(job, "completed")
     if (mark === undefined && ++job.failures >= job.maxAttempts) return this.#end(job, "dead")
-    job.phase = mark === "woken" ? "ready" : "delayed"
+    this.#waitAgain(job, mark !== "woken")
+  }
+
+  interruptRun(job: Job): void {
+    if (job.mark === undefined) this.#waitAgain(job, ++job.interruptions >= 4)
+    else this.endRun(job, false)
+  }
+
+  #waitAgain(job: Job, isDelayed: boolean): void {
+    job.phase = isDelayed ? "delayed" : "ready"
     const [, next] = this.#jobsOf(job.id)
     if (job.phase === "ready" || !next?.isDebounced || next.mark !== undefined) return
     this.#byId.set(job.id, [next])
@@ -218,7 +237,7 @@ export class Table {
       link.seen = "pending"
       this.#leave(parent)
     }
-    Object.assign(job, { phase: "ready", failures: 0 })
+    Object.assign(job, { phase: "ready", failures: 0, interruptions: 0 })
     this.#join(job)
     return true
   }

@@ -23,6 +23,7 @@ const stepsPerHistory = 80
 interface Running {
   readonly job: Job
   readonly run: DJobs.Run<number>
+  readonly fiber: Fiber.Fiber<unknown, unknown>
   readonly end: (isSuccess: boolean) => Effect.Effect<unknown>
 }
 
@@ -50,7 +51,8 @@ class Steps {
       if (draw < 30) yield* this.#add(id)
       else if (draw < 40) yield* this.#addParent(id)
       else if (draw < 58) yield* this.#start()
-      else if (draw < 78) yield* this.#goOn()
+      else if (draw < 75) yield* this.#goOn()
+      else if (draw < 78) yield* this.#interrupt()
       else if (draw < 90) yield* this.#change(id, draw < 85 ? "retry" : draw < 88 ? "cancel" : "remove")
       else if (draw < 93) yield* this.#cancelByValue()
       else yield* this.#await(id)
@@ -113,7 +115,7 @@ class Steps {
       job.phase = "active"
       const end = (isSuccess: boolean) =>
         Effect.andThen(isSuccess ? Deferred.succeed(mayEnd, value) : Deferred.fail(mayEnd, "no"), Fiber.await(fiber))
-      this.#running.push({ job, run, end })
+      this.#running.push({ job, run, fiber, end })
     })
   }
 
@@ -128,6 +130,20 @@ class Steps {
     this.#running.splice(this.#running.indexOf(running), 1)
     this.#table.endRun(job, how === "succeeds")
     return end(how === "succeeds")
+  }
+
+  /** Interrupts the newest handler, and a few of those that start after it. */
+  #interrupt() {
+    return Effect.gen({ self: this }, function* () {
+      for (let left = this.#random.between(1, 5); left > 0; left--) {
+        const running = this.#running.pop()
+        if (running === undefined) return
+        this.log.push(`${running.job.value} is interrupted`)
+        this.#table.interruptRun(running.job)
+        yield* Fiber.interrupt(running.fiber)
+        yield* this.#start()
+      }
+    })
   }
 
   #change(id: string, how: "retry" | "cancel" | "remove") {

@@ -189,20 +189,25 @@ export class LeasedHandlers<H extends LeasedItem> {
 
   /**
    * Takes an item, runs `handler` with it, and returns the handler's result. `end` acknowledges or requeues the item,
-   * and returns `false` if the item no longer belongs to this handler.
+   * and returns `false` if the item no longer belongs to this handler. If `end` could not store the result and has
+   * recorded a failure instead, `refusalOf` returns why, and this fails with that error.
    *
    * If the lease was lost, the handler's success does not count, and the item is delivered again. This then takes
    * another item and runs the handler again.
    */
   handle<B, E, R>(
     handler: (held: H) => Effect.Effect<B, E, R>,
-    end: EndDelivery<H, B, E>
+    end: EndDelivery<H, B, E>,
+    refusalOf?: (held: H) => StoreError | undefined
   ): Effect.Effect<B, E | StoreError, any> {
     return Effect.uninterruptibleMask((restore) => {
       const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(restore(this.take), (held) =>
         Effect.flatMap(Effect.exit(restore(runWhileLeased(held, handler))), (exit) =>
           Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
-            Effect.flatMap(this.end(held, ended, end), (isOver) => (isOver ? exit : next))
+            Effect.flatMap(this.end(held, ended, end), (isOver): Effect.Effect<B, E | StoreError, any> => {
+              const refusal = refusalOf?.(held)
+              return refusal === undefined ? (isOver ? exit : next) : Effect.fail(refusal)
+            })
           )
         )
       )

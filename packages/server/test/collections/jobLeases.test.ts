@@ -1,0 +1,49 @@
+/** The leases and the results of a client's handlers. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import { expect, it } from "vitest"
+import { DJobs } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Sim } from "@weft/domain/testing/Sim"
+import * as Client from "../../src/Client.ts"
+import { makeSessions } from "../../src/client/ClientSession.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { run } from "../support/served.ts"
+
+const collections = { refunds: DJobs.make("refunds", { value: Schema.Int, result: Schema.Int }) }
+const { refunds } = Collections.remote(collections)
+
+it("a client's `process` fails if the result of its handler is refused, unless the job was put off", () =>
+  run(
+    Effect.gen(function* () {
+      const served = StoreServer.layerWith(collections, { port: 0 })
+      const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+      yield* Effect.gen(function* () {
+        yield* refunds.addMany([3, 5].map((value) => ({ value, maxAttempts: 1 })))
+        const error = yield* Effect.flip(refunds.process((cents) => Effect.succeed(cents / 2)))
+        expect(error).toMatchObject({ reason: { _tag: "InvalidInput" } })
+        expect(yield* refunds.process((cents, run) => Effect.as(run.postpone("1 day"), cents / 2))).toBe(2.5)
+        expect(yield* refunds.counts).toMatchObject({ dead: 1, delayed: 1, active: 0 })
+      }).pipe(Effect.provide(Client.layer(collections, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)))
+    })
+  ))
+
+it("a client keeps its session while each call takes most of a lease, and loses it within a lease of silence", () => {
+  const sim = new Sim()
+  let callMillis = 7_000
+  const answer = (tag: string) => (tag.endsWith("open") ? { version: 1, leaseMillis: 10_000 } : "open")
+  const call = (tag: string) => Effect.delay(Effect.succeed(answer(tag)), callMillis)
+  return Effect.gen(function* () {
+    const session = yield* (yield* makeSessions({ call, retry: Schedule.spaced(100) })).session()
+    yield* session.run(Effect.sleep("2 minutes"))
+    callMillis = 60_000
+    const since = sim.elapsedMillis
+    yield* Effect.flip(session.lost)
+    expect(sim.elapsedMillis - since).toBeLessThanOrEqual(10_001)
+  }).pipe(Effect.scoped, (self) => sim.run(self))
+})
