@@ -11,11 +11,13 @@ const maxSkewMillis = 7_200_000
  * - `store`: the store's clock is right. Those of the processes are wrong, and jump.
  * - `jumping`: the same, but the store's clock jumps, too.
  * - `own`: the store has no clock. Those of the processes are wrong, and jump.
+ *
+ * `WEFT_CLOCKS` chooses one kind for all histories.
  */
-type Clocks = "right" | "store" | "jumping" | "own"
+const kinds = ["right", "right", "store", "store", "jumping", "own"] as const
 
 export class Conditions {
-  readonly clocks: Clocks
+  readonly clocks: (typeof kinds)[number]
   /** A slow store has a round trip of a quarter of the lease. */
   readonly oneWayMillis: number
   readonly storeClock: Skew | undefined
@@ -27,8 +29,9 @@ export class Conditions {
 
   constructor(seed: number) {
     const random = (this.#random = new Prng(seed + 0x5eed_0000))
-    this.clocks = random.pick(["right", "right", "store", "store", "jumping", "own"] as const)
-    this.oneWayMillis = random.chance(0) ? leaseMillis / 8 : 1
+    const drawn = random.pick(kinds)
+    this.clocks = kinds.find((kind) => kind === process.env["WEFT_CLOCKS"]) ?? drawn
+    this.oneWayMillis = random.chance(0.05) ? leaseMillis / 8 : 1
     this.storeClock = this.clocks === "store" || this.clocks === "jumping" ? { aheadMillis: 0 } : undefined
   }
 

@@ -5,8 +5,9 @@ import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import { DJobs, DMap, type Store, Tx } from "../../../src/index.ts"
+import { DJobs, DMap, Store, Tx } from "../../../src/index.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
+import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import { Conditions } from "./Conditions.ts"
 import { makeProcesses, type Process, trueMillis } from "./processes.ts"
@@ -81,7 +82,7 @@ export class History {
     this.#timeoutMillis = 2 * conditions.slackMillis
     const limits = [0, 1].map(() => ({
       maxActive: random.pick([1, 2, Infinity, Infinity, Infinity]),
-      rateMillis: random.chance(conditions.hasTrueTime ? 0.1 : 0.4) ? 10 * conditions.slackMillis : 0
+      rateMillis: random.chance(conditions.hasTrueTime ? 0.1 : 0.4) ? 320 + 2 * conditions.slackMillis : 0
     }))
     this.reference = new Reference(limits, conditions)
     this.log.push(JSON.stringify(limits), JSON.stringify(conditions))
@@ -251,7 +252,18 @@ export class History {
       )
       const fiber = yield* Effect.forkScoped(process.run(Effect.all(work, { concurrency: 2 })))
       this.#workers.push({ process, fiber, runs })
+      yield* Effect.forkScoped(process.run(this.#watchLease(process)))
     })
+  }
+
+  /** A process that lives keeps its lease, whatever the clocks say, and although the store is slow. */
+  #watchLease({ state }: Process) {
+    return Effect.flatMap(Sessions.current(Store), (session) =>
+      Effect.callback<void>(() => {
+        const lost = () => void (state.isKilled || this.reference.faults.push("a live process has lost its lease"))
+        return Effect.sync(session.whenLost(lost))
+      })
+    )
   }
 
   #replaceWorker(isKill: boolean) {

@@ -9,7 +9,7 @@ import { expect, it } from "vitest"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { chooseSeed } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
-import { leaseMillis } from "./Conditions.ts"
+import { Conditions, leaseMillis } from "./Conditions.ts"
 import { History } from "./History.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 100))
@@ -29,7 +29,7 @@ it(
       )
       const { faults } = history.reference
       await new Sim({ seed, idleTurns: 1 }).run(played).catch((error: unknown) => faults.push(String(error)))
-      const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run jobs/model`
+      const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 WEFT_CLOCKS=${new Conditions(seed).clocks} npx vitest run jobs/model`
       if (faults.length > 0) faulty++
       expect.soft(faults, `${history.log.join("\n")}\nreplay: ${replay}`).toEqual([])
       if ((seed - first) % 1000 === 999) console.log(`${seed - first + 1} of ${count} histories`)
