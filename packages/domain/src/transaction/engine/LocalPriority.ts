@@ -15,6 +15,7 @@ import * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Footprint } from "../../core/commits/Footprint.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { isHeartbeat } from "../../core/sessions/upkeep.ts"
 import type { QueuedTransaction } from "./KeyQueues.ts"
 import type { StoreClient } from "./StoreClient.ts"
 
@@ -64,8 +65,11 @@ export class LocalPriority {
    *
    * If `by` has a priority cell itself, the read sets of other processes don't count. `by` has already waited for the
    * cells before its own, and the later cells wait for `by`.
+   *
+   * A priority may cover all keys, and on a slow store it may last longer than a lease. So a heartbeat never waits.
    */
   blocks(by: PrioritizedTransaction, writes: ReadonlyArray<Write>): boolean {
+    if (isHeartbeat(writes)) return false
     if (this.holder !== undefined && this.holder !== by && this.holder.footprint?.overlapsWrites(writes) === true)
       return true
     return by.sharedKey === undefined && this.foreignFootprints.some((footprint) => footprint.overlapsWrites(writes))
