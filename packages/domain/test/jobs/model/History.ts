@@ -1,4 +1,4 @@
-/** Plays one random history of two job queues against `Reference`: a caller, and workers that are killed and interrupted. */
+/** Plays one random history of one or two job queues against `Reference`: a caller, and workers that are killed and interrupted. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -80,7 +80,8 @@ export class History {
     const conditions = (this.#conditions = new Conditions(seed))
     this.#processes = makeProcesses(conditions)
     this.#timeoutMillis = 2 * conditions.slackMillis
-    const limits = [0, 1].map(() => ({
+    // Each queue doubles the work of idle workers, and jobs meet more often in one. Flows between queues need two.
+    const limits = Array.from({ length: random.pick([1, 1, 2]) }, () => ({
       maxActive: random.pick([1, 2, Infinity, Infinity, Infinity]),
       rateMillis: random.chance(conditions.hasTrueTime ? 0.1 : 0.4) ? 320 + 2 * conditions.slackMillis : 0
     }))
@@ -130,7 +131,7 @@ export class History {
     if (draw < 62) return this.#addWithSharedId()
     if (draw < 76) return this.#stop(random.pick(own), random.chance(0.5) ? "cancel" : "remove")
     if (draw < 81) return this.#retry(random.pick(own))
-    if (draw < 85) return this.#togglePause(random.below(2))
+    if (draw < 85) return this.#togglePause(random.below(this.#queues.length))
     if (draw < 92) return this.#toggleGroup(random.pick(own))
     return this.#replaceWorker(this.#kills < maxKills && random.chance(0.5))
   }
@@ -146,7 +147,15 @@ export class History {
       ? "succeeds"
       : random.pick(scripts.filter((each) => !this.#hasBatches || each !== "hangs"))
     const id = rest.sharesId ? "shared" : `j${n}`
-    const planned = { ...rest, n, queue: rest.sharesId ? 0 : random.below(2), id, script, group, isDelayed: delay > 0 }
+    const planned = {
+      ...rest,
+      n,
+      queue: rest.sharesId ? 0 : random.below(this.#queues.length),
+      id,
+      script,
+      group,
+      isDelayed: delay > 0
+    }
     const rateLimit = group === "slow" ? { max: 2, per: groupRateMillis } : undefined
     const options: DJobs.AddOptions = {
       id,
@@ -326,7 +335,8 @@ export class History {
   #finish() {
     const counts = Tx.transact(Effect.forEach(this.#queues, (jobs) => jobs.counts))
     return Effect.gen({ self: this }, function* () {
-      for (const queue of [0, 1]) if (this.reference.pausedAt[queue] !== undefined) yield* this.#togglePause(queue)
+      for (const queue of this.#queues.keys())
+        if (this.reference.pausedAt[queue] !== undefined) yield* this.#togglePause(queue)
       // A paused group shows that it starts nothing while the others finish. A hold ends by itself.
       const isPaused = ({ group, queue }: Entry) =>
         this.reference.closed.get(`${queue} ${group ?? "a"}`)?.until === Infinity
