@@ -31,6 +31,7 @@ import { docLaws } from "./collections/subjects/docSubject.ts"
 import { cancelLaws } from "./jobs/cancelLaws.ts"
 import { pauseLaws } from "./jobs/pauseLaws.ts"
 import { jobLaws } from "./jobs/jobLaws.ts"
+import { deadlineLaws } from "./jobs/deadlineLaws.ts"
 import { eventLaws } from "./jobs/eventLaws.ts"
 import { batchLaws } from "./jobs/batchLaws.ts"
 import { checkpointLaws } from "./jobs/checkpointLaws.ts"
@@ -146,6 +147,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...scheduleLaws,
       ...finishedLaws,
       ...filterLaws,
+      ...deadlineLaws,
       ...groupLaws,
       ...groupControlLaws,
       ...failureLaws,

@@ -45,7 +45,7 @@ import type { Migration } from "../schema/SchemaRegistry.ts"
 export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate } from "./types/AddTypes.ts"
 export type { BulkOptions, BulkProgress, Filter } from "./types/BulkTypes.ts"
 export { NoJobResult } from "./types/NoJobResult.ts"
-export type { JobSchedule, Overlap, RepeatOptions } from "./types/ScheduleTypes.ts"
+export type { DeclaredSchedule, JobSchedule, Overlap, RepeatOptions } from "./types/ScheduleTypes.ts"
 export {
   type Child,
   type DJobs,

@@ -13,6 +13,7 @@ import * as Sessions from "../sessions/Sessions.ts"
 import { millisOf } from "../transaction/run/durations.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
+import { isInTransaction } from "../transaction/run/runTransaction.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 import type * as Changes from "../collections/base/Changes.ts"
 import type { Collection } from "../collections/base/Collection.ts"
@@ -54,7 +55,11 @@ import { type ChildPage, listChildren } from "./operations/childrenOf.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
 import { decodeValue, findJob, type JobQueue, noteValueRemoval, shownValue } from "./operations/JobQueue.ts"
 import { jobGroup } from "./operations/jobGroup.ts"
-import { listSchedules, setSchedule } from "./operations/repeat.ts"
+import { declareSchedules } from "./operations/declaredSchedules.ts"
+import { keepDeclared, type Look, type Standing } from "./operations/keepDeclared.ts"
+import { listSchedules, planSchedule, putSchedule } from "./operations/repeat.ts"
+import { missesDeadline } from "./stored/deadlines.ts"
+import type { DeclaredSchedule } from "./types/ScheduleTypes.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
@@ -97,7 +102,11 @@ export interface JobsForClients<A, B> {
   readonly take: (
     id: RequestId
   ) => Effect.Effect<
-    Option.Option<Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> & ObservedRun>,
+    Option.Option<
+      Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> &
+        Pick<JobTypes.Run, "scheduledMillis"> &
+        ObservedRun
+    >,
     StoreError,
     any
   >
@@ -114,6 +123,12 @@ export interface JobsForClients<A, B> {
   readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
   /** Runs the scheduler's rounds (`Maintenance.ts`) for a client's worker, as each local worker does. */
   readonly schedule: Effect.Effect<never, StoreError, any>
+  /** Runs one look of `declareSchedules`. */
+  readonly declare: (
+    set: string,
+    schedules: ReadonlyArray<DeclaredSchedule<A>>,
+    last: Look | undefined
+  ) => Effect.Effect<Standing, StoreError, any>
   /** Runs one step of `retryAll`, `cancelAll` or `removeAll`. */
   readonly bulkStep: (
     action: BulkAction,
@@ -180,10 +195,12 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           Effect.andThen(this.#maintenance.runAtTimes, leases.take(id)),
           Option.map((job) => ({
             ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
+            scheduledMillis: job.record.scheduled,
             ...observedOf(job)
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
+      declare: (...args) => base.operation("declareSchedules", (tx) => declareSchedules(this.#queue, tx, ...args)),
       bulkStep: (action, criteria, ...rest) => bulkStep(this.#queue, action, { criteria, where: undefined }, ...rest),
       use: (id, step) =>
         Effect.catchTag(
@@ -215,7 +232,18 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly awaitResult = (id: string) => awaitResult(this.#queue, this.#settings.result, id)
 
   readonly repeat: JobTypes.DJobs<A, B, any>["repeat"] = (id, times, value, options) =>
-    this.#base.operation("repeat", (tx) => setSchedule(this.#queue, tx, id, times, value, options))
+    this.#base.operation("repeat", (tx) =>
+      putSchedule(this.#queue, tx, planSchedule(this.#queue, tx, id, times, value, options))
+    )
+
+  readonly declareSchedules: JobTypes.DJobs<A, B, any>["declareSchedules"] = (given, { name = "" } = {}) => {
+    const schedules = Array.from(given)
+    return Effect.withFiber(({ context }) =>
+      isInTransaction(context)
+        ? Effect.fail(invalidJobInput("`declareSchedules` goes on in the background, so it can't join a transaction"))
+        : keepDeclared(this.name, (last) => this.forClients.declare(name, schedules, last), outsideLocks)
+    )
+  }
 
   readonly schedules: JobTypes.DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>
     this.#base.operation("schedules", (tx) =>
@@ -251,6 +279,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       if (next !== undefined) tx.wakeAt(next)
       tx.waitInQueue(cells)
     }
+    const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
+    if (late.length > 0) return (cells.endLate(tx, late), [{ isPrepared: true }])
     const activeList = cells.lists.active
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
       Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.name })
@@ -271,7 +301,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   /**
    * Decodes the jobs that a worker's round has taken, from their entries in the active list. Leaves out the jobs that
-   * were removed since. A job that this process can't decode is delayed for another process.
+   * were removed since, or have missed their deadline. A job that this process can't decode is delayed for another process.
    */
   #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
     const cells = this.#cells
@@ -290,7 +320,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
     })
     const values = this.#base.values.convertAll(found, ({ job }) => this.#valueToRun(tx, job))
+    const late = found.filter(({ job }) => missesDeadline(job.record, tx.nowMillis())).map(({ job }) => job)
+    if (late.length > 0) cells.endLate(tx, late)
     const opened = found.map(({ cell, job, key }, i) => {
+      if (late.includes(job)) return undefined
       const read = values[i]!
       if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
       const stored = cells.jobWithKey(tx, key)
@@ -394,11 +427,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
       const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
-      let isFailure = false
+      let [isFailure, isDead] = [false, false]
       const isOurs = yield* this.#base.operation("failed", (tx) =>
         this.#ifStillOurs(tx, job, (stored) => {
           isFailure = !isDecided(stored.record)
-          cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff)
+          isDead = cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff)
         })
       )
       // `RunObserver` has logged ordinary failures already. It skips three cases, because only the stored job shows
@@ -408,7 +441,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       if (isFailure) job.refusal = refusal
       if (isFailure && (isByItself || job.isPostponed || refusal !== undefined))
         yield* this.#observer.failed(observedOf(job), cause)
-      if (isOurs && isFailure && backoff === undefined) {
+      if (isOurs && isFailure && isDead) {
         yield* Effect.logWarning(
           `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.record)}. \`retry\` starts it again. ${reason.message}`
         )
@@ -514,6 +547,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       queue: this.name,
       id: job.id,
       attempts: attemptsOf(job.record),
+      scheduledMillis: job.record.scheduled,
       complete: (...[result]: ReadonlyArray<unknown>) =>
         failIfLost(Effect.map(this.#complete(job, result as B, true), (isOurs) => (job.isCompleted = isOurs))),
       check: whileOurs("check", () => {}),

@@ -4,7 +4,8 @@ import { Effect, Fiber, Latch, Schema } from "effect"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs } from "../../src/index.ts"
 import { JobCells } from "../../src/jobs/stored/JobCells.ts"
-import { maxOutcomes, rangeFrom } from "../../src/jobs/stored/outcomes.ts"
+import { keysAfter } from "../../src/jobs/stored/JobKeys.ts"
+import { maxOutcomes } from "../../src/jobs/stored/outcomes.ts"
 import { OnWait } from "../../src/transaction/run/OnWait.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 
@@ -23,7 +24,7 @@ describe.each([0, 100])("with keepCompleted %i", (keepCompleted) => {
     const worker = yield* FarStore.openProcess(server)
     const caller = yield* FarStore.openProcess(FarStore.remote(server, { there: isReachable.await, back: Effect.void }))
     const countOutcomes = Effect.map(
-      server.read({ keys: [], ranges: [rangeFrom(new JobCells(jobs.name), "a", 0)] }),
+      server.read({ keys: [], ranges: [keysAfter(new JobCells(jobs.name).outcomes)] }),
       ({ ranges }) => ranges[0]!.length
     )
     yield* worker.run(add(0))
@@ -50,3 +51,26 @@ describe.each([0, 100])("with keepCompleted %i", (keepCompleted) => {
     Effect.map(play(maxOutcomes + 1), (seen) => expect(seen).toEqual({ answer: "gone", stored: maxOutcomes }))
   )
 })
+
+it.live.each(["completed", "delayed"])(
+  "it gets `gone` if its job left no trace, and a new job with the id is %s",
+  (state) =>
+    Effect.gen(function* () {
+      const jobs = DJobs.make("jobs", { value: Schema.Int, result: Schema.Int, keepCompleted: 0 })
+      const server = MemoryBackend.make()
+      const [isReachable, isWaiting] = [yield* Latch.make(true), yield* Latch.make()]
+      const worker = yield* FarStore.openProcess(server)
+      const caller = yield* FarStore.openProcess(
+        FarStore.remote(server, { there: isReachable.await, back: Effect.void })
+      )
+      yield* worker.run(jobs.add(1, { id: "a" }))
+      const waiting = Effect.provideService(jobs.awaitResult("a"), OnWait, () => void isWaiting.openUnsafe())
+      const waiter = yield* Effect.forkChild(caller.run(Effect.flip(waiting)))
+      yield* Effect.andThen(isWaiting.await, isReachable.close)
+      yield* worker.run(jobs.process(Effect.succeed))
+      yield* worker.run(jobs.add(2, { id: "a", keepResult: "1 hour", delay: state === "delayed" ? "1 hour" : 0 }))
+      if (state === "completed") yield* worker.run(jobs.process(Effect.succeed))
+      yield* isReachable.open
+      expect(yield* Fiber.join(waiter)).toMatchObject({ _tag: "NoJobResult", state: "gone" })
+    })
+)

@@ -9,7 +9,7 @@ import { TestClock } from "effect/testing"
 import * as DJobs from "../../src/jobs/DJobs.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
-import { drain, expectRefusal, failNext } from "./support.ts"
+import { drain, expectRefusal, expectStates, failNext } from "./support.ts"
 
 const make = (name: string) => DJobs.make(name, { value: Schema.Int, retry: Schedule.spaced("1 hour") })
 type Jobs = ReturnType<typeof make>
@@ -29,13 +29,13 @@ const only = (jobs: Jobs) => Effect.map(jobs.schedules(), (all) => all[0]!)
 
 export const scheduleLaws: ReadonlyArray<Law> = [
   {
-    name: "a schedule skips its times while its last job waits, runs or is retried, also if it is set again",
+    name: "a schedule skips its times while its last job waits, runs or is put off, also if it is set again",
     run: Effect.gen(function* () {
       const jobs = make("law-skip")
       yield* jobs.repeat("tick", "1 second", 1)
       yield* goTo(jobs, 1_000)
       yield* goTo(jobs, 2_000)
-      yield* Effect.flip(jobs.process(() => Effect.andThen(goTo(jobs, 3_000), Effect.fail("no"))))
+      yield* jobs.process((_, run) => Effect.andThen(goTo(jobs, 3_000), run.postpone("1 hour")))
       yield* jobs.repeat("tick", "1 second", 2)
       yield* goTo(jobs, 4_000)
       const { lastJob, nextMillis, skipped } = yield* only(jobs)
@@ -45,6 +45,60 @@ export const scheduleLaws: ReadonlyArray<Law> = [
       yield* goTo(jobs, 8_500)
       assert.deepEqual(yield* timesRun(jobs), [5_000])
       assert.deepEqual(yield* only(jobs), { ...(yield* only(jobs)), nextMillis: 9_000, skipped: 0 })
+    })
+  },
+  {
+    name: "a failing job gets a last attempt at the next time of its schedule, and that time follows it",
+    run: Effect.gen(function* () {
+      const jobs = make("law-bad-day")
+      const idAt = (millis: number) => `tick@${new Date(millis).toISOString()}`
+      const runNext = jobs.process((_, { scheduledMillis }) => Effect.succeed(scheduledMillis))
+      yield* jobs.repeat("tick", "1 second", 1)
+      yield* Effect.andThen(goTo(jobs, 1_000), failNext(jobs))
+      yield* goTo(jobs, 2_000)
+      yield* expectStates(jobs, { [idAt(1_000)]: "waiting", [idAt(2_000)]: "blocked" })
+      yield* Effect.andThen(failNext(jobs), failNext(jobs))
+      // This time, the failing job is running when the next time comes.
+      yield* jobs.retry(idAt(2_000))
+      yield* Effect.flip(jobs.process(() => Effect.andThen(goTo(jobs, 3_000), Effect.fail("no"))))
+      yield* expectStates(jobs, { [idAt(1_000)]: "dead", [idAt(2_000)]: "dead" })
+      yield* Effect.andThen(TestClock.adjust(1), jobs.retry(idAt(1_000)))
+      assert.deepEqual(yield* Effect.replicateEffect(runNext, 2), [3_000, 1_000])
+      assert.equal(yield* Effect.andThen(jobs.add(0), runNext), undefined)
+    })
+  },
+  {
+    name: "after an outage, a schedule with `startWithin` runs only a time that is still within it",
+    run: Effect.gen(function* () {
+      const jobs = make("law-schedule-deadline")
+      yield* jobs.repeat("tick", "1 second", 1, { startWithin: 100 })
+      yield* TestClock.setTime(5_100)
+      assert.equal(yield* jobs.process((_, run) => Effect.succeed(run.scheduledMillis)), 5_000)
+      yield* goTo(jobs, 6_101)
+      assert.deepEqual([yield* timesRun(jobs), (yield* only(jobs)).nextMillis], [[], 7_000])
+    })
+  },
+  {
+    name: "a declared schedule ends when a new set lacks it, also after an export, and other schedules stay",
+    run: Effect.gen(function* () {
+      const jobs = make("law-declared")
+      const declare = (ids: string, name?: string) =>
+        Effect.scoped(
+          jobs.declareSchedules(
+            [...ids].map((id) => ({ id, times: "1 hour", value: 1 })),
+            { name }
+          )
+        )
+      const ids = Effect.map(jobs.schedules(), (all) => all.map(({ id }) => id).join(""))
+      yield* Effect.all([declare("abcd"), declare("cx", "other"), jobs.repeat("d", "1 hour", 1)])
+      assert.equal(yield* Effect.andThen(declare("ae"), ids), "acdex")
+      assert.equal(yield* Effect.andThen(declare("dcba"), ids), "acdex")
+      const text = yield* exportText([jobs])
+      assert.equal(
+        yield* inNewStore(Effect.all([importText([jobs], text), declare("")]).pipe(Effect.andThen(ids))),
+        "cdx"
+      )
+      yield* expectRefusal(declare("aa"), "InvalidInput", /declared twice/)
     })
   },
   {

@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
+import * as Struct from "effect/Struct"
 import type * as Changes from "@weft/domain/Changes"
 import type {
   BatchHandler,
@@ -85,6 +86,7 @@ const workerTable = <A, B>(
           id: Schema.String,
           value,
           attempts: Schema.Int,
+          scheduledMillis: Schema.UndefinedOr(Schema.Number),
           started: Schema.Number,
           waitedMillis: Schema.Number,
           trace: Schema.UndefinedOr(Schema.String),
@@ -278,8 +280,7 @@ const workersOf = <A, B>(
       const handled = () =>
         handler(item, {
           queue: name,
-          id: item.id,
-          attempts: item.attempts,
+          ...Struct.pick(item, ["id", "attempts", "scheduledMillis"]),
           lease: { job: item.id, session: session.id, id },
           complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
           check: orLost(send("check", { id })),
@@ -331,7 +332,7 @@ export const jobsHandle = <A, B>(
   ...workersOf({ listen, name, send, store }, schemas),
   ...controlsHandle(send),
   name,
-  ...addingHandle<A, B>(send),
+  ...addingHandle<A, B>(name, send),
   ...bulkHandle<A>(send),
   awaitResult: (id) => send("awaitResult", { id }),
   get: (id) => send("get", { id }),

@@ -206,6 +206,7 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["add", 1, { id: "b", delay: 1_000, group: { key: "g", concurrency: 1, rateLimit: { max: 1, per: 1_000 } } }],
 
       ["add", 1, { id: "c", at: 1_000, onDuplicate: "replace" }],
+      ["add", 1, { id: "d", delay: 1_000, onDuplicate: "debounce", maxWait: 500, startWithin: 1_000 }],
       ["repeat", "r", 60_000, 1, { start: 1_000, end: 100_000 }],
       ["cancel", "a"],
       ["list", "dead", { limit: 1 }],

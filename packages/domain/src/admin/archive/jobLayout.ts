@@ -19,7 +19,7 @@ import { Group, JobRef } from "../../jobs/types/JobSchemas.ts"
 import type { JobRecord } from "../../jobs/stored/JobValue.ts"
 import { Report } from "../../jobs/stored/reportCodec.ts"
 import { groupOf } from "../../jobs/stored/newJob.ts"
-import { StoredSchedule } from "../../jobs/stored/StoredSchedule.ts"
+import { StoredSchedule, StoredSet } from "../../jobs/stored/StoredSchedule.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, wholeValue } from "./Layout.ts"
 
@@ -55,6 +55,10 @@ const record = {
   timeout: optionalMillis,
   cancel: Schema.optionalKey(Schema.Literals(["cancelled", "removed"])),
   schedule: Schema.optionalKey(StoredSchedule),
+  scheduled: optionalMillis,
+  isLastAttempt: flag,
+  startBy: optionalMillis,
+  dueBy: optionalMillis,
   maxAttempts: optionalCount,
   keepResult: optionalMillis,
   hasNext: flag,
@@ -116,6 +120,7 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ id, index: Schema.Int, child: StoredChild }),
     // A failure of the job with this id.
     Schema.Struct({ id, index: Schema.Int, failed: StoredFailure }),
+    Schema.Struct({ scheduleSet: Schema.String, declared: StoredSet }),
     // Another queue whose jobs may keep results of this one.
     Schema.Struct({ parentQueue: Schema.String }),
     Schema.Struct({ controls: Schema.Struct({ ...Controls.fields, writtenMillis: optionalMillis }) }),
@@ -135,6 +140,8 @@ const lineAt = (cells: JobCells, controls: Key, { key, value: stored }: Item): L
     return { valueOfJob, serial, value: stored }
   }
   if (key.startsWith(cells.parentQueues)) return { parentQueue: decode(key.slice(cells.parentQueues.length))[0] }
+  if (key.startsWith(cells.scheduleSets))
+    return { scheduleSet: decode(key.slice(cells.scheduleSets.length))[0], declared: jsonOf(stored) }
   if (key.startsWith(cells.children)) {
     const [id, , index] = decode(key.slice(cells.children.length))
     return { id, index, child: withoutUndefined(jsonOf(stored)) }
@@ -148,31 +155,39 @@ const lineAt = (cells: JobCells, controls: Key, { key, value: stored }: Item): L
   return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(rest) }
 }
 
-export const jobLayout = (base: Collection<any>): Layout => {
-  const cells = new JobCells(base.name)
-  const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
-  const controls = controlsKey(base.name)
-  const schema = lineOf()
-  const cellOf = ({
-    child,
-    failed,
-    follows,
-    index,
-    ofGroup,
-    parentQueue,
-    serial,
-    valueOfJob,
-    id = valueOfJob
-  }: Line) => {
+/** Returns the function that finds the cell of a line. */
+const cellsOfLines = (cells: JobCells) => {
+  const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(cells.name)}`)
+  return (line: Line) => {
+    const {
+      child,
+      failed,
+      follows,
+      index,
+      ofGroup,
+      parentQueue,
+      scheduleSet,
+      serial,
+      valueOfJob,
+      id = valueOfJob
+    } = line
+    if (scheduleSet !== undefined) return ids.encode(cells.scheduleSets, scheduleSet)
     if (parentQueue !== undefined) return ids.encode(cells.parentQueues, parentQueue)
     if (ofGroup !== undefined) return cells.groups.gateKey(groupOf(ofGroup).key)
-    if (id === undefined) return controls
+    if (id === undefined) return controlsKey(cells.name)
     const key = ids.encode(cells.jobs, id)
     if (valueOfJob !== undefined) return cells.valueKey(id, serial)
     if (failed !== undefined) return cells.failures.keyOf(id, index)
-    if (child !== undefined) return childKey({ queue: base.name, id }, child.state !== "pending", index)
+    if (child !== undefined) return childKey({ queue: cells.name, id }, child.state !== "pending", index)
     return follows === undefined ? key : cells.next + encodePart(id)
   }
+}
+
+export const jobLayout = (base: Collection<any>): Layout => {
+  const cells = new JobCells(base.name)
+  const cellOf = cellsOfLines(cells)
+  const controls = controlsKey(base.name)
+  const schema = lineOf()
   return {
     ranges: [
       onlyKey(controls),
@@ -181,6 +196,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       ...listsInOrder.map((list) => keysWithin(cells.lists[list])),
       keysWithin(cells.children),
       keysWithin(cells.parentQueues),
+      keysWithin(cells.scheduleSets),
       keysWithin(cells.failures.prefix)
     ],
     schemaOf: () => schema,
@@ -201,7 +217,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       const { gate, ofGroup } = line
       if (gate !== undefined)
         return Gates.write(tx, cells, ofGroup, { ...gate, lapse: Gates.read(tx, cells, ofGroup).lapse })
-      const json = line["child"] ?? line["failed"] ?? line["controls"]
+      const json = line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.

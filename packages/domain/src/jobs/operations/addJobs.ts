@@ -1,6 +1,7 @@
 /** Adds jobs to a `DJobs` queue, and decides what happens if a job with the same id exists. */
 import type { Value } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import { debounced, withTime } from "../stored/deadlines.ts"
 import * as Flows from "../stored/flows.ts"
 import * as Groups from "../stored/groups.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
@@ -9,7 +10,8 @@ import { findJob, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Given, JobStates } from "../stored/JobStates.ts"
 import type { JobRef } from "../types/JobTypes.ts"
-import { groupOf, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
+import { groupOf, invalidJobInput, newJob, oneOf, uniqueSeed } from "../stored/newJob.ts"
+import { firstSerial } from "../stored/outcomes.ts"
 import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
 
 /** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
@@ -25,7 +27,9 @@ const childrenOf = <A>(queue: JobQueue<A>, { children, onChildFailure }: AddOpti
   return { jobs: children, onFailure }
 }
 
-const onDuplicateOf = ({ at, delay, id, onDuplicate }: AddOptions): OnDuplicate => {
+const onDuplicateOf = ({ at, delay, id, maxWait, onDuplicate }: AddOptions): OnDuplicate => {
+  if (maxWait !== undefined && onDuplicate !== "debounce")
+    throw invalidJobInput('`maxWait` needs `onDuplicate: "debounce"`')
   if (onDuplicate === undefined) return "keep"
   oneOf("onDuplicate", JobSchemas.OnDuplicate.literals, onDuplicate)
   if (onDuplicate !== "keep" && id === undefined)
@@ -48,7 +52,8 @@ const addDuplicate = (
   children: Flows.Children | undefined
 ): Added["outcome"] => {
   const { cancel, hasNext, state } = before.record
-  if ((cells.nextOf(tx, before)?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
+  const next = cells.nextOf(tx, before)
+  if ((next?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
   // A job that is active or being cancelled can't absorb the new value: its handler may have read older data, or will
   // not finish. The new job must follow it. The same holds with `keep` if a next job exists already. That job's value
   // is older than the new value, and must not be the last to run.
@@ -61,8 +66,16 @@ const addDuplicate = (
       : "is not done, and a job with children cannot replace"
     throw invalidJobInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
   }
-  if (follows) cells.putNext(tx, before, job, onDuplicate === "debounce")
-  else cells.update(tx, before, job, onDuplicate === "debounce")
+  const replaced = (follows ? next : (next ?? before))?.record
+  // A job that has waited for `maxWait` must not lose its place to each further value.
+  const isOverdue = next === undefined && state !== "delayed" && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
+  const moves = onDuplicate === "debounce" && !isOverdue
+  const record =
+    onDuplicate === "debounce"
+      ? debounced(job.record, replaced)
+      : withTime(job.record, follows ? job.record.ready : Math.max(job.record.ready, before.record.ready))
+  if (follows) cells.putNext(tx, before, { ...job, record }, moves)
+  else cells.update(tx, before, { ...job, record }, moves)
   return follows ? "next" : onDuplicate === "debounce" ? "debounced" : "replaced"
 }
 
@@ -94,7 +107,9 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
   }
   if (isTaken) return { id, outcome: "kept" }
   if (before !== undefined) noteValueRemoval(queue, tx, id)
-  cells.put(tx, before, { id, value, record }, children)
+  const beginsLine = before === undefined && options.id !== undefined
+  const first = beginsLine ? { ...record, serial: firstSerial(uniqueSeed(tx)) } : record
+  cells.put(tx, before, { id, value, record: debounced(first, undefined) }, children)
   return { id, outcome: "added" }
 }
 

@@ -42,7 +42,8 @@ const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Out
   if (kept !== undefined) return kept
   // A take does not change a locator. So if the job has one, it is read alone, and the take does not wake the caller.
   const state = cells.locatedState(tx, id)
-  const found = state === undefined || isDone({ state }) ? look(queue, tx, id) : serial
+  const found = state === undefined || isDone({ state }) ? look(queue, tx, id) : (cells.peekSerial(tx, id) ?? serial)
+  if (!Outcomes.isSameLine(typeof found === "number" ? found : found.serial, serial)) return gone
   if (typeof found === "number") throw retry
   return found
 }

@@ -96,10 +96,8 @@ const ofRecords = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray
   // The cast is right, because `changesOf` leaves out `used` records.
   const added: Described = { _tag: "Added", state: after.state as Exclude<JobRecord["state"], "used"> }
   if (before === undefined) return [added]
-  // The last job of an id is gone, and the same commit has added the id again. Serials then begin anew.
-  const isAnother = after.added !== before.added || (endsRun === true && isAddedAgain(before, after, ofId))
-  if (isAnother && before.follows === undefined)
-    return endsRun === true ? [...lastEvent(before, change, ofId), added] : [added]
+  // An import has replaced the job by another one.
+  if (after.added !== before.added && before.follows === undefined && endsRun !== true) return [added]
   const isPutOff = after.state === "delayed" && after.ready !== before.ready
   if (endsRun === true || isPutOff || after.state !== before.state) return entered(after)
   if (isDone(after) || after.progress === undefined) return []
@@ -107,28 +105,20 @@ const ofRecords = (id: string, change: JobChange, ofId: IdChange): ReadonlyArray
   return isSame ? [] : [{ _tag: "Progress", progress: decodeProgress(id, after.progress) }]
 }
 
-/**
- * If a run ends without a failure, as after an interruption, its job waits again with the same time. So a waiting job
- * with another time must be a new job, unless the old job has failed or was put off.
- */
-const isAddedAgain = (before: JobRecord, after: JobRecord, { failure }: IdChange): boolean => {
-  if (before.cancel !== undefined) return after.state !== "cancelled"
-  const hasMoved = after.state === "waiting" && after.ready !== before.ready
-  return hasMoved && failure === undefined && before.postponed === undefined
-}
+/** Orders the jobs of an id. A commit may end one line of serials, and begin another (`outcomes.ts`). */
+const byAge = ([a, one]: readonly [number, JobChange], [b]: readonly [number, JobChange]): number =>
+  Outcomes.isSameLine(a, b) ? a - b : one.before === undefined ? 1 : -1
 
 const eventsOf = (id: string, ofId: IdChange): ReadonlyArray<Described> =>
-  [...ofId.jobs]
-    .toSorted(([a], [b]) => a - b)
-    .flatMap(([, change]) => {
-      const { failure } = ofId
-      const events = [...ofRecords(id, change, ofId)]
-      // An import also writes the cells of failures. Only a failure in a commit that ends a run has just happened.
-      if (failure !== undefined && change.endsRun === true)
-        events.unshift({ _tag: "Failed", attempt: failure.attempt, message: failure.message })
-      if (change.beginsRun === true) events.push({ _tag: "Started" })
-      return events
-    })
+  [...ofId.jobs].toSorted(byAge).flatMap(([, change]) => {
+    const { failure } = ofId
+    const events = [...ofRecords(id, change, ofId)]
+    // An import also writes the cells of failures. Only a failure in a commit that ends a run has just happened.
+    if (failure !== undefined && change.endsRun === true)
+      events.unshift({ _tag: "Failed", attempt: failure.attempt, message: failure.message })
+    if (change.beginsRun === true) events.push({ _tag: "Started" })
+    return events
+  })
 
 /**
  * Streams the events of a job queue. `Changes.commits` needs a commit to have at most one event for each changed key in

@@ -7,13 +7,15 @@ import type * as Duration from "effect/Duration"
 import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
+import type { Value } from "../../core/values/Value.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
 import { findJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 import { Overlap } from "../types/JobSchemas.ts"
-import { dateMillis, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
+import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
 import { cronOf, storedCron } from "../stored/StoredCron.ts"
 import * as StoredSchedule from "../stored/StoredSchedule.ts"
@@ -40,24 +42,41 @@ const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): 
   if (start !== undefined && end !== undefined && end < start)
     throw invalidJobInput("A schedule cannot end before it starts")
   const overlap = oneOf("overlap", Overlap.literals, options.overlap ?? "skip")
-  return { times: Cron.isCron(times) ? storedCron(times) : intervalOf(times), start, end, overlap }
+  const startWithin =
+    options.startWithin === undefined ? undefined : positiveMillis("The time of startWithin", options.startWithin)
+  return { times: Cron.isCron(times) ? storedCron(times) : intervalOf(times), start, end, overlap, startWithin }
 }
 
-export const setSchedule = <A>(
+/** A schedule that was checked and encoded. `next` is its first time from now on. */
+export interface PlannedSchedule {
+  readonly id: string
+  readonly record: JobRecord
+  readonly schedule: StoredSchedule.StoredSchedule
+  readonly value: Value
+  readonly next: number
+}
+
+export const planSchedule = <A>(
   queue: JobQueue<A>,
   tx: TxView,
   id: string,
   times: Cron.Cron | Duration.Input,
   value: A,
   options: RepeatOptions = {}
-): void => {
+): PlannedSchedule => {
   const { base, cells } = queue
   const { group, maxAttempts, priority, timeout } = options
   const { record } = newJob(tx, { id, group, maxAttempts, priority, timeout })
   const schedule = scheduleOf(times, options)
-  const now = tx.nowMillis()
-  const next = StoredSchedule.timeAfter(schedule, now)
+  const next = StoredSchedule.timeAfter(schedule, tx.nowMillis())
   if (next === undefined) throw invalidJobInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
+  return { id, record, schedule, value: base.values.encode(tx, value, cells.jobs), next }
+}
+
+export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedSchedule): void => {
+  const { id, next, record, schedule, value } = planned
+  const { cells } = queue
+  const now = tx.nowMillis()
   const before = findJob(queue, tx, id)
   const old = before?.record.schedule
   if (before !== undefined && old === undefined && !isDone(before.record)) {
@@ -65,7 +84,6 @@ export const setSchedule = <A>(
       `The id ${JSON.stringify(id)} belongs to a job that is not done. Give the schedule another id, or remove the job`
     )
   }
-  const encoded = base.values.encode(tx, value, cells.jobs)
   noteValueRemoval(queue, tx, id)
   const time =
     old === undefined ? next : StoredSchedule.timeAfterReplacing(old, before!.record.ready, schedule, next, now)
@@ -74,7 +92,7 @@ export const setSchedule = <A>(
   // also long after the end. An earlier schedule with this id is deleted.
   if (ready === undefined) return old && cells.delete(tx, before!)
   const stored = { ...schedule, last: old?.last, skipped: old?.skipped }
-  cells.put(tx, before, { id, value: encoded, record: { ...record, state: "delayed", ready, schedule: stored } })
+  cells.put(tx, before, { id, value, record: { ...record, state: "delayed", ready, schedule: stored } })
 }
 
 export const listSchedules = <A>(

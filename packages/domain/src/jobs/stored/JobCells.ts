@@ -183,6 +183,13 @@ export class JobCells extends JobKeys {
     return locator && (jsonOf(locator) as Place)[0]
   }
 
+  /** Returns the serial of a job that has a locator and is not active. Its entry stays out of the read set. */
+  peekSerial(tx: TxView, id: string): number | undefined {
+    const key = this.#located(tx, this.jobs, id)
+    const [entry] = key === undefined ? [] : tx.peek({ start: key, end: successor(key), limit: 1 })
+    return entry && (this.jobAt(entry).record.serial ?? 0)
+  }
+
   /** Reads the locator of a blocked job, and returns the other keys that `getJob` will read, for a prefetch. */
   keysOfBlocked(tx: TxView, id: string): ReadonlyArray<Key> {
     const key = this.#located(tx, this.jobs, id)
@@ -464,6 +471,12 @@ export class JobCells extends JobKeys {
   }
 }
 
-/** Returns a record without the fields that belong to one run: its progress, session, start time and wait. */
-export const withoutRun = ({ progress: _1, session: _2, since: _3, started: _4, ...record }: JobRecord): JobRecord =>
-  record
+/** Returns a record without the fields that end with a run: its debounce, progress, session, start time and wait. */
+export const withoutRun = ({
+  dueBy: _0,
+  progress: _1,
+  session: _2,
+  since: _3,
+  started: _4,
+  ...record
+}: JobRecord): JobRecord => record

@@ -114,6 +114,8 @@ export class JobKeys {
    * listing them would otherwise have to read all of these.
    */
   readonly schedules: Key
+  /** `(name, null, "schedule set", set)`: the declared sets of schedules. */
+  readonly scheduleSets: Key
   readonly #others: Key
 
   constructor(name: string) {
@@ -130,6 +132,7 @@ export class JobKeys {
     this.children = others + encodePart("children")
     this.parentQueues = others + encodePart("parent queue")
     this.schedules = others + encodePart("schedule")
+    this.scheduleSets = others + encodePart("schedule set")
   }
 
   /**

@@ -9,6 +9,7 @@ import type { Value } from "../../core/values/Value.ts"
 import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { crashesInARow } from "./checkpoints.ts"
+import { missedDeadline, missesDeadline } from "./deadlines.ts"
 import { dueJobs } from "./dueJobs.ts"
 import type { Reason } from "./failureOf.ts"
 import * as Flows from "./flows.ts"
@@ -109,7 +110,7 @@ export class JobStates extends JobCells {
   put(tx: TxView, before: StoredJob | undefined, job: Given, children?: Flows.Children): void {
     checkRoomToGrow(tx, this.jobs, job.value, maxRecordBytes)
     if (children === undefined) return this.#add(tx, before, job)
-    const serial = before && this.#succeed(tx, before)
+    const serial = before === undefined ? job.record.serial : this.#succeed(tx, before)
     const mayWait = job.record.state === "delayed" || job.record.group !== undefined
     const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
     const record = { ...job.record, serial, children: children.jobs.length }
@@ -456,21 +457,42 @@ export class JobStates extends JobCells {
   // Schedules --------------------------------------------------------------------------------------------------------
 
   /**
-   * Handles a schedule that is due. Adds its job, or skips this time if its last job is not done. Then delays the
-   * schedule until its next time, or deletes it if there is none.
+   * Handles a schedule that is due. Adds its job, or skips this time if its last job is not done or the job would miss its
+   * deadline. Then delays the schedule until its next time, or deletes it if there is none. Returns whether it has changed
+   * the last job.
    */
-  #runSchedule(tx: TxView, job: StoredJob): void {
+  #runSchedule(tx: TxView, job: StoredJob): boolean {
     const { ready } = job.record
     const before = job.record.schedule!
-    const isSkipped = this.#isBusy(tx, job)
-    if (!isSkipped) this.#addScheduled(tx, job, ready)
+    const oldest = tx.nowMillis() - (before.startWithin ?? Number.POSITIVE_INFINITY)
+    const isBusy = ready >= oldest && this.#isBusy(tx, job)
+    const failing = isBusy ? this.#giveLastAttempt(tx, this.#lastOf(job)!) : undefined
+    const isSkipped = ready < oldest || (isBusy && failing === undefined)
+    if (!isSkipped) this.#addScheduled(tx, job, ready, failing)
     const schedule = isSkipped
       ? { ...before, skipped: (before.skipped ?? 0) + 1 }
       : { ...before, last: ready, skipped: undefined }
-    const after = Math.max(ready, tx.nowMillis() - (schedule.overlap === "skip" ? 0 : maxLateMillis))
+    const caughtUp = Math.max(ready, tx.nowMillis() - (schedule.overlap === "skip" ? 0 : maxLateMillis))
+    // If this time was too long ago, a later one that was missed may still be within its deadline.
+    const after = ready < oldest ? Math.ceil(oldest) - 1 : caughtUp
     const next = unlessEnded(schedule, timeAfter(schedule, after))
     if (next === undefined) this.delete(tx, job)
     else this.move(tx, job, { ...job.record, ready: next, schedule })
+    return failing !== undefined
+  }
+
+  /**
+   * A job that keeps failing would make its schedule skip times for as long as it is retried. So at the next time, such a
+   * job gets one last attempt, without its backoff. Returns it as a child for the new job, or `undefined` if it never failed.
+   */
+  #giveLastAttempt(tx: TxView, id: string): Flows.Children | undefined {
+    // A worker may be rewriting the job's entry all the time, so the cell of its first failure is read first.
+    const last = tx.get(this.failures.keyOf(id, 1)) && this.getJob(tx, id, false)
+    if (last === undefined || (last.record.parents?.length ?? 0) >= Flows.maxParents) return undefined
+    const record = { ...last.record, isLastAttempt: true }
+    if (record.state === "delayed") this.move(tx, last, { ...record, state: "waiting", ready: tx.nowMillis() })
+    else this.replace(tx, last, { ...last, record })
+    return { jobs: [{ queue: this.name, id }], onFailure: "continue" }
   }
 
   /** Returns the id of a schedule's last job, if that job must be done before the schedule adds another. */
@@ -489,10 +511,12 @@ export class JobStates extends JobCells {
     return state !== undefined && !isDone({ state })
   }
 
-  /** Adds the job for a time of a schedule. */
-  #addScheduled(tx: TxView, schedule: StoredJob, ready: number): void {
+  /** Adds the job for a time of a schedule. It starts `after` the last job, if that is given. */
+  #addScheduled(tx: TxView, schedule: StoredJob, ready: number, after?: Flows.Children): void {
     const id = scheduledId(schedule.id, ready)
-    const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ready }
+    const { startWithin } = schedule.record.schedule!
+    const times = { ready, scheduled: ready, startBy: startWithin && finiteMillis(ready + startWithin) }
+    const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ...times }
     const value = this.getValue(tx, schedule)
     // Only an incomplete import leaves a schedule without a value.
     if (value === undefined) return
@@ -501,7 +525,7 @@ export class JobStates extends JobCells {
     // The id of a scheduled job contains its time. `retry` of the schedule may come in the very millisecond of a job
     // that exists. If that job runs, the new job follows it. If it still waits, it serves for both.
     if (before?.record.state === "active") this.putNext(tx, before, job)
-    else if (before === undefined || isDone(before.record)) this.#add(tx, before, job)
+    else if (before === undefined || isDone(before.record)) this.put(tx, before, job, after)
   }
 
   // States -----------------------------------------------------------------------------------------------------------
@@ -516,7 +540,8 @@ export class JobStates extends JobCells {
     if (jobs.length > 1 || jobs[0]?.record.isHeld === true) this.prefetchStarts(tx, jobs)
     for (const [i, job] of jobs.entries()) {
       if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
-      else this.#runSchedule(tx, job)
+      // The last job of the schedule may be among the remaining jobs of this batch, with a record that is outdated now.
+      else if (this.#runSchedule(tx, job)) return { count: i + 1, isMore: true }
       // A job that was being cancelled during an export is imported as delayed, and ends here. That can change its
       // parents, which may be among the remaining jobs of this batch. Their records would be outdated, so the batch
       // stops.
@@ -538,7 +563,8 @@ export class JobStates extends JobCells {
     if (schedule === undefined) {
       const kept = { added, uniqueUntil, hasNext, slot, children, logged, trace, serial, lastSerial, valueBytes }
       const links = this.#recallParents(tx, job)
-      const again = { checkpoint: job.record.checkpoint, state: "waiting", ready, retried: ready } as const
+      const { checkpoint, scheduled } = job.record
+      const again = { checkpoint, scheduled, state: "waiting", ready, retried: ready } as const
       return this.move(tx, job, { ...optionsOf(job.record), ...kept, ...links, ...again })
     }
     const isBusy = this.#isBusy(tx, job)
@@ -582,19 +608,32 @@ export class JobStates extends JobCells {
     this.move(tx, job, { ...withoutRun(job.record), state: "delayed", ready: now + wait })
   }
 
+  /** Ends jobs that a worker was about to run, because they have missed their deadlines. */
+  endLate(tx: TxView, late: ReadonlyArray<StoredJob>): void {
+    const keys = late.map(({ id, record }) => this.listKey(id, record))
+    tx.prefetch(keys, [])
+    this.prefetchEnds(tx, late)
+    for (const key of keys) {
+      const job = this.jobWithKey(tx, key)
+      if (job === undefined) continue
+      const failure = missedDeadline(job.record)
+      this.move(tx, job, { ...withoutRun(job.record), state: "dead", failure, finished: tx.nowMillis() })
+    }
+  }
+
   /**
-   * Ends a run whose handler has failed. The job is retried after `backoffMillis`. If that is `undefined`, the job is
-   * dead.
+   * Ends a run whose handler has failed. The job is retried after `backoffMillis`. It is dead if that is `undefined`, if this
+   * was its last attempt, or if the next would miss its deadline. Returns whether it is dead.
    */
-  endFailed(tx: TxView, job: StoredJob, reason: Reason, backoffMillis: number | undefined): void {
+  endFailed(tx: TxView, job: StoredJob, reason: Reason, backoffMillis: number | undefined): boolean {
     const now = tx.nowMillis()
     const { failures = 0, firstFailed = reason.finished } = job.record
     const counted = { failures: failures + 1, firstFailed }
-    if (backoffMillis === undefined) this.#endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
-    else {
-      const ready = finiteMillis(now + backoffMillis)
-      this.#endAttempt(tx, job, reason, { ...counted, state: backoffMillis === 0 ? "waiting" : "delayed", ready })
-    }
+    const ready = finiteMillis(now + (backoffMillis ?? 0))
+    const isDead = backoffMillis === undefined || job.record.isLastAttempt === true || missesDeadline(job.record, ready)
+    if (isDead) this.#endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
+    else this.#endAttempt(tx, job, reason, { ...counted, state: backoffMillis === 0 ? "waiting" : "delayed", ready })
+    return isDead
   }
 
   /** Ends a run that has failed or crashed, and logs why. */

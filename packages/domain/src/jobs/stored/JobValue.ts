@@ -26,7 +26,7 @@ export interface JobRecord {
    */
   readonly state: State | "used"
   readonly ended?: FinishedState | undefined
-  /** Tells the jobs of one id apart. Each has a higher serial than the one before. `undefined` means 0. */
+  /** Tells the jobs of one id apart. Each has a higher serial than the one before (`outcomes.ts`). `undefined` means 0. */
   readonly serial?: number | undefined
   /** The serial of a next job that was cancelled with this job. Whoever waits for it gets this job's outcome. */
   readonly lastSerial?: number | undefined
@@ -72,6 +72,13 @@ export interface JobRecord {
   /** Set if the handler has put the job off. When the run ends, the job is delayed until this time. */
   readonly postponed?: number | undefined
   readonly schedule?: StoredSchedule | undefined
+  /** The time for which a schedule has added this job. */
+  readonly scheduled?: number | undefined
+  /** Set if the next time of the job's schedule has come. The job is dead if its handler fails again. */
+  readonly isLastAttempt?: boolean | undefined
+  /** The job's deadline, and the time beyond which no debounce delays it (`deadlines.ts`). */
+  readonly startBy?: number | undefined
+  readonly dueBy?: number | undefined
   /** The job is dead after so many attempts at the latest. */
   readonly maxAttempts?: number | undefined
   /** How long the result is kept after the job has completed, in milliseconds. */

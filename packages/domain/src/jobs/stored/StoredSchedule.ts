@@ -10,12 +10,27 @@ export const StoredSchedule = Schema.Struct({
   start: Schema.optional(Schema.Finite),
   end: Schema.optional(Schema.Finite),
   overlap: Overlap,
+  /** In milliseconds. */
+  startWithin: Schema.optional(Schema.Finite),
+  /** The name of the declared set that the schedule belongs to. */
+  set: Schema.optional(Schema.String),
   /** The time of the schedule's last job. With `overlap: "skip"`, that job must be done before the next is added. */
   last: Schema.optional(Schema.Finite),
   /** How many times were skipped since the last job. 0 unless set. */
   skipped: Schema.optional(Schema.Int)
 })
 export type StoredSchedule = typeof StoredSchedule.Type
+
+/** What is stored of a declared set of schedules (`declaredSchedules.ts`). */
+export const StoredSet = Schema.Struct({
+  /** The digests of its latest versions. The last one is in force, and has these `ids`. */
+  digests: Schema.Array(Schema.String),
+  ids: Schema.Array(Schema.String),
+  /** How many challenges there have been, and whether the last one is still open. */
+  challenges: Schema.Int,
+  isChallenged: Schema.Boolean
+})
+export type StoredSet = typeof StoredSet.Type
 
 /** The id of the job that a schedule adds for one of its times. */
 export const scheduledId = (schedule: string, time: number): string => `${schedule}@${new Date(time).toISOString()}`

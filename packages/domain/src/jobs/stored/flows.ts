@@ -38,7 +38,7 @@ import { Report } from "./reportCodec.ts"
 const maxChildren = 10_000
 
 /** Most parents of one job. The job's record names them all. */
-const maxParents = 64
+export const maxParents = 64
 
 /** What a parent stores of a child. */
 export const StoredChild = Schema.Struct({

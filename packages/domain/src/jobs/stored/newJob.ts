@@ -78,8 +78,8 @@ export const jobLimitExceeded = (
 }
 
 /** Throws `StoreError` (`InvalidInput`) unless the time is longer than 0. */
-const timeoutMillisOf = (subject: string, timeout: Duration.Input): number => {
-  const millis = millisOf(subject, timeout)
+export const positiveMillis = (subject: string, time: Duration.Input): number => {
+  const millis = millisOf(subject, time)
   if (millis <= 0) throw invalidJobInput(`${subject} must be longer than 0 ms, not ${millis}`)
   return finiteMillis(millis)
 }
@@ -132,7 +132,19 @@ const checkIdLength = (id: string, keyBytes: number): void => {
  * characters of the id are checked later, when the id is encoded.
  */
 export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
-  const { at, delay, group, id, keepResult, maxAttempts, priority = 0, timeout, uniqueFor } = options
+  const {
+    at,
+    delay,
+    group,
+    id,
+    keepResult,
+    maxAttempts,
+    maxWait,
+    priority = 0,
+    startWithin,
+    timeout,
+    uniqueFor
+  } = options
   // `Number.isFinite` also refuses a priority of another type, which a caller without types may pass.
   if (!Number.isFinite(priority))
     throw invalidJobInput(`The priority of a job must be a finite number, not ${priority}`)
@@ -157,14 +169,25 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
       ready,
       delayedAt: start > now && at === undefined ? now : undefined,
       uniqueUntil,
+      startBy:
+        startWithin === undefined
+          ? undefined
+          : finiteMillis(start + positiveMillis("The time of startWithin", startWithin)),
+      dueBy: maxWait === undefined ? undefined : finiteMillis(now + millisOf("The time of maxWait", maxWait)),
       maxAttempts:
         maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),
       keepResult: keepResult === undefined ? undefined : finiteMillis(millisOf("The time of keepResult", keepResult)),
       trace: traceOf(Fiber.getCurrent()),
-      timeout: timeout === undefined ? undefined : timeoutMillisOf("The timeout of a job", timeout),
+      timeout: timeout === undefined ? undefined : positiveMillis("The timeout of a job", timeout),
       group: group === undefined ? undefined : groupOf(group)
     }
   }
+}
+
+/** Returns a string that no other call in any engine returns. */
+export const uniqueSeed = (tx: TxView): string => {
+  const added = addedJobsOf(tx)
+  return `${added.prefix} ${added.count++}`
 }
 
 /**

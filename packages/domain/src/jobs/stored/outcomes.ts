@@ -4,10 +4,14 @@
  * If callers keep adding an id, its newest job is never done. So a waiter notes the serial of the job that it means. A
  * job that is replaced leaves no outcome, so the waiter takes the first outcome from that serial on. Each outcome has a
  * cell, which is deleted when it is `maxOutcomes` serials old, or with the last trace of its id.
+ *
+ * An id may be added again after its last trace has gone. A late waiter must not take that job for its own. So the jobs
+ * that follow each other under an id form a *line*, and each line begins at a random serial.
  */
 import type { Range } from "../../core/commits/Commit.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
@@ -23,6 +27,14 @@ export interface Outcome extends Pick<JobRecord, "failure" | "result"> {
 /** Returns the highest serial for which a job stands. */
 export const lastSerialOf = ({ lastSerial, serial = 0 }: JobRecord): number => lastSerial ?? serial
 
+/** The distance between the first serials of two lines. */
+const lineSerials = 2 ** 20
+
+/** Returns the first of 2^28 possible serials for a line. The line of a generated id begins at 0, and needs none. */
+export const firstSerial = (seed: string): number => ((murmur3(seed) >>> 4) + 1) * lineSerials
+
+export const isSameLine = (one: number, other: number): boolean => Math.abs(one - other) < lineSerials
+
 /** Returns the outcome of a job that is done. */
 export const outcomeOf = (record: JobRecord): Outcome => {
   const { failure, finished, result, state } = record
@@ -36,10 +48,10 @@ export const maxOutcomes = 32
 
 const keyOf = ({ outcomes }: JobKeys, id: string, serial: number): Key => outcomes + encodePart(id) + encodePart(serial)
 
-/** Returns the range with the outcomes of an id from a serial on. */
+/** Returns the range with the outcomes of a line from a serial on. */
 export const rangeFrom = (keys: JobKeys, id: string, serial: number): Range => ({
   start: keyOf(keys, id, serial),
-  end: prefixEnd(keys.outcomes + encodePart(id))
+  end: keyOf(keys, id, serial + lineSerials)
 })
 
 // The cast is right, because only `keep` writes these cells.
@@ -54,13 +66,12 @@ export const get = (tx: TxView, keys: JobKeys, id: string, serial: number): Outc
 
 export const keep = (tx: TxView, keys: JobKeys, id: string, outcome: Outcome): void => {
   const oldest = outcome.serial - maxOutcomes + 1
-  if (oldest > 0) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, oldest))
+  if (outcome.serial % lineSerials >= maxOutcomes) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, oldest))
   tx.set(keyOf(keys, id, outcome.serial), jsonValue(outcome))
 }
 
-/** Called when a job leaves nothing under its id. Only a job with a serial can have had another one before it. */
+/** Called when a job leaves nothing under its id. The first job of a line has no outcomes before it. */
 export const forget = (tx: TxView, keys: JobKeys, { id, record }: StoredJob): void => {
-  if (lastSerialOf(record) === 0) return
-  const { end, start } = rangeFrom(keys, id, 0)
-  tx.deleteRange(start, end)
+  const last = lastSerialOf(record)
+  if (last % lineSerials > 0) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, last + 1))
 }

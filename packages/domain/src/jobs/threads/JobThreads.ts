@@ -39,7 +39,7 @@ import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToTh
 /** What a handler in a thread has of its `Run`. It has no store, so each call is a transaction of its own. */
 export type ThreadRun<R = never, C = unknown> = Pick<
   Run<unknown, R, C>,
-  "attempts" | "check" | "checkpoint" | "id" | "postpone" | "progress" | "queue" | "saveCheckpoint"
+  "attempts" | "check" | "checkpoint" | "id" | "postpone" | "progress" | "queue" | "saveCheckpoint" | "scheduledMillis"
 >
 
 /** How long an interrupted thread has for its finalizers, unless `Worker.CloseTimeout` is provided. */
@@ -93,7 +93,8 @@ const runIn = Effect.fnUntraced(function* <R>(
   run: ThreadRun<R, any>,
   checkpoints: Json
 ) {
-  yield* thread.send({ _tag: "Run", queue: run.queue, id: run.id, attempts: run.attempts, value })
+  const { attempts, id, queue, scheduledMillis } = run
+  yield* thread.send({ _tag: "Run", queue, id, attempts, scheduledMillis, value })
   for (;;) {
     const message = yield* Queue.take(thread.inbox)
     if (message._tag === "Succeeded" || message._tag === "Failed") return message
@@ -199,7 +200,7 @@ type Reply = Extract<ToThread, { _tag: "Reply" }>
 const methodsOf = <C>(
   call: (request: Call) => Effect.Effect<unknown, JobLost | StoreError>,
   checkpoints: Json
-): Omit<ThreadRun<never, C>, "attempts" | "id" | "queue"> => ({
+): Omit<ThreadRun<never, C>, "attempts" | "id" | "queue" | "scheduledMillis"> => ({
   progress: (progress) =>
     Schema.is(Schema.Json)(progress)
       ? Effect.asVoid(call({ _tag: "Progress", progress }))
@@ -232,7 +233,8 @@ export const serve = <A, B, C, E, R>(
     const runner = yield* (yield* WorkerRunner.WorkerRunnerPlatform).start<FromThread, ToThread>()
     const replies = new Map<number, Deferred.Deferred<Reply>>()
     let calls = 0
-    const runJob = (port: number, { attempts, id, queue: name, value }: Extract<ToThread, { _tag: "Run" }>) => {
+    const runJob = (port: number, job: Extract<ToThread, { _tag: "Run" }>) => {
+      const { attempts, id, queue: name, scheduledMillis, value } = job
       let hasEnded = false
       const call = (request: Call): Effect.Effect<unknown, JobLost | StoreError> =>
         Effect.gen(function* () {
@@ -254,6 +256,7 @@ export const serve = <A, B, C, E, R>(
           queue: name,
           id,
           attempts,
+          scheduledMillis,
           ...methodsOf<C>(call, codecs.checkpoint)
         })
         const json = codecs.result && (yield* Schema.encodeEffect(codecs.result)(result))

@@ -10,6 +10,7 @@ export type ToThread =
       readonly queue: string
       readonly id: string
       readonly attempts: number
+      readonly scheduledMillis: number | undefined
       readonly value: unknown
     }
   | { readonly _tag: "Reply"; readonly call: number; readonly value?: unknown; readonly error?: unknown }

@@ -52,6 +52,11 @@ export interface JobOptions {
    * counts, and one that was interrupted or put off does not. Default: only `retry` decides.
    */
   readonly maxAttempts?: number | undefined
+  /**
+   * No attempt starts later than this after the job's time, which is when it was added, its `delay` is over, or its
+   * schedule was due. The job is dead instead. `retry` lifts this deadline, and so does a checkpoint. Default: none.
+   */
+  readonly startWithin?: Duration.Input | undefined
 }
 
 export interface AddOptions extends JobOptions {
@@ -63,6 +68,8 @@ export interface AddOptions extends JobOptions {
   readonly id?: string | undefined
   /** Default: `keep`. A job with `children` can neither replace nor follow one that is not done (`InvalidInput`). */
   readonly onDuplicate?: OnDuplicate | undefined
+  /** With `debounce`: the job is due at the latest this long after the first of the values that it replaces. */
+  readonly maxWait?: Duration.Input | undefined
   /**
    * How long `add` ignores this id from now on, even if the job runs or is done. `Duration.infinity` means forever.
    * Default: 0.

@@ -7,6 +7,7 @@ import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
@@ -17,7 +18,7 @@ import type { BulkActions, Filter } from "./BulkTypes.ts"
 import type { BatchHandler, BatchOptions } from "./BatchTypes.ts"
 import type { NoJobResult } from "./NoJobResult.ts"
 import type * as JobSchemas from "./JobSchemas.ts"
-import type { JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
+import type { DeclaredSchedule, JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
 
 /**
  * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, for
@@ -148,6 +149,8 @@ export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut"
 export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
   /** How often a handler has started, including this run. */
   readonly attempts: number
+  /** If a schedule has added the job: the time for which it did, in milliseconds since 1970. It is the same in each attempt. */
+  readonly scheduledMillis: number | undefined
   /**
    * Completes the job. Call it in the transaction that stores what the job has done. Then both take effect, or neither
    * does, and nothing is stored twice. Without it, the job is completed after the handler has succeeded.
@@ -346,6 +349,22 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     value: A,
     options?: RepeatOptions
   ) => Effect.Effect<void, StoreError, R>
+  /**
+   * Sets these schedules, and ends those that an earlier version of your application has declared, and this one has not.
+   * Call it in each process when that starts, and keep the scope open while it runs. Schedules that `repeat` has set, or
+   * a set with another `name`, stay.
+   *
+   * A new set takes effect at once. A set that was replaced takes effect again only when no process has declared the
+   * present one for five minutes. So an old process that restarts during a deploy changes nothing, and a rollback works.
+   *
+   * - Errors: those of `repeat`. `InvalidInput` inside a transaction.
+   * - Conflicts: other processes that declare this set, and changes of its schedules.
+   * - Cost: one commit with all schedules. Then 1 read every 15 seconds, and 1 write while the processes disagree.
+   */
+  readonly declareSchedules: (
+    schedules: Iterable<DeclaredSchedule<A>>,
+    options?: { readonly name?: string | undefined }
+  ) => Effect.Effect<void, StoreError, R | Scope.Scope>
   /**
    * Returns up to `limit` (100) schedules, in the order of their ids. For the next page, pass the last id as `after`.
    *

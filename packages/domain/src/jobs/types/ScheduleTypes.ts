@@ -1,11 +1,15 @@
 /** The public types of the schedules of a `DJobs` queue. */
 import type * as Cron from "effect/Cron"
 import type * as DateTime from "effect/DateTime"
+import type * as Duration from "effect/Duration"
 import type * as Option from "effect/Option"
 import type * as JobSchemas from "./JobSchemas.ts"
 import type { JobOptions } from "./AddTypes.ts"
 
-/** What a schedule does at one of its times if its last job is not done. `skip`: it adds no job. `allow`: it adds one. */
+/**
+ * What a schedule does at one of its times if its last job is not done. `allow`: it adds a job. `skip`: it adds none,
+ * unless the last job has failed. That job then gets one last attempt, and the new job follows it.
+ */
 export type Overlap = typeof JobSchemas.Overlap.Type
 
 export interface RepeatOptions extends JobOptions {
@@ -15,6 +19,13 @@ export interface RepeatOptions extends JobOptions {
   readonly end?: DateTime.DateTime.Input | undefined
   /** Default: `skip`. */
   readonly overlap?: Overlap | undefined
+}
+
+/** A schedule for `declareSchedules`, with the arguments of `repeat`. */
+export interface DeclaredSchedule<out A> extends RepeatOptions {
+  readonly id: string
+  readonly times: Cron.Cron | Duration.Input
+  readonly value: A
 }
 
 /** A schedule as others see it. Times are in milliseconds since 1970. */
@@ -33,6 +44,6 @@ export interface JobSchedule<out A> {
   readonly nextMillis: number
   /** The id of its last job, which may be gone. */
   readonly lastJob: string | undefined
-  /** How many times it has skipped since then, because that job was not done. */
+  /** How many times it has skipped since then, because that job was not done, or `startWithin` was over. */
   readonly skipped: number
 }

@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { DJobs, DMap, Store, Tx } from "../../../src/index.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
+import { isDone } from "../../../src/jobs/stored/JobCells.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import { Conditions } from "./Conditions.ts"
@@ -129,6 +130,7 @@ export class History {
     const draw = own.length === 0 ? 0 : random.below(100)
     if (draw < 50) return this.#add(own)
     if (draw < 62) return this.#addWithSharedId()
+    if (draw < 65) return this.#cancelFlow(random.pick(own))
     if (draw < 76) return this.#stop(random.pick(own), random.chance(0.5) ? "cancel" : "remove")
     if (draw < 81) return this.#retry(random.pick(own))
     if (draw < 85) return this.#togglePause(random.below(this.#queues.length))
@@ -176,8 +178,12 @@ export class History {
       const children = random.chance(0.3) ? candidates.slice(0, random.between(1, 3)) : []
       const { delay, options, planned } = this.#plan({ children, needsChildren: random.chance(0.7), sharesId: false })
       const now = yield* this.#note(`add ${planned.script} to q${planned.queue} ${JSON.stringify(options)}`)
-      this.reference.add(planned, now + delay)
-      yield* this.#queues[planned.queue]!.add(planned.n, options)
+      const job = this.reference.add(planned, now + delay)
+      // A checkpoint would lift the deadline.
+      const startWithin = planned.n % 3 !== 1 && random.chance(0.2) ? random.pick([5, 40, 150]) : undefined
+      job.hasDeadline = startWithin !== undefined
+      yield* this.#queues[planned.queue]!.add(planned.n, { ...options, startWithin })
+      if (startWithin !== undefined) job.startBy = (yield* this.#note(`within ${startWithin}`)) + delay + startWithin
     })
   }
 
@@ -199,8 +205,25 @@ export class History {
   #stop(job: Entry, how: "cancel" | "remove") {
     return Effect.gen({ self: this }, function* () {
       job.mayBeStopped = true
-      yield* this.#note(`${how} ${job.id}`)
-      if (yield* this.#queues[job.queue]![how](job.id)) job.stoppedAt ??= yield* this.#note("stopped")
+      const [jobs, isByValue] = [this.#queues[job.queue]!, this.#random.chance(0.3)]
+      yield* this.#note(`${how} ${job.id}${isByValue ? " by its value" : ""}`)
+      const stop = isByValue ? Effect.map(jobs[`${how}All`]({ where: (n) => n === job.n }), Boolean) : jobs[how](job.id)
+      if (yield* stop) job.stoppedAt ??= yield* this.#note("stopped")
+    })
+  }
+
+  #cancelFlow(root: Entry) {
+    return Effect.gen({ self: this }, function* () {
+      const flow = new Set([root])
+      for (const job of flow) for (const child of job.children) flow.add(child)
+      for (const job of flow) job.mayBeStopped = true
+      yield* this.#note(`cancel the flow of ${root.id}`)
+      yield* this.#queues[root.queue]!.cancelAll({ flow: root.id })
+      for (const job of flow) {
+        const stored = Option.getOrUndefined(yield* this.#queues[job.queue]!.get(job.id))
+        if (stored?.state === "cancelled" || stored?.isCancelling) job.stoppedAt ??= yield* this.#note("stopped")
+        else if (job === root) this.reference.require(isDone(stored ?? { state: "used" }), job, "outlasted its flow")
+      }
     })
   }
 
@@ -209,9 +232,10 @@ export class History {
     const jobs = this.#queues[job.queue]!
     const retry = Effect.gen({ self: this }, function* () {
       if (Option.getOrUndefined(yield* jobs.get(job.id))?.state !== "dead" || job.failures < 2) return
-      Object.assign(job, { wasRetried: true, notBefore: 0 })
+      Object.assign(job, { wasRetried: true, notBefore: 0, startBy: undefined })
       yield* this.#note(`retry ${job.id}`)
-      yield* jobs.retry(job.id)
+      if (job.n % 2 === 0) yield* jobs.retry(job.id)
+      else yield* jobs.retryAll({ state: "dead", where: (n) => n === job.n })
     })
     return job.script === "fails" ? retry : Effect.void
   }

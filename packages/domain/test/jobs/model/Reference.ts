@@ -33,6 +33,9 @@ export interface Entry extends Planned {
   hasSucceeded: boolean
   /** Whether its time limit has ended a run that was about to complete it. */
   wasTooSlow?: boolean
+  /** Whether it was added with `startWithin`, and the latest time at which that can end. */
+  hasDeadline?: boolean
+  startBy?: number | undefined
   /** Whether `retry` may have put it behind later jobs of its group. */
   wasRetried: boolean
   /** Whether a cancel or a removal was sent, and when one has returned `true`. */
@@ -90,6 +93,11 @@ export class Reference {
     const starts = this.#starts[job.queue]!
     const isDue = hasTrueTime ? now + errorMillis >= Math.floor(job.notBefore) : job.notBefore < Infinity
     this.require(isDue, job, `started at ${now}, before ${job.notBefore}`)
+    this.require(
+      !hasTrueTime || !isAfter(job.startBy && job.startBy + 2 * errorMillis),
+      job,
+      "started after its deadline"
+    )
     this.require(!isAfter(job.stoppedAt), job, "started after it was cancelled or removed")
     this.require(!isAfter(job.droppedAt), job, "started after its value was dropped")
     this.require(!isAfter(this.pausedAt[job.queue]), job, "started while its queue was paused")
@@ -157,7 +165,7 @@ export class Reference {
     const isLost = children.some(({ state }) => state === "cancelled" || state === "removed")
     if (job.needsChildren && isLost) return ["dead"]
     if (children.some(({ state }) => state === "pending")) return ["blocked"]
-    if (job.wasTooSlow === true) return ["dead", "completed"]
+    if (job.wasTooSlow === true || job.hasDeadline === true) return ["dead", "completed"]
     return [job.script === "fails" ? "dead" : "completed"]
   }
 
@@ -180,6 +188,10 @@ const keepsItsPlace = ({ children, isDelayed, sharesId, wasRetried }: Entry): bo
 
 const mayHaveEnded = (job: Entry): boolean =>
   job.running === 0
-    ? job.hasSucceeded || job.mayBeStopped || job.failures >= 2 || job.children.some(({ mayBeStopped }) => mayBeStopped)
+    ? job.hasSucceeded ||
+      job.mayBeStopped ||
+      job.hasDeadline === true ||
+      job.failures >= 2 ||
+      job.children.some(({ mayBeStopped }) => mayBeStopped)
     : // A handler that has completed its job in a transaction may still be running.
       job.hasSucceeded

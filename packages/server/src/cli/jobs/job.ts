@@ -57,6 +57,7 @@ const add = Command.make(
     keepResult: duration("keep-result", "How long `weft job result` answers after the job has completed"),
     priority: withDefault(Flag.Int("priority"), 0, "Jobs with a lower number start first"),
     delay: duration("delay", "Starts the job after this time, such as `5 minutes`"),
+    startWithin: duration("start-within", "The job is dead if it has not started this long after its time"),
     timeout: duration("timeout", "Interrupts its handler after this time, such as `30 seconds`"),
     group: optional(Flag.String("group"), "Runs the job after the others with this key"),
     children: Flag.String("child").pipe(
@@ -71,6 +72,7 @@ const add = Command.make(
       onDuplicate,
       priority,
       delay: Option.getOrUndefined(given.delay),
+      startWithin: Option.getOrUndefined(given.startWithin),
       timeout: Option.getOrUndefined(given.timeout),
       maxAttempts: Option.getOrUndefined(given.maxAttempts),
       keepResult: Option.getOrUndefined(given.keepResult),

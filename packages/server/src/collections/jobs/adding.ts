@@ -5,11 +5,12 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import type { AddOptions, DJobs, JobOptions, RepeatOptions } from "@weft/domain/DJobs"
+import type { AddOptions, DeclaredSchedule, DJobs, JobOptions, RepeatOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
-import { cronOf, storedCron, StoredCron } from "@weft/domain/internal"
-import { JobSchemas, spanOf, traceOf } from "@weft/domain/internal/client"
+import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
+import { JobSchemas, keepDeclared, Look, spanOf, Standing, traceOf } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
+import { outsideRemoteLocks } from "../../client/fences.ts"
 import type { Remote } from "../../client/Remote.ts"
 import type { Wire } from "../../protocol/Wire.ts"
 import { limitPayload } from "../fields.ts"
@@ -28,13 +29,15 @@ const jobOptions = {
     Schema.Struct({ key: Schema.String, concurrency: maybeNumber, rateLimit: Schema.optional(SentRate) })
   ),
   timeout: maybeNumber,
-  maxAttempts: maybeNumber
+  maxAttempts: maybeNumber,
+  startWithin: maybeNumber
 } satisfies Each<JobOptions>
 
 const addOptions = {
   ...jobOptions,
   id: maybeString,
   onDuplicate: Schema.optional(JobSchemas.OnDuplicate),
+  maxWait: maybeNumber,
   uniqueFor: maybeNumber,
   delay: maybeNumber,
   at: maybeNumber,
@@ -64,7 +67,11 @@ const requireChildren = (server: ServerCall, jobs: ReadonlyArray<AddOptions>) =>
 const addedBy = <A, E, R>(trace: string | undefined, self: Effect.Effect<A, E, R>) =>
   trace === undefined ? self : Effect.withParentSpan(self, spanOf(trace))
 
-export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
+export const addingTable = <A, B>(
+  h: DJobs<A, B, any> & { readonly forClients: JobsForClients<A, B> },
+  value: Wire<A>
+) => {
+  const repeated = { id: Schema.String, times: Times, value, ...repeatOptions }
   const job = { value, ...addOptions, trace: maybeString }
   const schedule = Schema.Struct({
     id: Schema.String,
@@ -86,8 +93,19 @@ export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
     addMany: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
       Effect.andThen(requireChildren(server, p.jobs), addedBy(p.jobs[0]?.trace, h.addMany(p.jobs)))
     ),
-    repeat: rpc("write", { id: Schema.String, times: Times, value, ...repeatOptions }, Schema.Void, (p) =>
-      h.repeat(p.id, fromTimes(p.times), p.value, p)
+    repeat: rpc("write", repeated, Schema.Void, (p) => h.repeat(p.id, fromTimes(p.times), p.value, p)),
+    declare: rpc(
+      "write",
+      { set: Schema.String, schedules: Schema.Array(Schema.Struct(repeated)), last: Schema.optional(Look) },
+      Standing,
+      (p) =>
+        h.forClients.declare(
+          p.set,
+          p.schedules.map((each) => ({ ...each, times: fromTimes(each.times) })),
+          p.last
+        ),
+      // A look may run twice, and most looks only read. So its result need not be stored.
+      { runs: "standalone" }
     ),
     schedules: rpc("read", { after: maybeString, limit: Schema.optionalKey(Schema.Int) }, Schema.Array(schedule), (p) =>
       Effect.map(h.schedules(p), (all) => all.map((each) => ({ ...each, times: toTimes(each.times) })))
@@ -111,13 +129,27 @@ const groupPayload = (given: JobOptions["group"]) => {
   return Effect.map(rate, (rateLimit) => group && { ...group, rateLimit })
 }
 
-const jobPayload = ({ group, maxAttempts, priority, timeout }: JobOptions) =>
-  Effect.zipWith(millis("The timeout of a job", timeout), groupPayload(group), (timeout, group) => ({
+const jobPayload = Effect.fnUntraced(function* ({ group, maxAttempts, priority, startWithin, timeout }: JobOptions) {
+  return {
     priority,
-    group,
-    timeout,
-    maxAttempts
-  }))
+    group: yield* groupPayload(group),
+    timeout: yield* millis("The timeout of a job", timeout),
+    maxAttempts,
+    startWithin: yield* millis("The time of startWithin", startWithin)
+  }
+})
+
+const schedulePayload = Effect.fnUntraced(function* <A>({ id, times, value, ...options }: DeclaredSchedule<A>) {
+  return {
+    ...(yield* jobPayload(options)),
+    id,
+    times: toTimes(Cron.isCron(times) ? times : yield* inMillis("The interval of a schedule", times)),
+    value,
+    start: yield* dateMillis("A schedule cannot start", options.start),
+    end: yield* dateMillis("A schedule cannot end", options.end),
+    overlap: options.overlap
+  } satisfies Each<DeclaredSchedule<A>>
+})
 
 const addPayload = <A>(value: A, options: AddOptions = {}) =>
   Effect.gen(function* () {
@@ -127,6 +159,7 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
       value,
       id,
       onDuplicate,
+      maxWait: yield* millis("The time of maxWait", options.maxWait),
       uniqueFor: yield* millis("The time of uniqueFor", options.uniqueFor),
       delay: yield* millis("A delay", options.delay),
       at: yield* dateMillis("A job cannot start", options.at),
@@ -138,8 +171,9 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
   })
 
 export const addingHandle = <A, B>(
+  queue: string,
   send: Caller<ReturnType<typeof addingTable<A, B>>>["send"]
-): Pick<DJobs<A, B, Remote>, "add" | "addMany" | "repeat" | "schedules" | "submit"> => {
+): Pick<DJobs<A, B, Remote>, "add" | "addMany" | "declareSchedules" | "repeat" | "schedules" | "submit"> => {
   const submit = (value: A, options?: AddOptions) => Effect.flatMap(addPayload(value, options), (p) => send("add", p))
   return {
     submit,
@@ -149,18 +183,13 @@ export const addingHandle = <A, B>(
         Effect.forEach(Array.from(given), (job) => addPayload(job.value, job)),
         (jobs) => send("addMany", { jobs })
       ),
-    repeat: (id, times, value, options = {}) =>
-      Effect.gen(function* () {
-        yield* send("repeat", {
-          ...(yield* jobPayload(options)),
-          id,
-          times: toTimes(Cron.isCron(times) ? times : yield* inMillis("The interval of a schedule", times)),
-          value,
-          start: yield* dateMillis("A schedule cannot start", options.start),
-          end: yield* dateMillis("A schedule cannot end", options.end),
-          overlap: options.overlap
-        } satisfies Each<RepeatOptions & { id: string; times: unknown; value: A }>)
-      }),
+    repeat: (id, times, value, options) =>
+      Effect.flatMap(schedulePayload({ ...options, id, times, value }), (p) => send("repeat", p)),
+    declareSchedules: (given, { name: set = "" } = {}) =>
+      Effect.flatMap(
+        Effect.forEach(Array.from(given), (each) => schedulePayload(each)),
+        (schedules) => keepDeclared(queue, (last) => send("declare", { set, schedules, last }), outsideRemoteLocks)
+      ),
     schedules: ({ after, limit } = {}) =>
       Effect.map(send("schedules", { after, ...limitPayload(limit) }), (all) =>
         all.map((each) => ({ ...each, times: fromTimes(each.times) }))
