@@ -27,9 +27,9 @@ describe("a node in a thread", () => {
         const joined = yield* ReplicatedThread.make({ module, objects, argv: ["b", "127.0.0.1:0", seed] })
         assert.strictEqual(yield* joined.objects.visits.add(4), 10)
         assert.deepStrictEqual([yield* a.objects.visits.read(), yield* a.objects.visits.read("local")], [10, 10])
-        assert.strictEqual((yield* Effect.flip(a.switchVersion(2))).reason._tag, "VersionUnsupported")
+        assert.strictEqual((yield* Effect.flip(a.switchVersion(2))).reason._tag, "Refused")
         yield* Effect.eventually(joined.switchVersion(1))
-        assert.strictEqual((yield* a.status).codeVersion, 1)
+        assert.strictEqual((yield* joined.status).codeVersion, 1)
         assert.strictEqual(yield* Effect.eventually(a.transfer("b")), "b")
         return joined
       }).pipe(Effect.scoped)
