@@ -31,7 +31,7 @@ export class Conditions {
     const random = (this.#random = new Prng(seed + 0x5eed_0000))
     const drawn = random.pick(kinds)
     this.clocks = kinds.find((kind) => kind === process.env["WEFT_CLOCKS"]) ?? drawn
-    this.oneWayMillis = random.chance(0) ? leaseMillis / 8 : 1
+    this.oneWayMillis = random.chance(0.05) ? leaseMillis / 8 : 1
     this.storeClock = this.clocks === "store" || this.clocks === "jumping" ? { aheadMillis: 0 } : undefined
   }
 
