@@ -99,7 +99,7 @@ const seenBeforeStart = (schema: string): string => `
 create or replace function ${schema}.seen_before_start(namespace text, seen bigint, seen_seconds float8)
 returns bigint language sql ${readSettings} as $$
   select case when exists (
-    select from ${schema}.stores s where s.name = namespace and seen >= s.log_start and coalesce((
+    select from ${schema}.stores s where s.name = namespace and seen > s.log_start and coalesce((
       select date_part('epoch', written) > seen_seconds from ${schema}.log
       where store = s.id and version >= seen order by version limit 1
     ), true)
