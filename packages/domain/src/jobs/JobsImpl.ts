@@ -7,10 +7,8 @@ import * as Result from "effect/Result"
 import * as Struct from "effect/Struct"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Cell, Entry } from "../core/commits/Commit.ts"
-import { successor } from "../core/keys/Key.ts"
 import type { RequestId } from "../sessions/ClientRequests.ts"
 import * as Sessions from "../sessions/Sessions.ts"
-import { millisOf } from "../transaction/run/durations.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
 import { isInTransaction } from "../transaction/run/runTransaction.ts"
@@ -33,27 +31,24 @@ import type { QueueControls } from "./types/ControlTypes.ts"
 import { withTimeLimit } from "./worker/timeLimit.ts"
 import { Batches } from "./worker/Batches.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
-import { attemptsOf, isDecided, isDone, isLastAttempt, listPositionOf } from "./stored/JobCells.ts"
+import { attemptsOf, isDecided, isDone, isLastAttempt } from "./stored/JobCells.ts"
 import type { StoredJob } from "./stored/JobKeys.ts"
-import { states } from "./types/JobSchemas.ts"
 import type { Completion, JobStates } from "./stored/JobStates.ts"
 import type { JobLimits } from "./stored/JobLimits.ts"
-import * as JobTypes from "./types/JobTypes.ts"
+import type * as JobTypes from "./types/JobTypes.ts"
 import type { JobRecord } from "./stored/JobValue.ts"
-import { copy, decodeProgress, encodeProgress } from "./stored/reportCodec.ts"
 import { optionOf, reportOf, type Reports } from "./stored/Reports.ts"
-import { unreadableCheckpoint, withCheckpoint } from "./stored/checkpoints.ts"
-import { finiteMillis, invalidJobInput, startMillis } from "./stored/newJob.ts"
+import { unreadableCheckpoint } from "./stored/checkpoints.ts"
+import { invalidJobInput, startMillis } from "./stored/newJob.ts"
 import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
 import type { AddOptions, NewJob } from "./types/AddTypes.ts"
 import { bulkStep } from "./operations/bulk.ts"
-import { type BulkAction, bulkActions, type BulkStep, type Criteria, searchOf } from "./operations/bulkSteps.ts"
-import { findJobs } from "./operations/findJobs.ts"
+import { type BulkAction, bulkActions, type BulkStep, type Criteria } from "./operations/bulkSteps.ts"
 import type { RequireQueues } from "./operations/wholeFlow.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
 import { type ChildPage, listChildren } from "./operations/childrenOf.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
-import { decodeValue, findJob, type JobQueue, noteValueRemoval, shownValue } from "./operations/JobQueue.ts"
+import { decodeValue, findJob, type JobQueue, noteValueRemoval } from "./operations/JobQueue.ts"
 import { jobGroup } from "./operations/jobGroup.ts"
 import { declareSchedules } from "./operations/declaredSchedules.ts"
 import { keepDeclared, type Look, type Standing } from "./operations/keepDeclared.ts"
@@ -66,13 +61,9 @@ import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { events } from "./operations/events.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { runOf } from "./worker/runOf.ts"
+import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
-
-/** How many jobs or schedules a list has by default. */
-const defaultPageJobs = 100
-
-/** Most jobs or schedules of one list. They must fit into one response of the store. */
-const maxPageJobs = 10_000
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -526,49 +517,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   }
 
   #runOf(job: ActiveJob<A>): JobTypes.Run<B, any, any> {
-    const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
-      Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(this.#jobLost(job))))
-    const whileOurs = <C>(label: string, step: (tx: TxView, stored: StoredJob) => C) =>
-      Effect.flatten(
-        this.#base.operation(label, (tx): Effect.Effect<C, JobTypes.JobLost> => {
-          const stored = this.#cells.jobWithKey(tx, job.key)
-          // In a new epoch the store may have lost earlier steps of the run, as `#completeIn` explains.
-          const isOurs = stored !== undefined && stored.record.cancel === undefined && !job.session.isOutdated()
-          return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(this.#jobLost(job))
-        })
-      )
-    const change = (label: string, fields: (tx: TxView, stored: StoredJob) => Partial<JobRecord>) =>
-      whileOurs(label, (tx, stored) => {
-        job.entry = undefined
-        this.#cells.move(tx, stored, { ...stored.record, ...fields(tx, stored) })
-      })
-    const checkpoints = this.#settings.checkpoint
-    return {
-      queue: this.name,
-      id: job.id,
-      attempts: attemptsOf(job.record),
-      scheduledMillis: job.record.scheduled,
-      complete: (...[result]: ReadonlyArray<unknown>) =>
-        failIfLost(Effect.map(this.#complete(job, result as B, true), (isOurs) => (job.isCompleted = isOurs))),
-      check: whileOurs("check", () => {}),
-      checkpoint: whileOurs("checkpoint", (tx, { id, record }) => optionOf(tx, checkpoints, id, record.checkpoint)),
-      saveCheckpoint: (given) =>
-        change("saveCheckpoint", (tx, stored) => withCheckpoint(tx, checkpoints, job.key, stored, given)),
-      progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
-      postpone: (delay) =>
-        Effect.map(
-          change("postpone", (tx) => ({
-            postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)),
-            delayedAt: tx.nowMillis()
-          })),
-          () => void (job.isPostponed = true)
-        )
-    }
-  }
-
-  #jobLost({ id, label }: ActiveJob<A>): JobTypes.JobLost {
-    const message = `${this.#label}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`
-    return new JobTypes.JobLost({ id, message })
+    return runOf(this.#queue, this.#settings.checkpoint, job, (result: B) => this.#complete(job, result, true))
   }
 
   /**
@@ -583,63 +532,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   // Reading ----------------------------------------------------------------------------------------------------------
 
-  #toJob(tx: TxView, stored: StoredJob): JobTypes.Job<A, B> {
-    const { id, record } = stored
-    const { added, failure, finished, priority, progress, ready, session, started } = record
-    return {
-      id,
-      // The cast is right, because callers never pass a `used` record.
-      state: record.state as JobTypes.State,
-      ...shownValue(this.#queue, tx, stored),
-      result: optionOf(tx, this.#settings.result, id, record.result),
-      priority,
-      attempts: attemptsOf(record),
-      failure,
-      progress: progress === undefined ? undefined : decodeProgress(id, progress),
-      ...(record.checkpoint && { checkpoint: copy(record.checkpoint.value) }),
-      addedMillis: added,
-      readyMillis: ready,
-      startedMillis: started,
-      finishedMillis: finished,
-      repeats: record.schedule !== undefined,
-      maxAttempts: record.maxAttempts,
-      isCancelling: record.cancel !== undefined,
-      timeoutMillis: record.timeout,
-      session,
-      group: record.group && { ...record.group, position: record.position },
-      children: record.children ?? 0,
-      parents: (record.parents ?? []).map(({ id, queue }) => ({ queue, id }))
-    }
-  }
+  readonly get = (id: string) => getJob(this.#queue, this.#settings.result, id)
 
-  readonly get = (id: string) =>
-    this.#base.operation("get", (tx): Option.Option<JobTypes.Job<A, B>> => {
-      const first = findJob(this.#queue, tx, id)
-      if (first === undefined || first.record.state === "used") return Option.none()
-      return Option.some(this.#toJob(tx, this.#cells.nextOf(tx, first) ?? first))
-    })
-
-  readonly list: JobTypes.DJobs<A, B, any>["list"] = (filter, { after, limit = defaultPageJobs } = {}) => {
-    if (typeof filter === "string") return this.#listState(filter, after, limit)
-    const show = (tx: TxView, jobs: ReadonlyArray<StoredJob>) =>
-      this.#base.values.convertAll(jobs, (job) => this.#toJob(tx, job))
-    const checked = this.#base.operation("list", () => wholeNumber("The limit", limit, 1, maxPageJobs))
-    return Effect.flatMap(Effect.andThen(checked, searchOf(filter)), (search) =>
-      findJobs(this.#queue, search, { after, limit }, show)
-    )
-  }
-
-  readonly #listState = (state: JobTypes.State, after: JobTypes.Job<A, B> | undefined, limit: number) =>
-    this.#base.operation("list", (tx): ReadonlyArray<JobTypes.Job<A, B>> => {
-      const cells = this.#cells
-      wholeNumber("The limit", limit, 1, maxPageJobs)
-      if (!states.includes(state)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(state)}`)
-      const start =
-        after === undefined ? cells.lists[state] : successor(cells.listKey(after.id, listPositionOf(after, state)))
-      const jobs = cells.listPage(tx, state, start, limit)
-      tx.prefetch(cells.valueKeys(jobs), [])
-      return this.#base.values.convertAll(jobs, (job) => this.#toJob(tx, job))
-    })
+  readonly list: JobTypes.DJobs<A, B, any>["list"] = (filter, page) =>
+    listJobs(this.#queue, this.#settings.result, filter, page)
 
   get counts() {
     return this.#base.checkedOperation("counts", (tx) => countsOf(tx, this.#cells))
