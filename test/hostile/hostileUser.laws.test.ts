@@ -85,7 +85,10 @@ const holdAll = (members: Members, name: string, has: Deferred.Deferred<void>) =
 const ofVictims = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
   cells
     .filter((cell) => !isHers(cell) && !cell.key.includes(" busy") && !cell.key.startsWith(SystemKeys.shared.priority))
-    .filter(({ key }) => !key.includes("weft.calls\0\b") && !key.includes("weft.calls\0\x02"))
+    .filter(
+      ({ key }) =>
+        !["weft.calls", "weft.lines"].some((name) => key.includes(`${name}\0\b`) || key.includes(`${name}\0\x02`))
+    )
     .filter(({ key }) => !key.includes(" waiters\0"))
     .map(({ cell, key }) => `${format(key)} ${key.startsWith(Cells.prefixes.heartbeat) ? "" : cell.version}`)
 

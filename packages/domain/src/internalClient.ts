@@ -11,6 +11,7 @@ export {
 } from "./locks/internal/LockDescription.ts"
 export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { Renewals } from "./sessions/Renewals.ts"
+export { HolderSessions, unlessCutOff, untilCutOff } from "./transaction/run/cutOff.ts"
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./jobs/types/JobSchemas.ts"
 export { BulkAction, bulkActions, BulkStep, Criteria, type Search, searchOf } from "./jobs/operations/bulkSteps.ts"

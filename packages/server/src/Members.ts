@@ -9,13 +9,13 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import * as RpcClient from "effect/rpc/RpcClient"
+import type * as RpcClient from "effect/rpc/RpcClient"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Cluster } from "./protocol/AdminRpcs.ts"
 import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { protocolError } from "./protocol/protocolError.ts"
-import { defaultRetry, untilAnswered } from "./client/retry.ts"
+import { connect } from "./client/connection.ts"
 
 export type { Cluster }
 
@@ -60,27 +60,24 @@ export interface Members {
  * - Cost: sends nothing before the first call.
  */
 export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scope> = Effect.map(
-  RpcClient.make(MemberRpcs, { disableTracing: true }),
-  (client) => {
-    const ask = <A, E>(call: Effect.Effect<A, E>) =>
-      untilAnswered(call, defaultRetry, answerMillis).pipe(
-        Effect.mapError((error) => (typeof error === "string" ? unknown(error) : error)),
+  connect(MemberRpcs, { timeout: "20 seconds" }),
+  ({ ask, client }) => {
+    const call = <A, E>(copy: Effect.Effect<A, E>) =>
+      Effect.catchDefect(
+        ask({ tag: "Members", unknown }, () => copy),
         // Servers without these calls.
-        Effect.catchDefect((defect) => Effect.fail(protocolError("Members", defect)))
+        (defect) => Effect.fail(protocolError("Members", defect))
       )
-    const list = ask(client["Members.list"]())
+    const list = call(client("Members.list", undefined))
     return {
       list,
       // Checked before the call, because a call that is retried after a lost response must find no error.
-      remove: (id) => Effect.andThen(checkMember(list, id), ask(client["Members.remove"]({ id }))),
-      transfer: (to) => ask(client["Members.transfer"](to === undefined ? {} : { to })),
-      snapshot: ask(client["Members.snapshot"]())
+      remove: (id) => Effect.andThen(checkMember(list, id), call(client("Members.remove", { id }))),
+      transfer: (to) => call(client("Members.transfer", to === undefined ? {} : { to })),
+      snapshot: call(client("Members.snapshot", undefined))
     }
   }
 )
-
-/** How long a call is retried, in milliseconds. */
-const answerMillis = 20_000
 
 const unknown = (loss: string) =>
   unavailable(`The server did not answer: ${loss}. Perhaps it has done what you asked for. List the members to see it`)

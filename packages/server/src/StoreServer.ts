@@ -26,6 +26,7 @@ import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions } from "./serve/listen.ts"
 import { withLimits } from "./serve/withLimits.ts"
 import { type WorkLimits, Workload } from "./serve/Workload.ts"
+import { LostStore } from "./serve/storeRefusal.ts"
 import { watchStore } from "./serve/storeWatch.ts"
 import { checkFailover } from "./protocol/pings.ts"
 import { audited, openAudit, withAuditLog } from "./auth/withAuditLog.ts"
@@ -181,14 +182,18 @@ const accept = Effect.fnUntraced(function* (options: OptionsWithCollections, web
   const ofStore = (yield* Backend).capabilities.failoverMillis
   // A failover can't be faster than the store's own.
   const failoverMillis = ofStore === undefined ? options.failoverMillis : Math.max(ofStore, options.failoverMillis ?? 0)
-  const { isLate, refusing } = yield* watchStore(timeoutsOf(failoverMillis))
+  const { isLate, lost, refusing } = yield* watchStore(timeoutsOf(failoverMillis))
   const storeOf = yield* storesOf(options)
   const workload = new Workload(options)
   const contextOf = (identity: Identity) =>
     Context.make(
       ConnectionStore,
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
-    ).pipe(Context.add(IsAdministrator, identity === undefined), Context.add(User, identity))
+    ).pipe(
+      Context.add(IsAdministrator, identity === undefined),
+      Context.add(User, identity),
+      Context.add(LostStore, lost)
+    )
   return yield* listen({ ...options, port, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(failoverMillis !== undefined && { failoverMillis })

@@ -309,9 +309,13 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     })
 
   readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError, Id> =>
-    // Notices carry tuples that matched the template.
-    Stream.map(this.notices(template, undefined), ({ notice }) => notice as Notice<Match<T, P>>)
+    this.notices(template, undefined).pipe(
+      // Notices carry tuples that matched the template.
+      Stream.map(({ notice }) => notice as Notice<Match<T, P>>),
+      Stream.buffer({ capacity: this.limits.listenerBuffer })
+    )
 
+  /** Has no buffer: a server tells its client how far this stream has come, and must have sent all notices before. */
   private notices(template: unknown, options: Changes.Options | undefined) {
     const started = Effect.map(this.prepare(template), ({ compiled }) => {
       const stampOf = (key: Key) => decodePart(key, this.cells.keys.tuples.length).part as Stamp
@@ -335,8 +339,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
             ? [{ position: { index, origin, version }, notice: { _tag: "Out", tuple }, hasExpired }]
             : []
         }),
-        Stream.flattenIterable,
-        Stream.buffer({ capacity: this.limits.listenerBuffer })
+        Stream.flattenIterable
       )
     })
     return Stream.unwrap(started)

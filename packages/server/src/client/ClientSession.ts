@@ -13,7 +13,7 @@ import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import * as Scope from "effect/Scope"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { inMillis, Lease, Renewals, SessionEnd, SessionLost } from "@weft/domain/internal/client"
+import { inMillis, Lease, Renewals, SessionEnd, SessionLost, unlessCutOff } from "@weft/domain/internal/client"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
@@ -192,7 +192,7 @@ const unanswered = (message: string): StoreError => unavailable(message)
 
 /** Waits for what `settle` has started, but not for long. So a program can end while its server does not answer. */
 export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
-  Effect.asVoid(Effect.timeoutOption(Fiber.await(fiber), graceMillis))
+  unlessCutOff(Effect.asVoid(Effect.timeoutOption(Fiber.await(fiber), graceMillis)), Effect.void)
 
 /**
  * Returns the function that gives a connection's session in a store. It begins to open one if there is none. The

@@ -5,24 +5,24 @@
  * Remote handles require the service `Remote` instead of `Store`. So the types reject them inside a transaction.
  */
 import * as Context from "effect/Context"
-import * as Duration from "effect/Duration"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
-import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
-import { commitUnknown, denied, unavailable, undecodable } from "@weft/domain/internal/errors"
+import { HolderSessions, unlessCutOff, untilCutOff } from "@weft/domain/internal/client"
+import { commitUnknown, denied, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
-import { type Client, make as makeClient, noHeaders } from "./calls.ts"
+import { type Client, make as makeClient, noHeaders, type Route } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
 import { datedCalls } from "./datedCalls.ts"
 import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
@@ -30,18 +30,17 @@ import type { Mode } from "../protocol/Mode.ts"
 import { type CallId, deduplicationMillis, shownId } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
 import { isUnreadableResult } from "../protocol/protocolError.ts"
-import { LeaveServer } from "./leaveServer.ts"
-import { type Resume, resuming } from "./resume.ts"
-import { defaultRetry } from "./retry.ts"
+import type { Resume } from "./resume.ts"
 
 /** How a connection retries calls. */
 export interface RemoteOptions {
   /** Backoff after a call without a response. Default: exponential from 50 ms to 500 ms, with jitter. */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /**
-   * How long a call is retried before it fails: a read with `Unavailable`, a write with `CommitUnknown`. Default 30
-   * seconds. At most half an hour, because servers keep results for an hour. An interrupted write waits this long
-   * for its result. An interrupted take waits until the server has requeued what it took.
+   * How long a call is retried before it fails: a write that was sent with `CommitUnknown`, any other call with
+   * `Unavailable`. Default: 15 times `failoverMillis`, so 30 seconds. At most half an hour, because servers keep results
+   * for an hour. An interrupted write waits this long for its result. An interrupted take waits until the server has
+   * requeued what it took. Both stop waiting if the caller loses its lock or lease.
    */
   readonly timeout?: Duration.Input | undefined
   /**
@@ -81,21 +80,18 @@ export const currentRemote: Effect.Effect<RemoteShape, StoreError, Remote> = Eff
 
 const maxTimeoutMillis = deduplicationMillis / 2
 
-/** Makes a connection for a group, over the protocol in the context. Calls with a tag in `waits` may take any time. */
+/** Makes a connection for a group, over the protocol in the context. `routes` has each tag of the group. */
 export const make = (
   group: RpcGroup.RpcGroup<any>,
-  waits: ReadonlySet<string>,
+  routes: ReadonlyMap<string, Route>,
   options: RemoteOptions = {}
 ): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
   Effect.gen(function* () {
-    const given = Duration.toMillis(Duration.fromInputUnsafe(options.timeout ?? timeoutsOf().callMillis))
-    const timeoutMillis = Math.min(given, maxTimeoutMillis)
-    const retry = options.retry ?? defaultRetry
-    const { ask, listen } = yield* makeClient({ group, waits, retry, timeoutMillis })
+    const { ask, listen, retry, timeoutMillis } = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
 
     const { connection, session } = yield* makeSessions({
-      call: (tag, payload) => ask(tag, payload, noHeaders, (loss) => notAnswered(tag, loss)),
+      call: (tag, payload) => ask(tag, payload, noHeaders),
       retry
     })
 
@@ -106,7 +102,7 @@ export const make = (
       if (defect !== undefined) return Effect.die(defect)
       if (mode !== "read" && mode !== "wait") return write(tag, payload, mode, fiber)
       return withSessionHeaders(fiber, connection, noHeaders, (headers) =>
-        ask(tag, payload, headers, (loss) => notAnswered(tag, loss))
+        ask(tag, payload, headers, undefined, mode === "read" ? cutOffOf(fiber) : undefined)
       )
     }
 
@@ -114,14 +110,6 @@ export const make = (
       isUpkeep
         ? outsideRemoteLocks(Effect.withFiber(start(tag, mode, payload)))
         : open.call(tag, start(tag, mode, payload))
-
-    const leaveServer = yield* LeaveServer
-    const stream = (tag: string, payload: unknown, resume: Resume<any, any> | undefined, headers = noHeaders) => {
-      const opened = (next: unknown) => listen(tag, next, (loss) => notAnswered(tag, loss), headers)
-      return resume === undefined
-        ? opened(payload)
-        : resuming(opened, payload, resume, { leaveServer, retry, timeoutMillis })
-    }
 
     return {
       weftVersion,
@@ -138,17 +126,25 @@ export const make = (
             Effect.withFiber((fiber) => {
               const defect = misplaced(tag, fiber)
               if (defect !== undefined) return Effect.die(defect)
-              return Effect.map(streamHeaders(fiber, connection), (headers) => stream(tag, payload, resume, headers))
+              return Effect.map(streamHeaders(fiber, connection), (headers) => listen(tag, payload, headers, resume))
             })
           )
         )
     }
   })
 
-interface WriterOptions extends Pick<Client, "ask"> {
+interface WriterOptions extends Pick<Client, "ask" | "retry" | "timeoutMillis"> {
   readonly connection: Connection
-  readonly retry: Schedule.Schedule<unknown>
-  readonly timeoutMillis: number
+}
+
+/**
+ * Ends a call when the caller loses a lock or a lease that it holds now. A finalizer that runs after the loss may still
+ * make calls.
+ */
+const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | undefined => {
+  const all = fiber.getRef(HolderSessions)
+  const sessions = all.length === 0 ? all : all.filter((session) => !session.isLost())
+  return sessions.length === 0 ? undefined : untilCutOff(sessions)
 }
 
 /** Returns the function that sends calls with an id, so that they take effect once. */
@@ -158,9 +154,15 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions, dated:
   /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
   const requeue = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
     const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, noHeaders, lost)
-    return Effect.andThen(
-      Effect.retry(asked, { schedule: Schedule.upTo(retry, { duration: timeoutMillis }), while: isTemporary }),
+    const requeued = Effect.andThen(
+      Effect.retry(asked, { schedule: Schedule.upTo(retry, { duration: timeoutMillis() }), while: isTemporary }).pipe(
+        Effect.mapError((error) => (error.isTemporary ? lost(error.reason.message) : error))
+      ),
       Effect.sync(() => ids.release(id))
+    )
+    // If the caller is cut off, this goes on without it.
+    return Effect.suspend(() =>
+      unlessCutOff(Fiber.join(connection.fork(requeued)), Effect.fail(lost("the caller's session has ended")))
     )
   }
 
@@ -175,7 +177,7 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions, dated:
         : unknownOutcome(tag, id, loss)
     }
     const send = (own: typeof noHeaders) =>
-      withSessionHeaders(fiber, connection, own, (headers) => ask(tag, payload, headers, lost))
+      withSessionHeaders(fiber, connection, own, (headers) => ask(tag, payload, headers, lost, cutOffOf(fiber)))
     const sent = dated(id, mode === "await", send, lost)
     const asked = Effect.onExitPrimitive(sent, (exit) => {
       const isUndelivered =
@@ -207,9 +209,6 @@ const isTooLong = (error: unknown): boolean =>
 /** The defect of a remote call inside a transaction, which it can't join. */
 const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>
   isInTransaction(context) ? new NamespaceMismatch(tag, Remote.key) : undefined
-
-const notAnswered = (tag: string, loss: string): StoreError =>
-  unavailable(`${tag} was not answered: ${loss}. Nothing was changed; try again later`)
 
 const unreadableResult = (tag: string, why: string): StoreError =>
   undecodable(`${tag} has taken effect, but this client can't read its result. Do not repeat it. ${why}`, { key: tag })

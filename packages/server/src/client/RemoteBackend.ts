@@ -13,20 +13,20 @@
  * without writes needs at least one, in which the server confirms what it has read.
  */
 import * as Cause from "effect/Cause"
-import * as Duration from "effect/Duration"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Schedule from "effect/Schedule"
+import type * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
-import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
+import { type Call, connect, type Connected, notAnswered, type Sent } from "./connection.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
@@ -34,8 +34,7 @@ import { protocols } from "../protocol/protocols.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { reportContended } from "./reportContended.ts"
-import { hasLostStore, isAnswer, refusalForNow, retryOf, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
-import { identityHeader, StoreRpcs } from "../protocol/StoreRpcs.ts"
+import { StoreRpcs } from "../protocol/StoreRpcs.ts"
 
 const offer = { protocol: protocols.newest, oldest: protocols.oldest }
 
@@ -76,62 +75,29 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
   yield* checkFailover(options.failoverMillis)
   const cache = new ReadCache()
-  const client = yield* clientWith(cache)
-  // After the client has closed, no call gets a response.
-  let isClosed = false
-  yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
-  const retry = Schedule.while(options.retry ?? retryOf(timeoutsOf(options.failoverMillis)), () => !isClosed)
-  const failoverMillis = longerOf(options.failoverMillis, yield* ServerFailoverMillis)
-  const callMillis = () => Duration.toMillis(options.timeout ?? timeoutsOf(failoverMillis()).callMillis)
-  let millis = callMillis()
-  const leaveServer = yield* LeaveServer
-  const ask = <A, E>(call: Effect.Effect<A, E>) =>
-    Effect.mapError(untilAnswered(call, retry, millis, false, leaveServer), orUnavailable)
-  const orProtocolError = <A>(name: string, asked: Effect.Effect<A, StoreError>) =>
-    Effect.catchDefect(asked, (defect) => Effect.fail(protocolError(name, defect)))
+  const { headers } = options
+  let identity: string | undefined = undefined
+  const connection = yield* Effect.updateService(
+    connect(StoreRpcs, { ...options, waits: new Set(["Store.changes"]), identityOf: () => identity }),
+    RpcClient.Protocol,
+    (protocol) => clearingOnLoss(protocol, cache)
+  )
+  const { client, failoverMillis, leave } = connection
+  const ask: Ask = (tag, send) =>
+    Effect.catchDefect(connection.ask({ tag, headers }, send), (defect) =>
+      // A server without these RPCs answers with a defect.
+      Effect.fail(tag === "Store.open" ? notAStore(defect) : protocolError(tag, defect))
+    )
 
   const clock = yield* StoreClock.make("its server")
-  const opened = yield* ask(timed(clock, client("Store.open", offer, { headers: options.headers }))).pipe(
-    // A server without these RPCs answers with a defect.
-    Effect.catchDefect((defect) => Effect.fail(notAStore(defect)))
-  )
+  const opened = yield* ask("Store.open", (sent) => timed(clock, client("Store.open", offer, sent)))
   const { limits, nowMillis: _now, protocol: _protocol, ...supported } = opened
-  // Now the setting of the server is known.
-  millis = callMillis()
-  const { identity } = supported
-  const headers = identity === undefined ? options.headers : { ...options.headers, [identityHeader]: identity }
-  const seen = seenVersions(supported.reads === "local", leaveServer)
-
-  const { sendCommits, sendRead } = callsOf(client, cache, clock, headers)
-
-  const commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> =>
-    Effect.suspend(() => {
-      const bytes = requests.reduce((sum, request) => sum + bytesOfCommit(request), 0)
-      if (bytes > maxBatchBytes) return batchTooLarge(requests.length, bytes)
-      let wasLost = false
-      const copy = Effect.suspend(() => sendCommits(requests)).pipe(
-        Effect.tap(seen.noteCommits),
-        Effect.tapCause((cause) => Effect.sync(() => void (wasLost ||= !isAnswer(cause) && !wasNotSent(cause))))
-      )
-      const asked = Effect.catchDefect(untilAnswered(copy, retry, millis, false, leaveServer), (defect) =>
-        Effect.fail((isUnknownCall(defect) ? protocolError : misunderstanding)("Store.commit", defect))
-      )
-      return Effect.matchEffect(asked, {
-        onFailure: (error) => Effect.fail(typeof error === "string" ? unknownOutcome(requests, error) : error),
-        onSuccess: (replies) =>
-          // A copy without a response may have taken effect and been forgotten.
-          wasLost && replies.some(({ _tag }) => _tag === "TooOld")
-            ? Effect.fail(unknownOutcome(requests, "the server has forgotten the first copy"))
-            : Effect.succeed(replies)
-      })
-    })
+  identity = supported.identity
+  const seen = seenVersions(supported.reads === "local", leave)
+  const { sendCommits, sendRead } = callsOf(client, cache, clock)
 
   const send = (request: ReadRequest, asked: CacheRequest) =>
-    orProtocolError("Store.read", ask(seen.refuseOlder(sendRead(request, asked))))
-
-  const open = (request: ChangesRequest) =>
-    Stream.map(client("Store.changes", { request }, { headers }), (change) => changeCodec.decode<Change>(change))
-  const changes = (request: ChangesRequest) => continuing(open, request, { retry, millis, leaveServer })
+    ask("Store.read", (sent) => seen.refuseOlder(sendRead(request, asked, sent)))
 
   const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis(), clock } as const
   yield* reportContended(capabilities, (transactions) => client("Store.contended", { transactions }, { headers }))
@@ -140,21 +106,75 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
-    commit,
-    changes,
-    raiseEpoch: (above) => orProtocolError("Store.raiseEpoch", ask(client("Store.raiseEpoch", { above }, { headers }))),
-    outcome: (id) => orProtocolError("Store.outcome", ask(client("Store.outcome", { id }, { headers })))
+    commit: committer(connection, headers, (requests, sent) =>
+      Effect.tap(sendCommits(requests, sent), seen.noteCommits)
+    ),
+    changes: (request) => changesOf(connection, headers, request),
+    raiseEpoch: (above) => ask("Store.raiseEpoch", (sent) => client("Store.raiseEpoch", { above }, sent)),
+    outcome: (id) => ask("Store.outcome", (sent) => client("Store.outcome", { id }, sent))
   })
 })
 
-/** A failover takes as long as the slower side needs. */
-const longerOf = (own: number | undefined, ofServer: () => number | undefined) => (): number | undefined =>
-  own === undefined ? ofServer() : Math.max(own, ofServer() ?? 0)
+type Connection = Connected<RpcGroup.Rpcs<typeof StoreRpcs>>
 
-const clientWith = (cache: ReadCache) =>
-  RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true }).pipe(
-    Effect.updateService(RpcClient.Protocol, (connection) => clearingOnLoss(connection, cache))
+type Ask = <A, E>(tag: string, send: (sent: Sent) => Effect.Effect<A, E>) => Effect.Effect<A, StoreError>
+
+/** The engine sends a batch again for some seconds after `CommitUnknown`. Each of these calls has so many milliseconds. */
+const resendMillis = 1000
+
+const committer = <E>(
+  { ask }: Connection,
+  headers: Options["headers"],
+  send: (requests: ReadonlyArray<CommitRequest>, sent: Sent) => Effect.Effect<ReadonlyArray<Reply>, E>
+) => {
+  const unanswered = new WeakSet<ReadonlyArray<CommitRequest>>()
+  return (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> =>
+    Effect.suspend(() => {
+      const bytes = requests.reduce((sum, request) => sum + bytesOfCommit(request), 0)
+      if (bytes > maxBatchBytes) return batchTooLarge(requests.length, bytes)
+      let wasLost = false
+      const call: Call = {
+        tag: "Store.commit",
+        headers,
+        maxMillis: unanswered.has(requests) ? resendMillis : undefined,
+        onLoss: () => void (wasLost = true),
+        unknown: (loss) => (unanswered.add(requests), unknownOutcome(requests, loss))
+      }
+      const asked = Effect.catchDefect(
+        ask(call, (sent) => send(requests, sent)),
+        (defect) =>
+          Effect.fail(
+            isUnknownCall(defect)
+              ? protocolError(call.tag, defect)
+              : unknownOutcome(requests, misunderstanding(call.tag, defect))
+          )
+      )
+      return Effect.filterOrFail(
+        asked,
+        // A copy without a response may have taken effect and been forgotten.
+        (replies) => !wasLost || replies.every(({ _tag }) => _tag !== "TooOld"),
+        () => unknownOutcome(requests, "the server has forgotten the first copy")
+      )
+    })
+}
+
+const changesOf = ({ client, listen }: Connection, headers: Options["headers"], request: ChangesRequest) => {
+  // A stream of values resumes from a `Progress`, even if its caller needs none. A gap would cost it data.
+  const progress = request.values ? request.progress || undefined : request.progress
+  const changes = listen(
+    { tag: "Store.changes", headers },
+    request.from,
+    (from) => (sent) =>
+      Stream.map(client("Store.changes", { request: { ...request, from, progress } }, sent), (change) =>
+        changeCodec.decode<Change>(change)
+      ),
+    { resume: (_, last) => (last._tag === "Gap" ? last.to : last.version), isPatient: false }
   )
+  return Stream.catchCause(changes, (cause) => {
+    const died = defectOf(cause)
+    return died === undefined ? Stream.failCause(cause) : Stream.fail(protocolError("Store.changes", died.defect))
+  })
+}
 
 /** Learns the store's time from the response to a call. A string is the ticket of a long response, and has none. */
 const timed = <A extends { readonly nowMillis: number } | string, E>(clock: StoreClock, call: Effect.Effect<A, E>) =>
@@ -167,21 +187,16 @@ const timed = <A extends { readonly nowMillis: number } | string, E>(clock: Stor
   })
 
 /** Reads and commits, each sent once. */
-const callsOf = (
-  client: Effect.Success<ReturnType<typeof clientWith>>,
-  cache: ReadCache,
-  clock: StoreClock,
-  headers: Options["headers"]
-) => ({
-  sendRead: (request: ReadRequest, asked: CacheRequest) =>
-    Effect.flatMap(timed(clock, client("Store.read", { request, cache: asked }, { headers })), (response) => {
+const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClock) => ({
+  sendRead: (request: ReadRequest, asked: CacheRequest, sent: Sent) =>
+    Effect.flatMap(timed(clock, client("Store.read", { request, cache: asked }, sent)), (response) => {
       if (typeof response !== "string") return Effect.succeed(readCodec.decode<ReadResponse>(response))
-      const sent = client("Store.readInChunks", { request, cache: asked, ticket: response }, { headers })
-      return Effect.map(Stream.runCollect(sent), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
+      const parts = client("Store.readInChunks", { request, cache: asked, ticket: response }, sent)
+      return Effect.map(Stream.runCollect(parts), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
     }),
-  sendCommits: (requests: ReadonlyArray<CommitRequest>) => {
+  sendCommits: (requests: ReadonlyArray<CommitRequest>, sent: Sent) => {
     const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), cache: cache.ask() }
-    return Effect.map(timed(clock, client("Store.commit", payload, { headers })), (response): ReadonlyArray<Reply> => {
+    return Effect.map(timed(clock, client("Store.commit", payload, sent)), (response): ReadonlyArray<Reply> => {
       const replies = response.replies.map(replyCodec.decode<Reply>)
       // The response does not tell whether an id was known. So the writes of others' requests may never have been stored.
       const isRelayed = requests.some((request) => request.isRelayed)
@@ -204,50 +219,6 @@ const clearingOnLoss = (
     })
 })
 
-/** How a call is retried. `LeaveServer` explains `leaveServer`. */
-interface Repetition {
-  readonly retry: Schedule.Schedule<unknown>
-  readonly millis: number
-  readonly leaveServer: (() => Effect.Effect<void>) | undefined
-}
-
-/** Continues after the last change if the connection breaks, or at the next server if this one can't reach its store. */
-const continuing = <E>(
-  open: (request: ChangesRequest) => Stream.Stream<Change, E>,
-  request: ChangesRequest,
-  { leaveServer, millis, retry }: Repetition
-): Stream.Stream<Change, StoreError> =>
-  Stream.suspend(() => {
-    let from = request.from
-    let wasOpen = false
-    let lostSince = 0
-    const rest = Stream.suspend(() => {
-      const start = from
-      const leave = leaveServer?.()
-      // A stream of values resumes from a `Progress`, even if its caller needs none. A gap would cost it data.
-      const progress = request.values ? request.progress || undefined : request.progress
-      return open({ ...request, from, progress }).pipe(
-        Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
-        Stream.catchCause((cause): Stream.Stream<never, StoreError | string> => {
-          const died = defectOf(cause)
-          if (died !== undefined) return Stream.fail(protocolError("Store.changes", died.defect))
-          wasOpen = !wasNotSent(cause)
-          if (!isAnswer(cause)) return Stream.fail(whyUnanswered(cause))
-          const refused = refusalForNow(cause)
-          if (leave === undefined || !hasLostStore(refused)) return Stream.failCause(cause)
-          wasOpen = from !== start
-          return Stream.fromEffect(Effect.andThen(leave, Effect.fail(refused.message)))
-        })
-      )
-    })
-    // The time limit applies to one interruption. The stream may have been open for hours before the next one.
-    const whileLost = Schedule.while(retry, ({ attempt, input, now }) => {
-      if (wasOpen || attempt === 1) lostSince = now
-      return typeof input === "string" && now - lostSince <= millis
-    })
-    return Stream.mapError(Stream.retry(rest, whileLost), orUnavailable)
-  })
-
 /** Counts as a lost response, so the read is sent again. */
 const serverBehind = new RpcClientError({
   reason: new RpcClientDefect({ message: "the server is behind the last one", cause: undefined })
@@ -257,7 +228,7 @@ const serverBehind = new RpcClientError({
  * The newest version that a client has seen. If servers read locally, the next one may be behind the last one. The client
  * must not go back with it, so it tries the others.
  */
-const seenVersions = (isLocal: boolean, leaveServer = () => Effect.void) => {
+const seenVersions = (isLocal: boolean, leave = Effect.void) => {
   let newest = -1
   const note = (version: number): void => void (newest = Math.max(newest, version))
   return {
@@ -269,7 +240,6 @@ const seenVersions = (isLocal: boolean, leaveServer = () => Effect.void) => {
       if (!isLocal) return asked
       return Effect.suspend(() => {
         const seenBefore = newest
-        const leave = leaveServer()
         return Effect.tap(asked, ({ version }) => {
           note(version)
           return version < seenBefore ? Effect.andThen(leave, Effect.fail(serverBehind)) : Effect.void
@@ -294,12 +264,6 @@ const batchTooLarge = (count: number, bytes: number): Effect.Effect<ReadonlyArra
     : Effect.fail(limitExceeded(message, exceeded))
 }
 
-const orUnavailable = (error: StoreError | string): StoreError =>
-  typeof error === "string" ? notAnswered(error) : error
-
-const notAnswered = (why: string): StoreError =>
-  unavailable(`The remote store did not answer: ${why}. Nothing was written. Check that the server runs, and try again`)
-
 const notAStore = (cause: unknown): StoreError =>
   unavailable(
     `The server does not serve a store, or has another version of @weft/server: ${Cause.pretty(Cause.die(cause))}. Nothing was read or written`,
@@ -308,7 +272,7 @@ const notAStore = (cause: unknown): StoreError =>
 
 const unknownOutcome = (requests: ReadonlyArray<CommitRequest>, why: string): StoreError => {
   const id = requests.find((request) => request.id !== undefined)?.id
-  if (id === undefined) return notAnswered(why)
+  if (id === undefined) return notAnswered("Store.commit", why)
   return commitUnknown(
     `The remote store did not confirm a commit: ${why}. It took effect whole, or not at all. Ask Store.outcome`,
     id

@@ -25,7 +25,7 @@ export const steadyMillis = (clock: Clock.Clock): number => Number(clock.monoton
 /** An overdue call fails with `RpcClientError`. Calls with a tag in `waits` may take any time. */
 export const withCallTimeouts = (
   protocol: Protocol,
-  limitMillis: number,
+  limitMillis: () => number,
   waits: ReadonlySet<string>
 ): Effect.Effect<Protocol, never, Scope.Scope> =>
   Effect.gen(function* () {
@@ -33,32 +33,38 @@ export const withCallTimeouts = (
     const open = new Map<RequestEncoded["id"], OpenCall>()
     const clients = new Map<number, (response: FromServerEncoded) => Effect.Effect<void>>()
     const clock = yield* Clock.Clock
-    const message = `no response within ${limitMillis} ms`
-    const error = new RpcClientError({ reason: new RpcClientDefect({ message, cause: undefined }) })
+    const scope = yield* Effect.scope
+
+    /** Sending waits while the server does not read. The call must end anyway. */
+    const interrupt = (clientId: number, requestId: RequestEncoded["id"]) => {
+      open.delete(requestId)
+      const sent = Effect.timeout(protocol.send(clientId, { _tag: "Interrupt", requestId }), limitMillis())
+      return Effect.asVoid(Effect.forkIn(Effect.ignore(sent), scope, { startImmediately: true }))
+    }
 
     const end = Effect.fnUntraced(function* (requestId: RequestEncoded["id"], { clientId }: OpenCall) {
-      // Sending waits as long as there is no connection. The call must end anyway.
-      const interrupt = Effect.timeout(protocol.send(clientId, { _tag: "Interrupt", requestId }), limitMillis)
-      yield* Effect.forkChild(Effect.ignore(interrupt), { startImmediately: true })
+      const reason = new RpcClientDefect({ message: `no response within ${limitMillis()} ms`, cause: undefined })
+      const error = new RpcClientError({ reason })
+      yield* interrupt(clientId, requestId)
       yield* clients.get(clientId)?.({ _tag: "ClientProtocolError", error, requestIds: [requestId] }) ?? Effect.void
     })
 
     const check = Effect.gen(function* () {
-      const latest = steadyMillis(clock) - limitMillis
+      const latest = steadyMillis(clock) - limitMillis()
       for (const [id, call] of open) {
         if (call.sinceMillis > latest) break
-        open.delete(id)
         yield* end(id, call)
       }
     })
-    yield* Effect.forkScoped(Effect.forever(Effect.andThen(Effect.sleep(limitMillis / checksPerLimit), check)))
+    const pause = Effect.suspend(() => Effect.sleep(limitMillis() / checksPerLimit))
+    yield* Effect.forkScoped(Effect.forever(Effect.andThen(pause, check)))
 
     return {
       ...protocol,
       send: (clientId, request, transferables) => {
         if (request._tag === "Request" && !waits.has(request.tag))
           open.set(request.id, { clientId, sinceMillis: steadyMillis(clock) })
-        else if (request._tag === "Interrupt") open.delete(request.requestId)
+        else if (request._tag === "Interrupt") return interrupt(clientId, request.requestId)
         return protocol.send(clientId, request, transferables)
       },
       run: (clientId, receive) => {
@@ -66,7 +72,7 @@ export const withCallTimeouts = (
         return protocol.run(clientId, (response) => {
           if (response._tag === "Exit") open.delete(response.requestId)
           // The connection is lost, and all its calls with it.
-          else if (response._tag !== "Chunk" && response._tag !== "Pong") open.clear()
+          else if (response._tag === "ClientProtocolError" || response._tag === "Defect") open.clear()
           return receive(response)
         })
       }

@@ -1,134 +1,156 @@
-/** Sends the calls of an RPC client, and retries each one until there is a result or its time is over. */
+/** Sends the calls of remote handles over a connection (`connection.ts`). It knows their stores and their Schemas. */
 import * as Cause from "effect/Cause"
-import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as SchemaIssue from "effect/SchemaIssue"
-import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
-import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { hasCallId, speaksOfOneCopy } from "../protocol/callId.ts"
+import { speaksOfOneCopy } from "../protocol/callId.ts"
+import { type Mode, waits, writes } from "../protocol/Mode.ts"
+import { payloadBytes } from "../protocol/payloadBytes.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
-import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
-import { denialOf, isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
+import { sessionsTag } from "../protocol/sessionHeaders.ts"
+import { connect, type Connected, type Headers, type Options, type Sent } from "./connection.ts"
+import type { Resume } from "./resume.ts"
 
 /** No headers. Only calls that write have an id there, so that a retried one takes effect once. */
-export const noHeaders: Readonly<Record<string, string>> = {}
+export const noHeaders: Headers = {}
 
-/** Calls a server. */
-export interface Client {
-  /**
-   * Retries a call until there is a result or the time is over. Then it fails with what `lost` makes of the message of
-   * the last loss. A server that shuts down interrupts its calls, which counts as a loss. The result of a stream is the
-   * list of all its elements, and a retry begins it anew.
-   */
-  readonly ask: (
-    tag: string,
-    payload: unknown,
-    headers: Readonly<Record<string, string>>,
-    lost: Lost
-  ) => Effect.Effect<unknown, StoreError>
-  /** Opens a stream. It fails with what `lost` makes of the message if the connection breaks. */
-  readonly listen: (
-    tag: string,
-    payload: unknown,
-    lost: Lost,
-    headers?: Readonly<Record<string, string>>
-  ) => Stream.Stream<unknown, StoreError>
+/** What a client knows of the operation with a tag. */
+export interface Route {
+  readonly mode: Mode
+  readonly isUpkeep: boolean
+  /** The key of its member's store. */
+  readonly store: string | undefined
+  /** The same for all operations of one collection or function. */
+  readonly member: string
 }
 
 /** Makes the error of a call without a response. `defect`: one side could not read the message of the other. */
 type Lost = (loss: string, defect?: unknown) => StoreError
 
-export interface Options {
-  readonly group: RpcGroup.RpcGroup<any>
-  /** Tags of calls that may take any time. */
-  readonly waits: ReadonlySet<string>
-  readonly retry: Schedule.Schedule<unknown>
-  /** How long other calls are retried. */
-  readonly timeoutMillis: number
+export type Client = Effect.Success<ReturnType<typeof make>>
+
+/** A call takes at least so many bytes of the send window, because its response needs room, too. */
+const minCallBytes = 1024
+
+type Send = (tag: string, payload: unknown, sent: Sent) => unknown
+
+/** The result of a stream is the list of all its elements. */
+const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect.Effect<unknown, unknown> => {
+  try {
+    const copy = send(tag, payload, sent)
+    return Stream.isStream(copy)
+      ? Stream.runCollect(copy as Stream.Stream<unknown, unknown>)
+      : (copy as Effect.Effect<unknown, unknown>)
+  } catch (error) {
+    return Effect.fail(invalidPayload(tag, error))
+  }
 }
 
-type Send = (tag: string, payload: unknown, options: { readonly headers: Readonly<Record<string, string>> }) => unknown
+type Learn = (asked: Effect.Effect<string | null, unknown>) => Effect.Effect<unknown>
+
+/**
+ * Returns the function that gives the identity of a call's store, once the client knows it. The question travels ahead of the
+ * first call to the store, and costs no round trip.
+ */
+const identities = (routes: ReadonlyMap<string, Route>, ask: (tag: string, learn: Learn) => unknown) => {
+  /** `undefined` while the client asks, and for a store that has none. */
+  const known = new Map<string, string | undefined>()
+  return (tag: string): string | undefined => {
+    const store = routes.get(tag)?.store
+    if (store === undefined) return undefined
+    if (known.has(store)) return known.get(store)
+    known.set(store, undefined)
+    ask(`${sessionsTag(store)}.identity`, (asked) =>
+      Effect.matchCause(asked, {
+        onSuccess: (identity) => known.set(store, identity ?? undefined),
+        onFailure: (cause) => defectOf(cause) !== undefined || known.delete(store)
+      })
+    )
+    return undefined
+  }
+}
 
 /** Makes a client for the calls of `group`. Sends them with the `RpcClient.Protocol` of the context. */
-export const make = ({
-  group,
-  retry,
-  timeoutMillis,
-  waits
-}: Options): Effect.Effect<Client, never, RpcClient.Protocol | Scope.Scope> =>
-  Effect.gen(function* () {
-    const clock = yield* Clock.Clock
-    const protocol = yield* withCallTimeouts(yield* RpcClient.Protocol, timeoutMillis, waits)
-    const client = yield* Effect.provideService(
-      RpcClient.make(group, { flatten: true, disableTracing: true }),
-      RpcClient.Protocol,
-      protocol
+export const make = Effect.fnUntraced(function* (
+  group: RpcGroup.RpcGroup<any>,
+  routes: ReadonlyMap<string, Route>,
+  options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">
+) {
+  const identityOf = identities(routes, (tag, learn) =>
+    connection.fork(learn(send(tag, {}, { headers: undefined }) as Effect.Effect<string | null, unknown>))
+  )
+  const waiting = new Set([...routes].flatMap(([tag, { mode }]) => (waits(mode) ? [tag] : [])))
+  const connection: Connected<any> = yield* connect(group, { ...options, waits: waiting, identityOf })
+  // Here the group is known only by its tags. `Collections.remote` has the types.
+  const send = connection.client as unknown as Send
+
+  /** The error if the protocol cannot encode a payload. Then it was not sent. */
+  const unencodable = (tag: string, payload: unknown): StoreError | undefined => {
+    const rpc: Rpc.AnyWithProps | undefined = group.requests.get(tag)
+    if (rpc === undefined) return notInLayer(tag)
+    const encoded = Schema.encodeUnknownExit(connection.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(payload)
+    return Exit.isFailure(encoded) ? invalidPayload(tag, Cause.squash(encoded.cause)) : undefined
+  }
+
+  /** Retries a call until there is a result or the time is over. A call that writes has `lost`. See `Call`. */
+  const ask = (
+    tag: string,
+    payload: unknown,
+    headers: Headers,
+    lost?: Lost,
+    cutOff?: Effect.Effect<void>
+  ): Effect.Effect<unknown, StoreError> => {
+    const route = routes.get(tag)
+    if (route === undefined) return Effect.fail(notInLayer(tag))
+    const { isUpkeep, member, mode } = route
+    const bytes = isUpkeep ? 0 : Math.max(minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
+    const line = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
+    let wasLost = false
+    const onLoss = () => void (wasLost = writes(mode))
+    const asked = connection.ask({ tag, headers, unknown: lost, onLoss, bytes, line, cutOff }, (sent) =>
+      sendCopy(send, tag, payload, sent)
     )
-    // Here the group is known only by its tags. `Collections.remote` has the types.
-    const send = client as unknown as Send
-
-    /** The error if the protocol cannot encode a payload. Then it was not sent. */
-    const unencodable = (tag: string, payload: unknown): StoreError | undefined => {
-      const rpc: Rpc.AnyWithProps | undefined = group.requests.get(tag)
-      if (rpc === undefined) return notInLayer(tag)
-      const encoded = Schema.encodeUnknownExit(protocol.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(payload)
-      return Exit.isFailure(encoded) ? invalidPayload(tag, Cause.squash(encoded.cause)) : undefined
+    const errorOf = (defect: unknown): StoreError => {
+      // The call is too long, and was not sent.
+      if (StoreError.is(defect)) return defect
+      const error = unencodable(tag, payload) ?? protocolError(tag, defect)
+      const mayHaveWritten = writes(mode) && error.reason._tag === "Denied" && !isUnknownCall(defect)
+      return mayHaveWritten && lost !== undefined ? lost(misunderstanding(tag, defect), defect) : error
     }
+    return Effect.catchCause(asked, (cause) => {
+      const died = defectOf(cause)
+      const failure = died === undefined ? cause : Cause.fail(errorOf(died.defect))
+      if (!wasLost || lost === undefined) return Effect.failCause(failure)
+      return Effect.failCause(
+        Cause.map(failure, (error) => (speaksOfOneCopy(error, waits(mode)) ? lost(error.reason.message) : error))
+      )
+    })
+  }
 
-    return {
-      ask: (tag, payload, headers, lost) => {
-        const endMillis = waits.has(tag) ? Number.POSITIVE_INFINITY : steadyMillis(clock) + timeoutMillis
-        let call: Effect.Effect<unknown, unknown>
-        try {
-          const sent = send(tag, payload, { headers })
-          call = Stream.isStream(sent)
-            ? Stream.runCollect(sent as Stream.Stream<unknown, unknown>)
-            : (sent as typeof call)
-        } catch (error) {
-          return Effect.fail(group.requests.has(tag) ? invalidPayload(tag, error) : notInLayer(tag))
-        }
-        return Effect.catchCause(call, (cause) => {
-          const millis = endMillis - steadyMillis(clock)
-          const result = isAnswer(cause)
-            ? Effect.failCause(cause)
-            : millis <= 0
-              ? Effect.fail(lost(whyUnanswered(cause)))
-              : Effect.mapError(untilAnswered(call, retry, millis, !wasNotSent(cause)), (loss) =>
-                  typeof loss === "string"
-                    ? lost(loss)
-                    : hasCallId(headers) && !wasNotSent(cause) && speaksOfOneCopy(loss, waits.has(tag))
-                      ? lost(loss.reason.message)
-                      : loss
-                )
-          return Effect.catchDefect(result, (defect) => {
-            // The call is too long, and was not sent.
-            if (StoreError.is(defect)) return Effect.fail(defect)
-            const error = unencodable(tag, payload) ?? protocolError(tag, defect)
-            const mayHaveWritten = hasCallId(headers) && error.reason._tag === "Denied" && !isUnknownCall(defect)
-            return Effect.fail(mayHaveWritten ? lost(misunderstanding(tag, defect), defect) : error)
-          })
-        })
-      },
-      listen: (tag, payload, lost, headers = noHeaders) =>
-        Stream.suspend(() => send(tag, payload, { headers }) as Stream.Stream<unknown, unknown>).pipe(
-          Stream.catchCause((cause): Stream.Stream<never, StoreError> => {
-            const died = defectOf(cause)
-            if (died !== undefined) return Stream.fail(unencodable(tag, payload) ?? protocolError(tag, died.defect))
-            return isAnswer(cause)
-              ? Stream.failCause(cause)
-              : Stream.fail(denialOf(cause) ?? lost(whyUnanswered(cause)))
-          })
-        )
-    }
-  })
+  /** Opens a stream. With `resume`, it goes on after a lost connection. */
+  const listen = (tag: string, payload: unknown, headers?: Headers, resume?: Resume<any, any>) =>
+    Stream.catchCause(
+      connection.listen(
+        { tag, headers },
+        payload,
+        (next) => (sent) => send(tag, next, sent) as Stream.Stream<unknown, unknown>,
+        resume && { resume, isPatient: true }
+      ),
+      (cause) => {
+        const died = defectOf(cause)
+        if (died === undefined) return Stream.failCause(cause)
+        return Stream.fail(unencodable(tag, payload) ?? protocolError(tag, died.defect))
+      }
+    )
+
+  return { ask, listen, retry: connection.retry, timeoutMillis: connection.timeoutMillis }
+})
 
 /** The handle comes from another record than the connection. */
 const notInLayer = (tag: string): StoreError =>

@@ -39,6 +39,14 @@ export interface Transport<L extends Link> {
   readonly serialization: Layer.Layer<RpcSerialization>
 }
 
+/** Returns `Denied` if Node has refused the certificate of a server. No retry would change that. */
+export const certificateError = (error: { readonly code?: unknown; readonly message: string } | undefined) =>
+  /CERT|UNABLE_TO_VERIFY/.test(String(error?.code))
+    ? new Denied({
+        message: `The client does not trust the server's certificate: ${error?.message}. Nothing was sent. Check the server's name, and set tls.ca to its authority`
+      })
+    : undefined
+
 /** A connection after its handshake. */
 export interface Connection<L extends Link> extends ServerState {
   readonly server: Server

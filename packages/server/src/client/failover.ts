@@ -17,7 +17,7 @@ import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/s
 import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
 import { type Connection, dial, type Link, type Transport } from "./dial.ts"
-import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
+import { Servers } from "./Servers.ts"
 
 /**
  * For `RpcClient.layerProtocolSocket`. Its own time limit for pings counts only whole messages, so it would break a
@@ -48,6 +48,8 @@ class Failover<L extends Link> {
   #attempts = 0
   /** Servers that were left in quick succession. A call that blocks each server for long must get through in the end. */
   #departures = 0
+  /** For so many checks, nothing that the server sends counts as a sign of life. */
+  #lateChecks = 0
   readonly #shouldLeave = Latch.makeUnsafe()
 
   constructor(servers: ReadonlyArray<Server>, transport: Transport<L>, failoverMillis: number | undefined) {
@@ -76,6 +78,7 @@ class Failover<L extends Link> {
       // Sends what is still queued, such as the interruption of a call.
       yield* Effect.addFinalizer(() => Effect.sync(() => connection.socket.destroySoon()))
       this.current = connection
+      this.#lateChecks = 0
       this.#shouldLeave.closeUnsafe()
       yield* Effect.forkScoped(this.#watch(connection, ping))
       return connection.socket
@@ -101,7 +104,7 @@ class Failover<L extends Link> {
     let heardChecks = 0
     let received = socket.bytesRead
     // Bytes count, not messages, because a long message may take minutes. Unread bytes are the client's own delay.
-    const hasHeard = () => socket.bytesRead > received || socket.readableLength > 0
+    const hasHeard = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
     const isSilent = () => silentChecks >= maxSilentChecks() && !hasHeard()
     const check = Effect.sync(() => {
       this.#attempts = 0
@@ -109,11 +112,12 @@ class Failover<L extends Link> {
       received = socket.bytesRead
       if (silentChecks === 0 && ++heardChecks >= checksPerSilence) this.#departures = 0
       if (silentChecks > 0 && socket.writable && socket.writableLength === 0) socket.write(ping)
-      if (isSilent()) this.#shouldLeave.openUnsafe()
+      this.#lateChecks = Math.max(0, this.#lateChecks - 1)
+      if (silentChecks >= maxSilentChecks()) this.#shouldLeave.openUnsafe()
     })
     const search = Effect.gen({ self: this }, function* () {
       yield* this.#shouldLeave.await
-      const wasSilent = isSilent()
+      const wasSilent = silentChecks >= maxSilentChecks()
       const order = wasSilent || this.#servers.length === 1 ? this.#order : this.#order.slice(0, -1)
       const found = yield* Effect.option(dial(order, this.#transport, timeouts, timeouts.connectMillis))
       this.#shouldLeave.closeUnsafe()
@@ -127,11 +131,11 @@ class Failover<L extends Link> {
     return Effect.raceFirst(Effect.forever(Effect.delay(check, checkMillis)), Effect.forever(search))
   }
 
-  /** See `LeaveServer`. */
-  readonly leave = (): Effect.Effect<void> => {
-    const present = this.current
-    return Effect.sync(() => void (present === this.current && this.#shouldLeave.openUnsafe()))
-  }
+  /** See `Servers`. */
+  readonly leave = Effect.sync(() => void this.#shouldLeave.openUnsafe())
+
+  /** The server has said that its store is late. Its responses then say nothing about its health. */
+  readonly noteLate = Effect.sync(() => void (this.#lateChecks = 3))
 
   close(): void {
     this.#better?.socket.destroy()
@@ -155,15 +159,32 @@ export const layerProtocol = <L extends Link>(
   servers: ReadonlyArray<Server>,
   transport: Transport<L>,
   failoverMillis?: number
-): Layer.Layer<RpcClient.Protocol> => {
-  const connection = Effect.map(connectToAny(servers, transport, failoverMillis), ({ failover, socket }) =>
-    Context.make(Socket.Socket, socket).pipe(
-      Context.add(LeaveServer, servers.length > 1 ? failover.leave : undefined),
-      Context.add(ServerFailoverMillis, () => failover.current?.failoverMillis)
-    )
-  )
-  return RpcClient.layerProtocolSocket(protocolOptions).pipe(
-    Layer.provideMerge(Layer.effectContext(connection)),
-    Layer.provide(transport.serialization)
-  )
-}
+): Layer.Layer<RpcClient.Protocol> =>
+  Layer.effectContext(
+    Effect.gen(function* () {
+      const { failover, socket } = yield* connectToAny(servers, transport, failoverMillis)
+      const onConnect = new Set<() => void>()
+      let isOpen = false
+      const hooks = {
+        onConnect: Effect.sync(() => {
+          isOpen = true
+          for (const listener of onConnect) listener()
+        }),
+        onDisconnect: Effect.sync(() => void (isOpen = false))
+      }
+      const protocol = yield* RpcClient.makeProtocolSocket(protocolOptions).pipe(
+        Effect.provideService(Socket.Socket, socket),
+        Effect.provideService(RpcClient.ConnectionHooks, hooks)
+      )
+      // A server pings only to say that it is late (`serve/signsOfLife.ts`). No client has this id.
+      yield* Effect.forkScoped(
+        protocol.run(-1, ({ _tag }: { readonly _tag: string }) => (_tag === "Ping" ? failover.noteLate : Effect.void))
+      )
+      return Context.add(Context.make(RpcClient.Protocol, protocol), Servers, {
+        leave: servers.length > 1 ? failover.leave : undefined,
+        failoverMillis: () => Math.max(failoverMillis ?? 0, failover.current?.failoverMillis ?? 0) || undefined,
+        isConnected: () => isOpen && failover.current?.socket.destroyed === false,
+        onConnect
+      })
+    })
+  ).pipe(Layer.provide(transport.serialization))

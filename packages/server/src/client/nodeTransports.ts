@@ -11,7 +11,7 @@ import type { Server } from "../protocol/address.ts"
 import { batchWrites } from "../protocol/batchWrites.ts"
 import { introduce } from "../protocol/handshake.ts"
 import { layerSerialization } from "../protocol/StoreRpcs.ts"
-import type { Connection, Transport } from "./dial.ts"
+import { certificateError, type Connection, type Transport } from "./dial.ts"
 import { webSocketTransport } from "./webSocketTransport.ts"
 
 /** PEM strings for TLS. */
@@ -67,9 +67,10 @@ const connect = (
       certificates === undefined
         ? net.connect({ host, port, noDelay: true })
         : tls.connect(tlsOptions(host, port, certificates))
-    sockets.add(socket)
+    // Each call that waits for room in the socket has listeners of its own.
+    sockets.add(socket.setMaxListeners(0))
     // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
-    socket.on("error", (cause) => resume(Effect.fail(explained(cause))))
+    socket.on("error", (cause) => resume(Effect.fail(certificateError(cause) ?? explained(cause))))
     socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
   }).pipe(Effect.flatMap((socket) => Effect.map(introduce(socket, token), (state) => ({ ...state, server, socket }))))
 

@@ -1,51 +1,67 @@
 /** Opens a stream again after its connection has broken, on whichever server the client reaches next. */
-import * as Clock from "effect/Clock"
+import type * as Cause from "effect/Cause"
+import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { StoreError } from "@weft/domain/StoreError"
 import { isFault } from "../protocol/protocolError.ts"
 import { steadyMillis } from "./callTimeouts.ts"
-import { hasLostStore } from "./retry.ts"
+import { denialOf, hasLostStore, isAnswer, refusalForNow, wasNotSent } from "./retry.ts"
 
 /** Returns the payload by which a stream goes on after its element `last`. */
 export type Resume<P, A> = (payload: P, last: A) => P
 
-export interface ResumeOptions {
-  readonly retry: Schedule.Schedule<unknown>
-  /** How long to try for the first element. So a wrong address gives an error. After that, there is no limit. */
-  readonly timeoutMillis: number
-  /** See `LeaveServer`. */
-  readonly leaveServer: (() => Effect.Effect<void>) | undefined
+export interface Resumption<P, A> {
+  readonly resume: Resume<P, A>
+  /**
+   * Whether the stream outlasts any outage once it has had an element. Otherwise it fails after the time limit of a call,
+   * and as soon as its only server refuses it. That suits the engine, which has retries of its own.
+   */
+  readonly isPatient: boolean
 }
 
-const isTransient = (error: unknown): error is StoreError =>
-  StoreError.is(error) && error.isRetryable && !isFault(error)
+interface Options {
+  readonly clock: Clock.Clock
+  readonly retry: Schedule.Schedule<unknown>
+  readonly timeoutMillis: () => number
+  /** See `Servers`. */
+  readonly leave: Effect.Effect<void> | undefined
+}
 
+/** The stream fails with the cause of its last copy. */
 export const resuming = <P, A, E>(
   open: (payload: P) => Stream.Stream<A, E>,
   payload: P,
-  resume: Resume<P, A>,
-  { leaveServer, retry, timeoutMillis }: ResumeOptions
+  { isPatient, resume }: Resumption<P, A>,
+  { clock, leave, retry, timeoutMillis }: Options
 ): Stream.Stream<A, E> =>
-  Stream.unwrap(
-    Clock.clockWith((clock) => {
-      let next = payload
-      let endMillis = steadyMillis(clock) + timeoutMillis
-      let leave: Effect.Effect<void> | undefined
-      const opened = Stream.suspend(() => {
-        leave = leaveServer?.()
-        return open(next)
-      })
-      const noted = Stream.mapArray(opened, (elements) => {
+  Stream.suspend(() => {
+    let next = payload
+    let hasBegun = false
+    /** The time limit applies to one outage. The stream may have been open for hours before it. */
+    let outageMillis: number | undefined
+    const copy = Stream.mapArray(
+      Stream.suspend(() => open(next)),
+      (elements) => {
         next = resume(payload, elements.at(-1)!)
-        endMillis = Number.POSITIVE_INFINITY
+        hasBegun = true
+        outageMillis = undefined
         return elements
-      })
-      const goesOn = ({ input: error }: { readonly input: unknown }) => {
-        if (!isTransient(error) || steadyMillis(clock) >= endMillis) return false
-        return leave !== undefined && hasLostStore(error) ? Effect.as(leave, true) : true
       }
-      return Effect.succeed(Stream.retry(noted, Schedule.while(retry, goesOn)))
-    })
-  )
+    )
+    const goesOn = ({ input: cause }: { readonly input: Cause.Cause<E> }) => {
+      const now = steadyMillis(clock)
+      // A stream of the engine may have no element for hours. A lost connection then begins a new outage.
+      if (outageMillis === undefined || !(isPatient || isAnswer(cause) || wasNotSent(cause))) outageMillis = now
+      if (!(isPatient && hasBegun) && now - outageMillis > timeoutMillis()) return false
+      if (!isAnswer(cause)) return denialOf(cause) === undefined
+      const refusal = refusalForNow(cause)
+      const isTransient = refusal?.isRetryable === true && !isFault(refusal)
+      return leave !== undefined && hasLostStore(refusal) ? Effect.as(leave, true) : isPatient && isTransient
+    }
+    const schedule: Schedule.Schedule<unknown, Cause.Cause<E>> = retry
+    return Stream.catchCause(copy, (cause) => Stream.fail(cause)).pipe(
+      Stream.retry(Schedule.while(schedule, goesOn)),
+      Stream.catch(Stream.failCause)
+    )
+  })

@@ -2,19 +2,17 @@
  * Retries a call to a server whose response was lost, and tells lost responses from errors that the server has sent.
  */
 import type * as Cause from "effect/Cause"
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { RpcClientError } from "effect/rpc/RpcClientError"
 import * as Schema from "effect/Schema"
-import { type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied, make, StoreError } from "@weft/domain/StoreError"
+import { wasOvertaken } from "../protocol/callOrder.ts"
 import { awaitsStore, isFault } from "../protocol/protocolError.ts"
 
 export const retryOf = ({ backoffMillis }: Timeouts): Schedule.Schedule<unknown> =>
   Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced(backoffMillis)]))
-
-export const defaultRetry: Schedule.Schedule<unknown> = retryOf(timeoutsOf())
 
 /**
  * Whether the server has reported the result of the call. If it doesn't know the outcome of a commit, the client asks
@@ -49,63 +47,86 @@ export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined =>
   return Schema.is(Denied)(denial) ? make(denial) : undefined
 }
 
+/** Whether no other copy of a call could have another result. */
+export const isFinal = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
+  isAnswer(cause) && refusalForNow(cause) === undefined
+
+export interface Retries<E> {
+  /** How the first copy has failed, if it was sent already. */
+  readonly first?: Cause.Cause<E> | undefined
+  readonly retry: Schedule.Schedule<unknown>
+  /** The time that is left. It is also over when `cutOff` ends. */
+  readonly millis: number
+  readonly cutOff?: Effect.Effect<void> | undefined
+  /** If the server can't reach its store, the call is retried on another one (`Servers`). */
+  readonly leave: Effect.Effect<void> | undefined
+  /** Whether `Denied` would hide from the caller that a lost copy may have taken effect. */
+  readonly mayHaveWritten: boolean
+  readonly onLoss?: (() => void) | undefined
+  /** Called when a copy has failed, or the time is over. Returns whether that copy has left the client. */
+  readonly endCopy: () => boolean
+  /** Makes the error of a call without a result. `wasSent`: a copy may have taken effect. */
+  readonly unanswered: (loss: string, wasSent: boolean) => StoreError
+}
+
 /**
- * Retries a call until there is a result or `millis` are over. Then it fails with the message of the last loss. A
- * server that shuts down interrupts its calls, which counts as a loss. `wasLost`: the response was lost once already.
- * `leaveServer`: if the server can't reach its store, the call is retried on another one (`LeaveServer`).
+ * Sends copies of a call until there is a result or the time is over. A server that shuts down interrupts its calls, which
+ * counts as a loss.
  */
-export const untilAnswered = <A, E>(
-  sent: Effect.Effect<A, E>,
-  retry: Schedule.Schedule<unknown>,
-  millis: number,
-  wasLost = false,
-  leaveServer?: () => Effect.Effect<void>
-): Effect.Effect<A, StoreError | string> =>
-  Effect.suspend(() => {
-    let isLost = wasLost
-    let lastLoss = `no response within ${millis} ms`
-    /** The last response, unless a copy of the call may still have an effect. */
-    let refusal: StoreError | undefined
-    let leave: Effect.Effect<void> | undefined
-    const copy = Effect.suspend(() => {
-      refusal = undefined
-      leave = leaveServer?.()
-      return sent
-    })
-    return copy.pipe(
-      Effect.map((value) => Effect.succeed(value)),
-      Effect.catchCause((cause) => {
-        // A result of the server ends the call. Everything else leads to a repetition.
-        if (isAnswer(cause)) {
-          const refused = refusalForNow(cause)
-          const leaving = hasLostStore(refused) ? leave : undefined
-          if (refused === undefined || !(isLost || leaving !== undefined || awaitsStore(refused)))
-            return Effect.succeed(Effect.failCause(cause))
-          lastLoss = refused.message
-          if (!isLost) refusal = refused
-          return Effect.andThen(leaving ?? Effect.void, Effect.fail(lastLoss))
-        }
-        const denial = isLost ? undefined : denialOf(cause)
-        if (denial !== undefined) return Effect.succeed(Effect.fail(denial))
-        isLost ||= !wasNotSent(cause)
-        lastLoss = whyUnanswered(cause)
-        return Effect.fail(lastLoss)
-      }),
-      (asked) => Effect.catch(asked, (loss) => retryAfter(loss, asked, Schedule.upTo(retry, { duration: millis }))),
-      Effect.timeoutOrElse({
-        duration: Number.isFinite(millis) ? millis : Duration.infinity,
-        orElse: () => Effect.fail(lastLoss)
-      }),
-      Effect.mapError((loss) => refusal ?? loss),
-      Effect.flatten
-    )
+export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
+  const { cutOff, endCopy, first, leave, mayHaveWritten, millis, onLoss, retry, unanswered } = retries
+  let isLost = false
+  let lastLoss: string | undefined
+  /** The last response, if that was a refusal. */
+  let refusal: StoreError | undefined
+  /** Returns the end of the call, or fails if it needs another copy. */
+  const judge = (cause: Cause.Cause<E>): Effect.Effect<Effect.Effect<A, StoreError>, void> => {
+    const wasSent = endCopy()
+    if (isAnswer(cause)) {
+      refusal = refusalForNow(cause)
+      const leaving = hasLostStore(refusal) ? leave : undefined
+      if (refusal === undefined || !(isLost || leaving !== undefined || awaitsStore(refusal)))
+        return Effect.succeed(Effect.failCause(cause))
+      lastLoss = refusal.message
+      return Effect.andThen(leaving ?? Effect.void, again)
+    }
+    refusal = undefined
+    lastLoss = whyUnanswered(cause)
+    const denial = denialOf(cause)
+    if (denial !== undefined)
+      return Effect.succeed(Effect.fail(isLost && mayHaveWritten ? unanswered(lastLoss, true) : denial))
+    if (wasSent && !wasNotSent(cause)) {
+      isLost = true
+      onLoss?.()
+    }
+    return again
+  }
+  const next = Effect.matchCauseEffect(copy, {
+    onSuccess: (value) => Effect.succeed(Effect.succeed(value)),
+    onFailure: judge
   })
+  const all = Effect.catch(first === undefined ? next : judge(first), () => retryAfter(next, retry))
+  const timed = Number.isFinite(millis)
+    ? Effect.timeoutOrElse(all, { duration: Math.max(0, millis), orElse: () => again })
+    : all
+  const ended = Effect.andThen(cutOff ?? Effect.void, () => ((lastLoss = "the caller's session has ended"), again))
+  return Effect.matchEffect(cutOff === undefined ? timed : Effect.raceFirst(timed, ended), {
+    onSuccess: (result) => result,
+    onFailure: () => {
+      const wasSent = endCopy() || isLost
+      const why = wasSent ? "its time was over" : "it could not be sent in time"
+      return Effect.fail(refusal !== undefined && !wasSent ? refusal : unanswered(lastLoss ?? why, wasSent))
+    }
+  })
+}
+
+const again = Effect.fail<void>(undefined)
 
 /** Retries a call that has failed once. Most calls never fail, and need not pay for starting a schedule. */
-const retryAfter = <A>(loss: string, call: Effect.Effect<A, string>, retry: Schedule.Schedule<unknown>) => {
+const retryAfter = <A>(call: Effect.Effect<A, void>, retry: Schedule.Schedule<unknown>) => {
   let tries = 0
   return Effect.retry(
-    Effect.suspend(() => (tries++ === 0 ? Effect.fail(loss) : call)),
+    Effect.suspend(() => (tries++ === 0 ? again : call)),
     retry
   )
 }
@@ -119,7 +140,7 @@ export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | unde
     if (failure._tag !== "Fail" || !StoreError.is(failure.error)) continue
     const { reason } = failure.error
     const isBusy = reason._tag === "Overloaded" || (reason._tag === "LimitExceeded" && reason.limit === "maxCalls")
-    if (isBusy || reason._tag === "Unavailable") return failure.error
+    if (isBusy || (reason._tag === "Unavailable" && !wasOvertaken(failure.error))) return failure.error
   }
   return undefined
 }

@@ -8,7 +8,7 @@ import * as Socket from "effect/socket/Socket"
 import type { Server } from "../protocol/address.ts"
 import { introduceOver, noWeft } from "../protocol/introduction.ts"
 import { chunksOf, layerJsonLines } from "../protocol/webSocketFrames.ts"
-import type { Link, Transport } from "./dial.ts"
+import { certificateError, type Link, type Transport } from "./dial.ts"
 
 /** What the WebSockets of browsers and of the package `ws` have in common. */
 export interface AnyWebSocket {
@@ -43,7 +43,9 @@ export class WebSocketLink implements Link {
     })
     // Browsers don't tell why.
     const unknown = "the WebSocket failed. Check the address, the certificate, and the origins that the server allows"
-    webSocket.addEventListener("error", ({ message }) => this.destroy(new Error(message || unknown)))
+    webSocket.addEventListener("error", ({ error, message }) =>
+      this.destroy(certificateError(error) ?? new Error(message || unknown))
+    )
     webSocket.addEventListener("close", () => this.destroy(new Error("the server closed the connection")))
   }
 

@@ -70,6 +70,12 @@ export interface ServerCall {
   check(condition: boolean): Effect.Effect<void, never, any>
   /** The present version of the member's store. */
   readonly version: Effect.Effect<number, StoreError, any>
+  /** Adds elements to a stream of the store's changes after `from`, which only tell how far the stream has come. */
+  withPositions<A>(
+    from: number,
+    changes: Stream.Stream<A, StoreError, any>,
+    elementAt: (version: number) => A
+  ): Stream.Stream<A, StoreError, any>
   /** Requeues what the call with this id has taken from the member. */
   requeue(id: CallId, how?: Requeuing): Effect.Effect<void, StoreError, any>
   /** For a take that does more than delete its items. `requeue` gives `taken` to `undo`, unless it is empty. */

@@ -8,7 +8,6 @@ import type { OfferOptions } from "@weft/domain/DQueue"
 import { millisOf } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { make as makeRemote, Remote, type RemoteOptions, type RemoteShape, currentRemote } from "../client/Remote.ts"
-import { waits } from "../protocol/Mode.ts"
 import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/readChunks.ts"
 import type { Caller, Member } from "./Kind.ts"
@@ -62,10 +61,13 @@ export const layerRemoteOf = (
   Layer.effect(
     Remote,
     Effect.suspend(() => {
-      const { group, members } = plan()
-      const waiting = members.flatMap(([tag, { table }]) =>
-        Object.entries(table).flatMap(([name, { mode }]) => (waits(mode) ? [`${tag}.${name}`] : []))
+      const { group, served } = plan()
+      const routes = served.flatMap(([tag, { name, store, table }]) =>
+        Object.entries(table).map(([operation, { isUpkeep = false, mode }]) => {
+          const route = { mode, isUpkeep, store: store?.key, member: `${store?.key} ${name}` }
+          return [`${tag}.${operation}`, route] as const
+        })
       )
-      return makeRemote(group, new Set(waiting), options)
+      return makeRemote(group, new Map(routes), options)
     })
   )

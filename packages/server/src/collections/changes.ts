@@ -22,16 +22,22 @@ export const positionField = { from: Schema.optional(Position) }
 
 const Start = Schema.TaggedStruct("Start", { from: Position })
 
-/** Begins a stream at a position, or else at the present version, and emits that first. */
+/** Begins a stream at a position, or else at the present version, and emits that first. Later positions follow. */
 export const afterStart = <S, A>(
   given: Position | undefined,
   server: ServerCall,
   start: (from: Position) => S,
-  rest: (from: Position) => Stream.Stream<A, StoreError, any>
+  rest: (from: Position) => Stream.Stream<A, StoreError, any>,
+  hasPositions = true
 ): Stream.Stream<S | A, StoreError, any> =>
   Stream.unwrap(
     Effect.map(given === undefined ? server.version : Effect.succeed<Position>(given), (from) =>
-      Stream.concat(Stream.succeed(start(from)), rest(from))
+      Stream.concat(
+        Stream.succeed(start(from)),
+        hasPositions
+          ? server.withPositions<S | A>(typeof from === "number" ? from : from.version, rest(from), start)
+          : rest(from)
+      )
     )
   )
 

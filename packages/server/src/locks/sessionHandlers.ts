@@ -68,6 +68,7 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
 
 /** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
 export const sessionsIn = (store: StoreKey<any>) => ({
+  identity: Effect.map(store, ({ capabilities }) => capabilities.identity ?? null),
   open: (name: string, leaseMillis: number | undefined) =>
     withId(name, (id) =>
       ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyRight, belowMaxSessions(store, id)))

@@ -12,6 +12,8 @@ const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite }
 const State = Schema.Literals(["open", "gone", "outdated"])
 
 const sessionTable = () => ({
+  /** See `protocol/storeIdentity.ts`. */
+  identity: rpc("read", {}, Schema.NullOr(Schema.String), (_, { sessions }) => sessions.identity, upkeep),
   open: rpc(
     "read",
     { session: Name, leaseMillis: omittable(Schema.Number) },

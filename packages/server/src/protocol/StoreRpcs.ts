@@ -20,12 +20,6 @@ import type { ReadChunk, ReadResponse } from "./readChunks.ts"
 import { wire } from "./Wire.ts"
 import type { OnWire } from "./wireValues.ts"
 
-/**
- * With this header, a client names the store that it has opened, if that ends with its server. After a restart, the
- * server refuses the call. Otherwise the client would mix what it knows of the old store with the new one.
- */
-export const identityHeader = "weft-store"
-
 /** The format of the messages, for servers and clients. Any other of `effect/rpc` works, too, if both use it. */
 export const layerSerialization: Layer.Layer<RpcSerialization.RpcSerialization> = Layer.effect(
   RpcSerialization.RpcSerialization,

@@ -73,7 +73,8 @@ export class Lane {
   /** Returns whether the call may run at once. If not, `wait` for its turn. In both cases, `leave` at its end. */
   enter(turn: Turn): boolean {
     this.backlog.arrive(turn.weight)
-    if ((turn.isQuiet ? this.#queuedQuiet : this.#queued) > 0 || !this.#hasCapacity(turn)) return false
+    const isBehind = this.#queued > 0 && (!turn.isQuiet || this.#queuedQuiet > 0 || this.#queues.has(turn.connection))
+    if (isBehind || !this.#hasCapacity(turn)) return false
     this.#start(turn)
     return true
   }

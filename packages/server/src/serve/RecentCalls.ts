@@ -94,7 +94,9 @@ export class RecentCalls {
       if (last.state === "done") return last.outcome as Exit.Exit<A, E>
       // The connection of the first copy is lost, even if the server has not noticed it yet. Others may wait for its end,
       // too. Only one of them may begin.
-      return isRunning(last) ? Effect.andThen(Fiber.interrupt(last.fiber), this.once(id, run)) : begin()
+      return isRunning(last) && last.fiber !== fiber
+        ? Effect.andThen(Fiber.interrupt(last.fiber), this.once(id, run))
+        : begin()
     })
   }
 

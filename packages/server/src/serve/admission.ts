@@ -19,6 +19,7 @@ import type { TokenCheck } from "../protocol/tokenProof.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "./refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
+import { certificateKey } from "./tls.ts"
 import { WebSocketStream } from "./webSockets.ts"
 
 export interface Options {
@@ -100,7 +101,7 @@ export const admitClients = (
                 refuse(stream, reason)
                 return refused({
                   what: "client",
-                  reason: "limit" in reason ? reason.limit : reason._tag,
+                  reason: labelOf(reason),
                   who,
                   message: reason.message
                 })
@@ -131,6 +132,11 @@ export const admitClients = (
         })
       )
   })
+}
+
+const labelOf = (reason: StoreError.Reason): string => {
+  if (reason._tag === "Denied" && reason.key === certificateKey) return "Tls"
+  return "limit" in reason ? reason.limit : reason._tag
 }
 
 const full = (max: number): StoreError.Reason =>

@@ -25,7 +25,10 @@ import { waits, writes } from "../protocol/Mode.ts"
 import { conforming } from "./conforming.ts"
 import { reportingDefects, streamReportingDefects } from "./defects.ts"
 import * as idempotency from "./idempotency.ts"
+import { inOrder, type Place } from "./Lines.ts"
 import { guards } from "./middleware.ts"
+import { atStore } from "./storeRefusal.ts"
+import { withPositions } from "./withPositions.ts"
 import { RecentCalls } from "./RecentCalls.ts"
 import type { WorkLimits } from "./Workload.ts"
 
@@ -51,6 +54,7 @@ class MemberCall implements ServerCall {
   readonly inTurn: InTurn
   took: { readonly taken: string; readonly undo: Undo } | undefined
   key: IdempotencyKey | undefined
+  place: Place | undefined
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, inTurn: InTurn = identity) {
     this.#member = member
@@ -117,6 +121,10 @@ class MemberCall implements ServerCall {
     )
   }
 
+  withPositions<A>(from: number, changes: Stream.Stream<A, StoreError, any>, elementAt: (version: number) => A) {
+    return withPositions(this.#member.store!, from, changes, elementAt)
+  }
+
   requeue(id: CallId, how?: Requeuing) {
     return idempotency.requeue({ name: this.#member.name, store: this.#member.store! }, id, this.permit, how)
   }
@@ -181,6 +189,7 @@ const handlerOf = (
     store,
     waits: waits(mode),
     isLease: mode === "wait" && runs === "standalone",
+    isRepeatable: mode === "read" && isUpkeep !== true && right === "read",
     isUpkeep
   }
   const checks = conforming(member, operation)
@@ -190,20 +199,24 @@ const handlerOf = (
     return guard.stream(label, target, (payload, { client, headers }, permit) => {
       const call = new MemberCall(member, others, undefined, permitPart, guard.inTurn(label, client))
       const parts = Stream.suspend(() => checks.stream(operation.run(payload, call)))
-      return streamUnderHeaders(stores, headers, permit(streamReportingDefects(label, parts)))
+      const opened = streamUnderHeaders(stores, headers, permit(streamReportingDefects(label, parts)))
+      return Stream.unwrap(atStore(member.store, headers, false, Effect.succeed(opened)))
     })
   }
   const around = wrapperOf(label, member, store, operation)
-  return guard.call(label, target, (payload, { headers }, permit) => {
+  return guard.call(label, target, (payload, { headers, place }, permit) => {
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (StoreError.is(id)) return Effect.fail(id)
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit)
+    call.place = place
     call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
     const run = refusal === undefined ? checks.call(operation.run(payload, call)) : Effect.fail(refusal)
-    const handled = runs === "unguarded" ? run : around(right === "own" ? run : permit(run), call)
-    return underHeaders(stores, headers, isUpkeep === true ? handled : reportingDefects(label, handled))
+    const work = runs === "unguarded" || right === "own" ? run : permit(run)
+    const handled = inOrder(place, store, work, mode === "take", (ordered) => around(ordered, call))
+    const reported = isUpkeep === true ? handled : reportingDefects(label, handled)
+    return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })
 }
 

@@ -34,6 +34,7 @@ import type { IdempotencyKey, Requeuing, Undo } from "../collections/Kind.ts"
 import { type CallId, late, maxAgeMillis, maxLeadMillis, untimely } from "../protocol/callId.ts"
 import { reportingDefects } from "./defects.ts"
 import { finalErrorOf, type Outcome, outcomeCodec } from "./outcomes.ts"
+import type { Place } from "./Lines.ts"
 import { type Done, RecentCalls } from "./RecentCalls.ts"
 import { fingerprint } from "./secrets.ts"
 import { entryOf, left, storedCalls } from "./storedCalls.ts"
@@ -145,7 +146,12 @@ const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<voi
 /** A call that may say by itself what it has taken (`ServerCall.undoBy`). Otherwise that is what it has deleted. */
 interface Taker {
   readonly took?: { readonly taken: string; readonly undo: Undo } | undefined
+  readonly place?: Pick<Place, "lastWrite"> | undefined
 }
+
+/** Returns what a call has taken, and then makes the write that would have hidden it. */
+const beforeLastWrite = <A>(taken: Effect.Effect<A, StoreError>, { place }: Taker): Effect.Effect<A, StoreError, any> =>
+  place?.lastWrite === undefined ? taken : Effect.tap(taken, place.lastWrite)
 
 /** What the transaction has taken so far: its size, and what requeues it. */
 const takenNow = (fiber: Fiber.Fiber<unknown, unknown>, store: StoreKey<any>, { took }: Taker) => {
@@ -222,16 +228,19 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
           return Effect.fail(untimely(atMillis, now))
         return Effect.tap(next, (outcome) =>
           Effect.flatMap(encode(outcome, series), (text) =>
-            Effect.flatMap(takes && Exit.isSuccess(outcome) ? takenBy(call) : nothingTaken, (taken) => {
-              const stored = calls.replace(
-                entry,
-                last,
-                { sequence, outcome: text, taken: taken && prefix + taken },
-                now
-              )
-              // A user without the right must not fill the store.
-              return isRefused && last === undefined ? ifPermitted(call.permit, stored) : stored
-            })
+            Effect.flatMap(
+              takes && Exit.isSuccess(outcome) ? beforeLastWrite(takenBy(call), call) : nothingTaken,
+              (taken) => {
+                const stored = calls.replace(
+                  entry,
+                  last,
+                  { sequence, outcome: text, taken: taken && prefix + taken },
+                  now
+                )
+                // A user without the right must not fill the store.
+                return isRefused && last === undefined ? ifPermitted(call.permit, stored) : stored
+              }
+            )
           )
         )
       })
@@ -275,7 +284,7 @@ export const deduplicate = <A>(given: Options) => {
         Effect.withFiber((fiber) => {
           const { bytes, undo } = takenNow(fiber, store, call)
           const { limits } = Context.getUnsafe(fiber.context, store).capabilities
-          return Effect.as(canBeRequeued(bytes, limits.requestBytes), [value, undo] as const)
+          return Effect.as(beforeLastWrite(canBeRequeued(bytes, limits.requestBytes), call), [value, undo] as const)
         })
       )
       return Effect.uninterruptible(Effect.map(Tx.transactWith(taking, options), ([value, undo]) => done(value, undo)))

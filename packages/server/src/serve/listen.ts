@@ -76,7 +76,10 @@ export const listen = Effect.fnUntraced(function* (
     unauthenticated,
     handshakeMillis,
     maxConnections,
-    identify: (socket, knowsToken) => authenticator.identify(socket, knowsToken),
+    identify: (socket, knowsToken) => {
+      const refusal = terminator?.refusalOf(socket)
+      return refusal === undefined ? authenticator.identify(socket, knowsToken) : Effect.fail(refusal)
+    },
     contextOf: (identity) => Context.add(contextOf(identity), ReachesRawStore, reachesRawStore(options, identity))
   })
 })

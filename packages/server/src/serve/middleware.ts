@@ -12,24 +12,28 @@ import { User } from "../auth/Rights.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import { permitted, permittedStream, type Target } from "../auth/permitted.ts"
 import { reportDenial } from "../auth/withRefusals.ts"
+import { orderHeader, orderOf } from "../protocol/callOrder.ts"
+import { Lines, type Place } from "./Lines.ts"
 import { refusals } from "./refusals.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
-import { payloadBytes } from "./payloadBytes.ts"
+import { payloadBytes } from "../protocol/payloadBytes.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "./Workload.ts"
 
 /** What `effect/rpc` tells a handler of a call. */
 export interface Call {
   readonly client: ServerClient
   readonly headers: Headers
+  /** Only for a call that its client wants in order. */
+  readonly place?: Place | undefined
 }
 
 /**
- * `target` is `undefined` if a call needs no right. The handler must pass what it does to `permit`, which checks the right
+ * `target` is `undefined` if a call needs no right. `isRepeatable`: the call only reads. The handler must pass what it does to `permit`, which checks the right
  * first. A call that is retried needs no right for the result that it has already.
  */
 type Guard<S> = (
   name: string,
-  target: Target | undefined,
+  target: (Target & { readonly isRepeatable?: boolean }) | undefined,
   handler: (payload: unknown, call: Call, permit: (run: S) => S) => S
 ) => (payload: unknown, call: Call) => S
 
@@ -68,6 +72,7 @@ export const guards = (
   readonly inTurn: (name: string, client: ServerClient) => InTurn
 } => {
   const workload = new Workload(limits)
+  const lines = new Lines()
   const reportError = reportDenial(refusals())
   const connections = new WeakMap<ServerClient, InFlight>()
   const workOf = (name: string, lane: LaneName, user: string | undefined, payload: unknown, call: Call): Work => {
@@ -87,7 +92,8 @@ export const guards = (
     inTurn: turnsIn(workload),
     call: (name, target, handler) => {
       const lane = laneOf(target)
-      return (payload, call) => {
+      const isRead = target?.isRepeatable === true
+      const guarded = (payload: unknown, call: Call) => {
         const counted = Effect.withFiber((fiber) => {
           const user = fiber.getRef(User)
           const called = workload.call(workOf(name, lane, user, payload, call), (yieldTurn) => {
@@ -96,11 +102,20 @@ export const guards = (
             )
             const handled = isOfReader(user, target) ? Effect.provideService(begun, IsYielding, true) : begun
             // Only the application knows whether its function waits.
-            return target?.kind === "function" ? Effect.provideService(handled, OnWait, yieldTurn) : handled
+            return target?.kind === "function"
+              ? Effect.provideService(handled, OnWait, () => (yieldTurn(), call.place?.leave(fiber)))
+              : handled
           })
           return user === undefined ? called : Effect.tapError(called, reportError)
         })
-        return withoutDefects(name, answerWhenRead(counted))
+        return withoutDefects(name, answerWhenRead(counted, isRead))
+      }
+      return (payload, call) => {
+        const { client, headers } = call
+        const order = isRead || lane === "wait" || lane === "upkeep" ? undefined : orderOf(headers[orderHeader])
+        return order === undefined
+          ? guarded(payload, call)
+          : lines.call(client, order, (place) => guarded(payload, { client, headers, place }))
       }
     },
     stream: (name, target, handler) => (payload, call) => {

@@ -5,7 +5,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import type { Backend } from "@weft/domain/Backend"
+import type { Backend, Capabilities } from "@weft/domain/Backend"
 import type { Change, ChangesRequest } from "@weft/domain/core/commits/Commit"
 import type { StoreError } from "@weft/domain/StoreError"
 
@@ -23,19 +23,28 @@ export const changesWithRareProgress = (
   const changes = store.changes(request)
   if (request.progress === true) return changes
   if (request.progress === false) return Stream.filter(changes, ({ _tag }) => _tag !== "Progress")
-  const quarter = store.capabilities.limits.recentCommits / 4
   return Stream.unwrap(
     Effect.zipWith(store.read({ keys: [], ranges: [] }), Clock.Clock, ({ version: askedAt }, clock) => {
-      let sent = { version: request.from, millis: Number.NEGATIVE_INFINITY }
+      const isDue = progressPace(store.capabilities, clock, request.from)
+      let sentVersion = request.from
       return Stream.filter(changes, (change) => {
         const version = change._tag === "Gap" ? change.to : change.version
-        const millis = Number(clock.monotonicTimeNanosUnsafe()) / 1e6
-        const isDue =
-          sent.version < askedAt || version >= sent.version + quarter || millis >= sent.millis + progressMillis
-        if (change._tag === "Progress" && !isDue) return false
-        sent = { version, millis }
+        if (!isDue(version, change._tag !== "Progress" || sentVersion < askedAt)) return false
+        sentVersion = version
         return true
       })
     })
   )
+}
+
+/** Returns the function that says whether to tell a client a version. `isNeeded`: it is told in any case. */
+export const progressPace = ({ limits }: Capabilities, clock: Clock.Clock, from: number) => {
+  let sent = { version: from, millis: Number.NEGATIVE_INFINITY }
+  return (version: number, isNeeded = false): boolean => {
+    const millis = Number(clock.monotonicTimeNanosUnsafe()) / 1e6
+    const isOld = version >= sent.version + limits.recentCommits / 4 || millis >= sent.millis + progressMillis
+    if (!isNeeded && !(isOld && version > sent.version)) return false
+    sent = { version, millis }
+    return true
+  }
 }

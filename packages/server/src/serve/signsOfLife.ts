@@ -2,7 +2,7 @@
 import type * as net from "node:net"
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
-import { constPong } from "effect/rpc/RpcMessage"
+import { constPing, constPong } from "effect/rpc/RpcMessage"
 import * as Socket from "effect/socket/Socket"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import type { ServerState } from "../protocol/handshake.ts"
@@ -11,19 +11,25 @@ import { layerSerialization } from "../protocol/StoreRpcs.ts"
 import { layerJsonLines } from "../protocol/webSocketFrames.ts"
 
 /**
- * Returns a function for each connection. While the store is late, the connection answers no pings. Otherwise it answers
- * all bytes that arrive, because a ping may wait behind a long message for minutes. `stream` is the socket, or the
- * WebSocket on it.
+ * Returns a function for each connection. While the store is late, the connection answers no pings. If it sends other
+ * things, such as results from memory, it adds a ping of its own, which tells the client not to count them.
+ *
+ * Otherwise it answers all bytes that arrive, because a ping may wait behind a long message for minutes. `stream` is the
+ * socket, or the WebSocket on it.
  */
 export const signsOfLife = Effect.fnUntraced(function* (state: () => ServerState) {
   const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
   const jsonPong = yield* frameOf(constPong, layerJsonLines)
+  const pings = [yield* frameOf(constPing, layerSerialization), yield* frameOf(constPing, layerJsonLines)] as const
   const counted = new Map<net.Socket, { read: number; written: number; readonly stream: Duplex }>()
   const acknowledge = Effect.sync(() => {
-    if (state().isLate === true) return
+    const isLate = state().isLate === true
     for (const [socket, before] of counted) {
-      if (socket.bytesRead > before.read && socket.bytesWritten === before.written && before.stream.writable)
-        before.stream.write(before.stream === socket ? pong : jsonPong)
+      const { stream } = before
+      const hasWritten = socket.bytesWritten > before.written
+      if (stream.writable && isLate && hasWritten) stream.write(pings[stream === socket ? 0 : 1])
+      if (stream.writable && !isLate && !hasWritten && socket.bytesRead > before.read)
+        stream.write(stream === socket ? pong : jsonPong)
       before.read = socket.bytesRead
       before.written = socket.bytesWritten
     }

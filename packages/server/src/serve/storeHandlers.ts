@@ -17,7 +17,8 @@ import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
 import { agree } from "../protocol/protocols.ts"
 import { chunksOf, fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
-import { identityHeader, StoreRpcs } from "../protocol/StoreRpcs.ts"
+import { otherStoreError } from "../protocol/storeIdentity.ts"
+import { StoreRpcs } from "../protocol/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../protocol/wellFormed.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
@@ -43,10 +44,8 @@ export const layerHandlers: Layer.Layer<
     const contended = contendedOn(shared.capabilities)
     const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
       if (!isWellFormed) return Effect.fail(malformed)
-      const opened = headers[identityHeader]
-      return opened === undefined || opened === shared.capabilities.identity
-        ? Effect.map(ConnectionStore, (own) => own ?? shared)
-        : Effect.fail(otherStore)
+      const error = otherStoreError(headers, shared.capabilities)
+      return error === undefined ? Effect.map(ConnectionStore, (own) => own ?? shared) : Effect.fail(error)
     }
     return StoreRpcs.of({
       "Store.open": ({ oldest, protocol: newest }) =>
@@ -65,7 +64,8 @@ export const layerHandlers: Layer.Layer<
             answerWhenRead(
               Effect.map(read(own, request, cache), (whole) =>
                 fitsOneChunk(whole) ? readCodec.encode(whole) : held.hold(call.client, whole)
-              )
+              ),
+              true
             )
           )
         ),
@@ -179,9 +179,4 @@ const malformed = invalidInput(
 
 const noNewEpoch = denied(
   "Only an administrator may begin a new epoch, and only on a store that supports it. Nothing was changed. Use the administrator's token"
-)
-
-const otherStore = denied(
-  "The store that this process has opened is not the one that this server has. If it was in the memory of a server that has ended, the data is lost. If it is a Raft cluster, these nodes have begun another one. " +
-    "Nothing was read or written here. Open the store again"
 )

@@ -5,8 +5,12 @@ import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import * as SocketServer from "effect/socket/SocketServer"
+import { Denied } from "@weft/domain/StoreError"
 import { certificatesIn, dropsAuthority } from "@weft/raft/internal"
 import type { Refused } from "./refusals.ts"
+
+/** The `key` of `Denied` for a certificate. */
+export const certificateKey = "certificate"
 
 /** PEM strings. */
 export interface ServerCertificates {
@@ -36,19 +40,20 @@ export class TlsTerminator {
   /** What waits for the end of each handshake. */
   readonly #handshakes = new Map<string, (result: tls.TLSSocket | string) => void>()
   readonly #sockets = new Set<net.Socket>()
+  readonly #trusted = new WeakSet<net.Socket>()
   #ca: string | undefined
 
   /** Throws if Node can't use the certificates. */
   constructor(certificates: ServerCertificates, handshakeTimeout: number) {
     this.#ca = certificates.ca
-    // `#handshake` refuses instead of Node, which would not say why.
+    // `refusalOf` refuses instead of Node, which would not say why.
     this.#server = tls.createServer({ ...tlsOptionsOf(certificates), handshakeTimeout, rejectUnauthorized: false })
     this.#server.on("secureConnection", (socket) => {
       socket.on("error", () => socket.destroy()).pause()
-      const isTrusted = this.#ca === undefined || socket.authorized
+      if (this.#ca === undefined || socket.authorized) this.#trusted.add(socket)
       const finish = this.#handshakes.get(endsOf(socket))
-      finish?.(isTrusted ? socket : `its certificate is missing or not trusted (${String(socket.authorizationError)})`)
-      if (!isTrusted || finish === undefined) socket.destroy()
+      if (finish === undefined) socket.destroy()
+      else finish(socket)
     })
     this.#server.on("tlsClientError", ({ code }: NodeJS.ErrnoException, socket) => {
       this.#handshakes.get(endsOf(socket))?.(`the TLS handshake failed (${code})`)
@@ -68,7 +73,15 @@ export class TlsTerminator {
     return closed.length
   }
 
-  /** Returns a server that passes the connections of `plain` after their handshake. */
+  /** Returns why a client may not connect. Only Weft's own handshake can tell a client the reason. */
+  refusalOf(socket: net.Socket): Denied | undefined {
+    if (this.#trusted.has(socket)) return undefined
+    const why = String((socket as tls.TLSSocket).authorizationError)
+    const message = `The client's certificate is missing, or the server does not trust it (${why}). Nothing was read or written. Set tls.cert and tls.key to a valid certificate of the server's authority`
+    return new Denied({ message, key: certificateKey })
+  }
+
+  /** Returns a server that passes the connections of `plain` after their handshake. The caller must ask `refusalOf`. */
   secure(plain: SocketServer.SocketServer["Service"], refused: Refused): SocketServer.SocketServer["Service"] {
     return SocketServer.SocketServer.of({
       address: plain.address,

@@ -66,14 +66,14 @@ describe("who may use a served store", () => {
         const url = `wefts://localhost:${port}`
         expect(yield* version({ url, tls: { ca: authority, ...ada } })).toBe(0)
         for (const tls of [{ ca: authority }, { ca: authority, ...eve }]) {
-          const error = yield* Effect.flip(version({ url, tls, timeout: "300 millis" }))
-          expect(error.reason._tag).toBe("Unavailable")
+          const error = yield* Effect.flip(version({ url, tls }))
+          expect(error.reason._tag).toBe("Denied")
         }
         const plain = yield* Effect.flip(version({ url: `weft://localhost:${port}`, timeout: "300 millis" }))
         expect(plain.reason._tag).toBe("Unavailable")
         // A client does not trust a server whose certificate it can't check.
-        const untrusted = yield* Effect.flip(version({ url, tls: ada, timeout: "300 millis" }))
-        expect(untrusted.reason._tag).toBe("Unavailable")
+        const untrusted = yield* Effect.flip(version({ url, tls: ada }))
+        expect(untrusted.reason._tag).toBe("Denied")
       })
     ))
 

@@ -15,13 +15,24 @@ const refusal = StoreError.make(new StoreError.Unavailable({ message: "there is 
 
 const overWire = Schema.toCodecJson(StoreError.StoreError)
 
+const retries = (retry: Schedule.Schedule<unknown>, leave = Effect.void) => ({
+  retry,
+  millis: 1_000,
+  leave,
+  mayHaveWritten: true,
+  endCopy: () => true,
+  unanswered: (message: string) => StoreError.make(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))
+})
+
 /** Sends a call whose copies have these results, for a second. */
 const ask = (results: ReadonlyArray<Effect.Effect<string, StoreError.StoreError>>) => {
   let copies = 0
+  let ended = 0
   const sent = Effect.suspend(() => results[copies++] ?? Effect.fail(refusal))
+  const endCopy = () => ended++ < copies
   return Effect.gen(function* () {
     const retry = Schedule.spaced("100 millis")
-    const asked = yield* Effect.forkChild(untilAnswered(sent, retry, 1_000, false, () => Effect.void))
+    const asked = yield* Effect.forkChild(untilAnswered(sent, { ...retries(retry), endCopy }))
     yield* TestClock.adjust("2 seconds")
     return yield* Fiber.await(asked)
   }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
@@ -40,7 +51,7 @@ it("a server with too many calls of this client says so at once, and keeps its c
   const busy = StoreError.make(new StoreError.LimitExceeded(max))
   let isLeft = false
   const leave = Effect.sync(() => void (isLeft = true))
-  const asked = untilAnswered(Effect.fail(busy), Schedule.forever, 1_000, false, () => leave)
+  const asked = untilAnswered(Effect.fail(busy), retries(Schedule.forever, leave))
   expect(await Effect.runPromise(Effect.flip(asked))).toBe(busy)
   expect(isLeft).toBe(false)
 })
@@ -56,6 +67,7 @@ it("a fault of the server is its response, because the others have it, too", asy
 })
 
 it("a response is missing: it may have been written", async () => {
-  expect(await ask([Effect.fail(refusal), Effect.never])).toEqual(Exit.fail(refusal.message))
-  expect(await ask([Effect.interrupt])).toEqual(Exit.fail(refusal.message))
+  const unknown = Exit.fail(retries(Schedule.forever).unanswered(refusal.message))
+  expect(await ask([Effect.fail(refusal), Effect.never])).toEqual(unknown)
+  expect(await ask([Effect.interrupt])).toEqual(unknown)
 })

@@ -24,7 +24,11 @@ it.effect("calls end neither sooner nor later if the clock is set", () =>
       supportsTransferables: false,
       codecFor: RpcSerialization.json.codecFor
     }
-    const { send } = yield* Effect.provideService(withCallTimeouts(protocol, 800, new Set()), Clock.Clock, clock)
+    const { send } = yield* Effect.provideService(
+      withCallTimeouts(protocol, () => 800, new Set()),
+      Clock.Clock,
+      clock
+    )
     const call = (id: number) => send(0, { _tag: "Request", id, tag: "read", payload: undefined, headers: [] })
     yield* Effect.yieldNow
     yield* call(1)

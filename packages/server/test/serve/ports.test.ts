@@ -128,7 +128,10 @@ describe("refusals", () => {
           capabilities: { ...memory.capabilities, reach: "network" },
           sync: undefined,
           commit: (requests) =>
-            Effect.andThen(hasBegun.open, isOpen.whenOpen(Effect.suspend(() => memory.commit(requests))))
+            Effect.andThen(
+              requests.some(({ id }) => id !== undefined) ? hasBegun.open : Effect.void,
+              isOpen.whenOpen(Effect.suspend(() => memory.commit(requests)))
+            )
         }
         const port = yield* serveShop({ maxQueueBytes: 100_000 }, Layer.succeed(Backend, held))
         // It has another store, so a client that went there would find no notes.

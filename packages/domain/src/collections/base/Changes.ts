@@ -8,6 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { Collection } from "./Collection.ts"
+import { OnPosition } from "./OnPosition.ts"
 import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../../core/commits/Commit.ts"
 import { expiryOf, isExpired } from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -238,9 +239,16 @@ export const commits = <C>(
       if (change._tag === "Commit" && isCommitOf(saved, change)) return after(change, saved.index)
       return Effect.succeed([{ _tag: "Gap", from: saved.version, to: change.version, reason: "epoch" }])
     }
+    const onPosition = yield* OnPosition
+    const step = (change: StoreChange) =>
+      onPosition === undefined || change._tag === "Gap" || position !== undefined
+        ? convert(change)
+        : Effect.flatMap(onPosition(change._tag === "Commit" ? change.version - 1 : change.version), () =>
+            convert(change)
+          )
     return engine.backend
-      .changes({ from, ranges, values: true, progress: false })
-      .pipe(Stream.mapEffect(convert), Stream.flattenIterable)
+      .changes({ from, ranges, values: true, progress: onPosition === undefined ? false : undefined })
+      .pipe(Stream.mapEffect(step), Stream.flattenIterable)
   })
   return Stream.unwrap(started)
 }

@@ -32,7 +32,7 @@ const maxChangedKeys = 10_000
 
 export class RecentCommits {
   /** Commits kept after a trim. */
-  private readonly maxCommits: number
+  readonly maxCommits: number
   private readonly maxBytes: number
   /** Bytes of the kept commits. */
   bytes = 0

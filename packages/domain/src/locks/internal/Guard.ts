@@ -7,6 +7,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
 import { inTurns } from "../../sessions/Turns.ts"
+import { addHolderSession } from "../../transaction/run/cutOff.ts"
 import * as Lock from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
 import { lost, notHeld } from "./lockErrors.ts"
@@ -83,7 +84,10 @@ export abstract class Guard<R> {
           })
         )
         return Effect.updateContext(inTurns(self), (context: Context.Context<R2>) =>
-          Context.add(this.fence(context), Lock.Holding, [...Context.get(context, Lock.Holding), this])
+          Context.add(addHolderSession(this.fence(context), this.session), Lock.Holding, [
+            ...Context.get(context, Lock.Holding),
+            this
+          ])
         )
       })
       // `raceAllFirst` with a single effect only serves to run the work in a child fiber. Interrupting this fiber then

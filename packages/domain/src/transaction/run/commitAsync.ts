@@ -12,6 +12,7 @@ import { AsyncReader } from "../engine/AsyncReader.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "../engine/PendingCommit.ts"
+import { unlessCutOff } from "./cutOff.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { isSameClock } from "../engine/timers.ts"
 
@@ -127,7 +128,10 @@ const awaitAbandoned = (
     return Effect.fail(unknownCommit(engine.clientId, pending.sequence))
   }) as Effect.Effect<never>
   return Effect.flatMap(
-    Effect.timeoutOrElse(outcome, { duration: engine.options.commitGraceMillis, orElse: () => unknown }),
+    unlessCutOff(
+      Effect.timeoutOrElse(outcome, { duration: engine.options.commitGraceMillis, orElse: () => unknown }),
+      unknown
+    ),
     (resolution): Effect.Effect<void> => {
       if (resolution._tag === "Committed") {
         transaction.committedAt = resolution.version

@@ -15,6 +15,7 @@ import type { Engine } from "../engine/Engine.ts"
 import type { PendingCommit } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { IsReleasing } from "../engine/writeFences.ts"
+import { unlessCutOff } from "./cutOff.ts"
 import { Fences } from "./LockFences.ts"
 
 const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
@@ -50,7 +51,8 @@ export const eventually = <R>(
         true
       )
       if (Deferred.isDoneUnsafe(waited)) return Effect.void
-      return Effect.asVoid(Effect.timeoutOption(Deferred.await(waited), engine.options.commitGraceMillis))
+      const inGrace = Effect.timeoutOption(Deferred.await(waited), engine.options.commitGraceMillis)
+      return unlessCutOff(Effect.asVoid(inGrace), Effect.void)
     })
   )
 }

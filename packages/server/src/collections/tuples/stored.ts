@@ -95,7 +95,8 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
   const following = <A>(
     p: WithTemplate & { readonly from?: typeof Position.Type | undefined },
     server: ServerCall,
-    rest: (template: any, from: typeof Position.Type) => Stream.Stream<A, StoreError, any>
+    rest: (template: any, from: typeof Position.Type) => Stream.Stream<A, StoreError, any>,
+    hasPositions = true
   ) =>
     Stream.unwrap(
       Effect.map(preparedTemplate(h, templates, p, server), (fields) =>
@@ -103,7 +104,8 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
           p.from,
           server,
           (position) => ({ position }),
-          (from) => rest(fields, from)
+          (from) => rest(fields, from),
+          hasPositions
         )
       )
     )
@@ -117,11 +119,17 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
       payload,
       Schema.Struct({ position: Position, tuple: Schema.optionalKey(tuple) }),
       (p, server) =>
-        following(p, server, (fields, position) => {
-          const found: Stream.Stream<any, StoreError, any> = Stream.fromEffect(h.space.read(fields))
-          const any = p.from === undefined ? found : Stream.take(Stream.merge(found, missed(fields, position)), 1)
-          return Stream.map(any, (tuple) => ({ position, tuple }))
-        }),
+        following(
+          p,
+          server,
+          (fields, position) => {
+            const found: Stream.Stream<any, StoreError, any> = Stream.fromEffect(h.space.read(fields))
+            const any = p.from === undefined ? found : Stream.take(Stream.merge(found, missed(fields, position)), 1)
+            return Stream.map(any, (tuple) => ({ position, tuple }))
+            // A later position could pass a tuple that waits in the merge.
+          },
+          false
+        ),
       { resume }
     ),
     notify: feed(

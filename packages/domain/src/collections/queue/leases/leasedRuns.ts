@@ -1,10 +1,12 @@
 /** Runs the handler of a leased item. Clients of a server use this too, so it imports nothing of the engine. */
 import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { Session } from "../../../sessions/sessionContext.ts"
 import { inTurns } from "../../../sessions/Turns.ts"
+import { addHolderSession } from "../../../transaction/run/cutOff.ts"
 
 interface UnderSession {
   readonly session: Pick<Session, "isLost" | "whenLost">
@@ -43,6 +45,8 @@ export const runWhileLeased = <H extends UnderSession, A, E, R>(
         unsubscribe()
         running?.delete(fiber)
       })
-      return inTurns(Effect.suspend(() => handler(held)))
+      return Effect.updateContext(inTurns(Effect.suspend(() => handler(held))), (context: Context.Context<R>) =>
+        addHolderSession(context, held.session)
+      )
     })
   ])

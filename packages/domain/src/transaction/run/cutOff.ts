@@ -1,0 +1,47 @@
+/**
+ * An interrupted write waits for its outcome. But the holder of a lock or a lease that is cut off from its store would
+ * get none. Its finalizers would wait too, while the next holder has begun. So such waits end with the holder's session.
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+
+export interface HolderSession {
+  readonly isLost: () => boolean
+  readonly whenLost: (listener: () => void) => () => void
+}
+
+const none: ReadonlyArray<HolderSession> = []
+
+/** The sessions whose end interrupts the current fiber. */
+export const HolderSessions = Context.Reference<ReadonlyArray<HolderSession>>("@weft/domain/HolderSessions", {
+  defaultValue: () => none
+})
+
+export const addHolderSession = <R>(context: Context.Context<R>, session: HolderSession): Context.Context<R> => {
+  const sessions = Context.get(context, HolderSessions)
+  return sessions.includes(session) ? context : Context.add(context, HolderSessions, [...sessions, session])
+}
+
+/** Waits until one of the sessions has ended. */
+export const untilCutOff = (sessions: ReadonlyArray<HolderSession>): Effect.Effect<void> =>
+  Effect.suspend(() => {
+    let listening: ReadonlyArray<() => void> = []
+    const ended = Effect.callback<void>((resume) => {
+      listening = sessions.map((session) => session.whenLost(() => resume(Effect.void)))
+    })
+    return Effect.ensuring(
+      ended,
+      Effect.sync(() => listening.forEach((stop) => stop()))
+    )
+  })
+
+/** Runs a wait, unless or until the current fiber is cut off. Then it runs `orElse`. */
+export const unlessCutOff = <A, E, B, E2>(
+  wait: Effect.Effect<A, E>,
+  orElse: Effect.Effect<B, E2>
+): Effect.Effect<A | B, E | E2> =>
+  Effect.flatMap(HolderSessions, (sessions) =>
+    sessions.length === 0 ? wait : Effect.raceFirst(wait, Effect.andThen(untilCutOff(sessions), orElse))
+  )

@@ -1,0 +1,183 @@
+/**
+ * Decides when a call may be sent. It waits here while there is no connection, while the send window is full, and while
+ * an earlier call of its line (`protocol/callOrder.ts`) is not on its way. So a client knows which calls it has never
+ * sent, and calls that are retried arrive in their first order.
+ */
+import * as Effect from "effect/Effect"
+import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
+import { orderToText } from "../protocol/callOrder.ts"
+import { randomName } from "./CallIds.ts"
+import { SendWindow } from "./SendWindow.ts"
+
+interface Line {
+  readonly name: string
+  last: Place | undefined
+  /** The numbers of the last call that has succeeded, and of the last one whose outcome is unknown. */
+  succeeded: number
+  unknown: number
+}
+
+/** A call in the outbox. */
+export interface Place {
+  readonly number: number
+  /** What the call takes of the window. With 0, the window does not hold it back. */
+  readonly bytes: number
+  line: Line | undefined
+  /** An earlier call of its line. See `previousOf`. */
+  previous: Place | undefined
+  /** The position in the send window after its last copy. */
+  sentUpTo: number
+  /** `idle`: before its first copy, or in a backoff. `starting`: its payload is being encoded. */
+  state: "idle" | "queued" | "starting" | "sent"
+  resume: ((turn: Effect.Effect<void, RpcClientError>) => void) | undefined
+}
+
+/** Returns the last call before this one that is still in the line. */
+const previousOf = (place: Place): Place | undefined => {
+  while (place.previous !== undefined && place.previous.line === undefined) place.previous = place.previous.previous
+  return place.previous
+}
+
+export interface Options {
+  readonly isConnected: () => boolean
+  /** Runs a task in a later turn. */
+  readonly later: (task: () => void) => void
+  /** Sends a probe for this window. */
+  readonly probe: (window: SendWindow) => void
+}
+
+export class Outbox {
+  readonly #options: Options
+  readonly #lines = new Map<string, Line>()
+  /** The calls that are not `sent`. */
+  readonly #unsent = new Set<Place>()
+  /** The calls of lines that are `starting`, by their header. */
+  readonly #starting = new Map<string, Place>()
+  readonly #window = new SendWindow()
+  #count = 0
+  #isDue = false
+  /** Why the last attempt to connect has failed. */
+  #failure: RpcClientError | undefined
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  /** Adds a call. The caller must `remove` it. */
+  add(bytes = 0, lineKey?: string): Place {
+    let line = lineKey === undefined ? undefined : this.#lines.get(lineKey)
+    if (lineKey !== undefined && line === undefined)
+      this.#lines.set(lineKey, (line = { name: randomName(), last: undefined, succeeded: 0, unknown: 0 }))
+    const number = ++this.#count
+    const place: Place = { number, bytes, line, previous: line?.last, sentUpTo: 0, state: "idle", resume: undefined }
+    if (line !== undefined) line.last = place
+    return place
+  }
+
+  /** Returns whether a new call may be sent at once. If not, wait for its `turn`. */
+  mayStart({ bytes, line }: Place): boolean {
+    if (this.#failure !== undefined || !this.#options.isConnected()) return false
+    return (bytes === 0 && line === undefined) || (this.#unsent.size === 0 && this.#window.hasRoom())
+  }
+
+  /** Call this as soon as it is known that a call needs a `turn`. Later calls of its line then wait for it. */
+  hold(place: Place): void {
+    place.state = "idle"
+    this.#unsent.add(place)
+  }
+
+  /** Waits until a call may be sent. Fails if an attempt to connect has failed. */
+  turn(place: Place): Effect.Effect<void, RpcClientError> {
+    return Effect.callback((resume) => {
+      if (this.#failure !== undefined) return resume(Effect.fail(this.#failure))
+      this.#unsent.add(place)
+      place.state = "queued"
+      place.resume = resume
+      this.wake()
+    })
+  }
+
+  /** Counts a copy that is about to be sent. Returns the text of its `orderHeader`, if it is in a line. */
+  start(place: Place): string | undefined {
+    const { bytes, line, number } = place
+    if (bytes > 0) place.sentUpTo = this.#window.add(bytes)
+    if (line === undefined) return void this.#markSent(place)
+    const previous = previousOf(place)?.number ?? 0
+    const header = orderToText({ line: line.name, number, previous, followsUnknown: line.unknown > line.succeeded })
+    place.state = "starting"
+    this.#unsent.add(place)
+    this.#starting.set(header, place)
+    return header
+  }
+
+  /** Called when a call with this header goes to the transport. Its fiber may have paused since `start`. */
+  written(header: string): void {
+    const place = this.#starting.get(header)
+    this.#starting.delete(header)
+    if (place?.state === "starting") this.#markSent(place)
+  }
+
+  #markSent(place: Place): void {
+    place.state = "sent"
+    this.#unsent.delete(place)
+    if (this.#unsent.size > 0 || this.#window.needsProbe) this.wake()
+  }
+
+  remove(place: Place, outcome: "succeeded" | "failed" | "unknown"): void {
+    const { line, number } = place
+    if (place.state === "sent" && outcome !== "unknown") this.#window.arrived(place.sentUpTo)
+    if (this.#unsent.size > 0 && this.#unsent.delete(place)) this.wake()
+    place.state = "idle"
+    place.line = undefined
+    if (line === undefined) return
+    if (outcome !== "failed") line[outcome] = Math.max(line[outcome], number)
+    // The server has let this call pass those that it has not answered. So they wait, and have left the line.
+    for (
+      let earlier = previousOf(place);
+      outcome === "succeeded" && earlier?.state === "sent";
+      earlier = previousOf(place)
+    )
+      earlier.line = undefined
+  }
+
+  readonly connected = (): void => {
+    this.#failure = undefined
+    this.#window.reset()
+    this.wake()
+  }
+
+  notConnected(failure: RpcClientError): void {
+    if (!this.#options.isConnected()) this.#fail(failure)
+  }
+
+  close(): void {
+    const reason = new RpcClientDefect({ message: "the client was closed", cause: undefined })
+    this.#fail(new RpcClientError({ reason }))
+  }
+
+  #fail(failure: RpcClientError): void {
+    this.#failure = failure
+    for (const place of this.#unsent) if (place.state === "queued") place.resume!(Effect.fail(failure))
+  }
+
+  /** Looks soon for calls that may go. */
+  wake(): void {
+    if (this.#isDue) return
+    this.#isDue = true
+    this.#options.later(() => {
+      this.#isDue = false
+      if (this.#options.isConnected()) this.#release()
+    })
+  }
+
+  #release(): void {
+    const heldLines = new Set<Line | undefined>()
+    for (const place of [...this.#unsent].sort((a, b) => a.number - b.number)) {
+      const { bytes, line } = place
+      if (place.state === "queued" && !heldLines.has(line) && (bytes === 0 || this.#window.hasRoom()))
+        place.resume!(Effect.void)
+      if (line !== undefined && this.#unsent.has(place)) heldLines.add(line)
+    }
+    if (this.#window.needsProbe) this.#options.probe(this.#window)
+  }
+}

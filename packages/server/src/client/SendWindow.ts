@@ -1,0 +1,70 @@
+/**
+ * Limits the bytes that are on their way to the server. A connection is one queue, so a heartbeat waits behind all that
+ * was sent before it. On a slow line, a burst of calls would cost the client its session.
+ *
+ * A response shows that its call has arrived. But calls may wait on the server. So when half of the window is in use, the
+ * client sends a probe, which the server answers at once. The window grows while probes return in time.
+ */
+
+/** The window of a new or quiet connection, in bytes. A line of 256 kbit/s carries it in 2 seconds. */
+const minBytes = 64 * 1024
+const maxBytes = 8 * 1024 * 1024
+
+/** The window doubles if a probe takes less than this beyond the fastest one, and halves beyond twice as much. */
+const targetMillis = 100
+
+/** A window that has not been full for so long shrinks to `minBytes`, because the line may have changed. */
+const quietMillis = 1000
+
+export class SendWindow {
+  #maxBytes = minBytes
+  /** Bytes that were sent, that a probe follows, and that have arrived. */
+  #sent = 0
+  #probed = 0
+  #arrived = 0
+  #fastestMillis = Number.POSITIVE_INFINITY
+  #wasFull = false
+  #fullAtMillis = 0
+
+  /** One call always fits, however large it is. */
+  hasRoom(): boolean {
+    const hasRoom = this.#sent - this.#arrived < this.#maxBytes
+    this.#wasFull ||= !hasRoom
+    return hasRoom
+  }
+
+  /** Returns the position after these bytes. */
+  add(bytes: number): number {
+    return (this.#sent += bytes)
+  }
+
+  /** Called when a call is answered: all bytes up to its position have arrived. */
+  arrived(position: number): void {
+    this.#arrived = Math.max(this.#arrived, position)
+  }
+
+  /** Called for a new connection. */
+  reset(): void {
+    this.arrived(this.#sent)
+    this.#maxBytes = minBytes
+  }
+
+  get needsProbe(): boolean {
+    return this.#sent - Math.max(this.#probed, this.#arrived) >= this.#maxBytes / 2
+  }
+
+  /** Call this when a probe is sent. Call the result when the probe has ended. */
+  probe(sentMillis: number): (nowMillis: number) => void {
+    const sent = (this.#probed = this.#sent)
+    return (nowMillis) => {
+      this.arrived(sent)
+      this.#fastestMillis = Math.min(this.#fastestMillis, nowMillis - sentMillis)
+      const delayMillis = nowMillis - sentMillis - Math.min(this.#fastestMillis, 2 * targetMillis)
+      if (this.#wasFull) this.#fullAtMillis = nowMillis
+      if (nowMillis - this.#fullAtMillis > quietMillis) this.#maxBytes = minBytes
+      else if (delayMillis > 2 * targetMillis) this.#maxBytes = Math.max(minBytes, this.#maxBytes / 2)
+      else if (delayMillis < targetMillis && this.#wasFull) this.#maxBytes = Math.min(maxBytes, this.#maxBytes * 2)
+      this.#wasFull = false
+    }
+  }
+}

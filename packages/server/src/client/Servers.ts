@@ -1,0 +1,23 @@
+/** What a client knows of its servers. Weft's own transports provide it (`failover.ts`). Others have only the default. */
+import * as Context from "effect/Context"
+import type * as Effect from "effect/Effect"
+
+export interface Servers {
+  /** Replaces the present connection, if another server reaches its store. `undefined` if there is only one server. */
+  readonly leave: Effect.Effect<void> | undefined
+  /** The failover time in milliseconds, if the client or its present server has set one. */
+  readonly failoverMillis: () => number | undefined
+  /** `false` only if nothing can be sent now. */
+  readonly isConnected: () => boolean
+  /** Each of these is called when there is a new connection. */
+  readonly onConnect: Set<() => void>
+}
+
+export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
+  defaultValue: () => ({
+    leave: undefined,
+    failoverMillis: () => undefined,
+    isConnected: () => true,
+    onConnect: new Set()
+  })
+})

@@ -1,0 +1,35 @@
+/**
+ * How a client tells a server the order of its writes. The writes of one client to one collection, or its calls of one
+ * function, form a line. The client sends them in order (`client/Outbox.ts`), and the server commits them in that order
+ * (`serve/Lines.ts`).
+ */
+import type { StoreError } from "@weft/domain/StoreError"
+
+export const orderHeader = "weft-order"
+
+export interface Order {
+  /** A random name. */
+  readonly line: string
+  /** Higher for each later call of the line. */
+  readonly number: number
+  /** The number of the last call before it that has not ended in the client, or 0. */
+  readonly previous: number
+  /** Whether an earlier call has ended without an outcome. A copy of it may still be on its way. */
+  readonly followsUnknown: boolean
+}
+
+export const orderToText = ({ followsUnknown, line, number, previous }: Order): string =>
+  `${line}:${number}:${previous}${followsUnknown ? "?" : ""}`
+
+/** Returns `undefined` for a call that has no order. */
+export const orderOf = (text: string | undefined): Order | undefined => {
+  const match = text === undefined ? null : /^([\w-]{1,64}):(\d{1,15}):(\d{1,15})(\??)$/.exec(text)
+  if (match === null) return undefined
+  return { line: match[1]!, number: Number(match[2]), previous: Number(match[3]), followsUnknown: match[4] !== "" }
+}
+
+/** Name of the cause of `Unavailable` if a later call of the line has taken effect first. No retry can change that. */
+export const overtakenName = "Overtaken"
+
+export const wasOvertaken = ({ reason }: StoreError): boolean =>
+  reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === overtakenName

@@ -1,0 +1,244 @@
+/**
+ * Commits the calls of a line (`protocol/callOrder.ts`) in their order.
+ *
+ * One call after the other would cost a round trip to the store for each. So all run at once, and each checks an entry of
+ * its line at the end of its transaction. The entry has the number of the last call. A transaction sees the commits of
+ * its process before the store has acknowledged them, so the calls still share a batch.
+ *
+ * - If the call before it has neither ended nor written the entry, a call is too early. It waits, and runs again.
+ * - If a later call has written the entry, this is a late copy, perhaps on another server. It does nothing.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type * as Fiber from "effect/Fiber"
+import type { ServerClient } from "effect/rpc/Rpc"
+import * as DMap from "@weft/domain/DMap"
+import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import type { StoreKey } from "@weft/domain/extension"
+import { isInTransaction, storeMillis } from "@weft/domain/internal"
+import { unavailable } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
+import { reserved } from "../auth/needs.ts"
+import { User } from "../auth/Rights.ts"
+import { type Order, overtakenName, wasOvertaken } from "../protocol/callOrder.ts"
+import { isFault, lostStoreName } from "../protocol/protocolError.ts"
+
+type AnyEffect<A = any> = Effect.Effect<A, any, any>
+
+/** An entry stays at least so long after its last call, in milliseconds. No server runs a call that is so old. */
+const keepMillis = 3_600_000
+
+/** How long a call waits inside its transaction for the call before it, in milliseconds. */
+const briefMillis = 1000
+
+const maps = new Map<StoreKey<any>, DMap.DMap<string, string, any>>()
+
+/** For each line, the number of its last call, and when the next call must prolong the life of the entry. */
+const entriesOf = (store: StoreKey<any>) => {
+  let map = maps.get(store)
+  if (map === undefined) {
+    const options = { key: Schema.String, value: Schema.String, store, timeToLive: 2 * keepMillis }
+    maps.set(store, (map = DMap.make(`${reserved}lines`, options)))
+  }
+  return map
+}
+
+/** The calls of one line on one connection. */
+interface Line {
+  last: Place | undefined
+  count: number
+  /** Numbers of calls that have failed, and that their client may send again. The calls after them must fail, too. */
+  readonly owed: Set<number>
+}
+
+/** A call in its line. */
+export class Place {
+  /**
+   * The write of the entry, for a call that takes. Only a transaction that has written nothing else can tell what it
+   * has taken. So `idempotency.ts` notes that first, and then runs this.
+   */
+  lastWrite: AnyEffect | undefined
+  readonly #order: Order
+  readonly #line: Line
+  #previous: Place | undefined
+  #hasLeft = false
+  #isEarly = false
+  #wasChecked = false
+  /** How often it has written the entry. */
+  #writes = 0
+  #waiting: Array<() => void> = []
+
+  constructor(order: Order, line: Line) {
+    this.#order = order
+    this.#line = line
+    this.#previous = line.last
+    line.last = this
+  }
+
+  /** The call that must commit before this one. */
+  get #before(): Place | undefined {
+    let before = this.#previous
+    while (before !== undefined && (before.#hasLeft || before.#order.number >= this.#order.number))
+      before = before.#previous
+    return (this.#previous = before)
+  }
+
+  /** Later calls no longer wait for this one. A function leaves when it waits: a later call may bring what it needs. */
+  leave(fiber: Fiber.Fiber<unknown, unknown>): void {
+    this.#previous = this.#before
+    this.#hasLeft = true
+    this.#wakeNext(fiber)
+  }
+
+  /** The next call runs in a later turn, when the commit of this one is queued. */
+  #wakeNext(fiber: Fiber.Fiber<unknown, unknown>): void {
+    if (this.#waiting.length > 0)
+      for (const wake of this.#waiting.splice(0)) fiber.currentDispatcher.scheduleTask(wake, 0)
+  }
+
+  #nextStep(): Effect.Effect<void> {
+    return Effect.callback((resume) => void this.#waiting.push(() => resume(Effect.void)))
+  }
+
+  /** For an operation outside of transactions: runs it when all calls before it have ended. */
+  afterEarlier<A>(run: AnyEffect<A>): AnyEffect<A> {
+    return Effect.suspend(() => {
+      const before = this.#before
+      return before === undefined ? run : Effect.andThen(before.#nextStep(), this.afterEarlier(run))
+    })
+  }
+
+  /** Runs the transaction of a call, and again each time that `checked` finds it too early. */
+  repeated<A>(transaction: AnyEffect<A>): AnyEffect<A> {
+    return Effect.suspend(() => {
+      const first = this.#before
+      if (first === undefined) return transaction
+      const writes = first.#writes
+      return Effect.catchCause(transaction, (cause) => {
+        if (!this.#isEarly) return Effect.failCause(cause)
+        this.#isEarly = false
+        const again = this.repeated(transaction)
+        return this.#before === first && first.#writes === writes ? Effect.andThen(first.#nextStep(), again) : again
+      })
+    })
+  }
+
+  /** Adds the check to the work of a transaction. A failure is checked, too: it may come from running too early. */
+  checked<A>(store: StoreKey<any>, run: AnyEffect<A>, takes: boolean): AnyEffect<A> {
+    return Effect.withFiber((fiber) => {
+      const check = (hasSucceeded: boolean) =>
+        Effect.flatMap(this.#briefWait(), () => this.#check(store, fiber, hasSucceeded, takes))
+      const body = Effect.matchCauseEffect(run, {
+        onSuccess: (value) => Effect.as(check(true), value),
+        onFailure: (cause) => Effect.andThen(check(false), Effect.failCause(cause))
+      })
+      return isInTransaction(fiber.context) ? body : Tx.transactWith(body, { store })
+    })
+  }
+
+  /**
+   * Waits inside the transaction until the call before has written the entry. A new attempt would fetch all its reads again,
+   * one call after the other. But an attempt may hold keys for which that call queues. So only the first waits, and not long.
+   */
+  #briefWait(): Effect.Effect<unknown> {
+    const isFirst = !this.#wasChecked
+    this.#wasChecked = true
+    const wait: Effect.Effect<void> = Effect.suspend(() => {
+      const before = this.#before
+      return before === undefined || before.#writes > 0 ? Effect.void : Effect.andThen(before.#nextStep(), wait)
+    })
+    const before = this.#before
+    return isFirst && before !== undefined && before.#writes === 0
+      ? Effect.timeoutOption(wait, briefMillis)
+      : Effect.void
+  }
+
+  #check(
+    store: StoreKey<any>,
+    fiber: Fiber.Fiber<unknown, unknown>,
+    hasSucceeded: boolean,
+    takes: boolean
+  ): AnyEffect<unknown> {
+    const { followsUnknown, line, number, previous } = this.#order
+    this.#isEarly = false
+    this.lastWrite = undefined
+    // A function that waits would wake at each later call.
+    if (this.#hasLeft && this.#before === undefined) return Effect.void
+    const entries = entriesOf(store)
+    const key = heldFor(fiber.getRef(User), line)
+    return Effect.flatMap(entries.get(key), (entry): AnyEffect => {
+      const [last = 0, renewMillis = 0] = Option.isSome(entry) ? entry.value.split(" ").map(Number) : []
+      const before = this.#before
+      // An interruption is no outcome of the call, so nothing records it.
+      if ((this.#isEarly = before !== undefined && last < before.#order.number)) return Effect.interrupt
+      if (this.#hasLeft) return Effect.void
+      if (last > number) return refusal(overtakenName, "a later call of this client has taken effect first")
+      if (this.#line.owed.has(previous)) return refusal(lostStoreName, "the store has failed at the call before it")
+      // The next call waits for the end of one that has not written the entry. Most calls are alone, and save the write.
+      if (!hasSucceeded || (previous === 0 && !followsUnknown)) return Effect.void
+      this.#writes++
+      this.#wakeNext(fiber)
+      const now = storeMillis(Context.getUnsafe(fiber.context, store).capabilities, fiber.getRef(Clock.Clock))
+      // A new expiry time costs two more writes.
+      const write =
+        now < renewMillis
+          ? entries.modify(key, () => `${number} ${renewMillis}`)
+          : entries.set(key, `${number} ${now + keepMillis}`)
+      if (!takes) return write
+      this.lastWrite = write
+      return Effect.void
+    })
+  }
+}
+
+const refusal = (name: string, why: string): Effect.Effect<never, StoreError> => {
+  const message = `The call was not run, because ${why}. Nothing was changed. Repeat it only if its order does not matter`
+  return Effect.fail(unavailable(message, { cause: Object.assign(new Error(why), { name }) }))
+}
+
+const mayComeAgain = (error: unknown): boolean =>
+  StoreError.is(error) &&
+  (error.reason._tag === "CommitUnknown" ||
+    (error.reason._tag === "Unavailable" && !isFault(error) && !wasOvertaken(error)))
+
+/** Runs the `work` of a call at its place. `transact` runs it in a transaction of `store`, if there is one. */
+export const inOrder = (
+  place: Place | undefined,
+  store: StoreKey<any> | undefined,
+  work: AnyEffect,
+  takes: boolean,
+  transact: (work: AnyEffect) => AnyEffect
+): AnyEffect => {
+  if (place === undefined) return transact(work)
+  return store === undefined
+    ? place.afterEarlier(transact(work))
+    : place.repeated(transact(place.checked(store, work, takes)))
+}
+
+/** The lines of a server. */
+export class Lines {
+  readonly #connections = new WeakMap<ServerClient, Map<string, Line>>()
+
+  /** Keeps a call in its line until it ends. Call this in the order in which the calls arrive. */
+  call<A>(client: ServerClient, order: Order, run: (place: Place) => AnyEffect<A>): AnyEffect<A> {
+    let lines = this.#connections.get(client)
+    if (lines === undefined) this.#connections.set(client, (lines = new Map()))
+    return Effect.withFiber((fiber) => {
+      const line: Line = lines.get(order.line) ?? { last: undefined, count: 0, owed: new Set() }
+      if (line.count++ === 0) lines.set(order.line, line)
+      if (order.previous === 0 && line.owed.size > 0) line.owed.clear()
+      else line.owed.delete(order.number)
+      const place = new Place(order, line)
+      return Effect.onExitPrimitive(run(place), (exit) => {
+        if (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain)) line.owed.add(order.number)
+        if (--line.count === 0 && line.owed.size === 0) lines.delete(order.line)
+        return void place.leave(fiber)
+      })
+    })
+  }
+}

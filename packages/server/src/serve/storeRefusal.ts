@@ -1,0 +1,29 @@
+/** Refuses the call of a collection for the state of its store, as `storeHandlers.ts` does for reads and commits. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { Headers } from "effect/http/Headers"
+import type { StoreKey } from "@weft/domain/extension"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import { otherStoreError } from "../protocol/storeIdentity.ts"
+
+/** Returns an error while the server has lost `Store` (`storeWatch.ts`). */
+export const LostStore = Context.Reference<() => StoreError | undefined>("@weft/server/LostStore", {
+  defaultValue: () => () => undefined
+})
+
+/** Runs a call, unless its client means another store. `needsAnswer`: or the store does not answer. */
+export const atStore = <A, E, R>(
+  store: StoreKey<any> | undefined,
+  headers: Headers,
+  needsAnswer: boolean,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> =>
+  store === undefined
+    ? call
+    : Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
+        const error =
+          otherStoreError(headers, Context.getUnsafe(fiber.context, store).capabilities) ??
+          (needsAnswer && store.key === Store.key ? fiber.getRef(LostStore)() : undefined)
+        return error === undefined ? call : Effect.fail(error)
+      })

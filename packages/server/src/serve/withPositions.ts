@@ -1,0 +1,26 @@
+/** Adds elements to a stream of changes that only tell its position (`OnPosition`). A client resumes from them. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Queue from "effect/Queue"
+import * as Stream from "effect/Stream"
+import type { StoreKey } from "@weft/domain/extension"
+import { OnPosition } from "@weft/domain/internal"
+import { progressPace } from "./rareProgress.ts"
+
+export const withPositions = <A, E>(
+  store: StoreKey<any>,
+  from: number,
+  changes: Stream.Stream<A, E, any>,
+  elementAt: (version: number) => A
+): Stream.Stream<A, E, any> =>
+  Stream.callback<readonly [A, ...Array<A>], E, any>(
+    Effect.fnUntraced(function* (parts) {
+      const isDue = progressPace((yield* store).capabilities, yield* Clock.Clock, from)
+      const onPosition = (version: number) => (isDue(version) ? Queue.offer(parts, [elementAt(version)]) : Effect.void)
+      yield* Stream.runForEachArray(changes, (part) => Queue.offer(parts, part)).pipe(
+        Effect.provideService(OnPosition, onPosition),
+        Queue.into(parts)
+      )
+    }),
+    { bufferSize: 1 }
+  ).pipe(Stream.flattenArray)

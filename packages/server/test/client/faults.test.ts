@@ -1,0 +1,358 @@
+/** Each kind of client meets each kind of fault. All waits pass in simulated time. */
+import * as Array from "effect/Array"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
+import * as Queue from "effect/Queue"
+import * as Redacted from "effect/Redacted"
+import * as Stream from "effect/Stream"
+import { describe, expect, it } from "vitest"
+import * as RaftBackend from "@weft/backends/RaftBackend"
+import { Store } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { any } from "@weft/tuplespace/TupleSpace"
+import type * as StoreServer from "../../src/StoreServer.ts"
+import { ada, authority, eve, server } from "../support/certificates.ts"
+import { clients, desk, layerOf, lineTo, type Opened, serveDesk, simulated, when } from "../support/clients.ts"
+import { run } from "../support/served.ts"
+
+const { failoverMillis, leaseMillis } = timeoutsOf()
+
+/** Two servers of one store. The reads and commits of the first wait while their latch is closed. */
+const twoServers = Effect.gen(function* () {
+  const store = MemoryBackend.make()
+  const [reads, commits] = [Latch.makeUnsafe(true), Latch.makeUnsafe(true)]
+  const behindLatches: Backend["Service"] = {
+    ...store,
+    sync: undefined,
+    read: (request) => reads.whenOpen(Effect.suspend(() => store.read(request))),
+    commit: (requests) => commits.whenOpen(Effect.suspend(() => store.commit(requests)))
+  }
+  const first = yield* lineTo(yield* serveDesk(behindLatches))
+  const second = yield* lineTo(yield* serveDesk(store))
+  yield* Effect.addFinalizer(() => Effect.andThen(reads.open, commits.open))
+  const local = Effect.provideContext(yield* Layer.build(Store.layer(layerOf(store))))
+  return { first, second, reads, commits, local }
+})
+
+const write = ({ handles, use }: Opened, text = "x") => use(handles.note.set(text))
+
+const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
+  Effect.flatMap(Clock.currentTimeMillis, (began) =>
+    Effect.map(Effect.andThen(self, Clock.currentTimeMillis), (now) => now - began)
+  )
+
+/** Holds a lock in the background. The fiber ends if the lock is lost. */
+const hold = Effect.fnUntraced(function* ({ handles, use }: Opened, path = "/held") {
+  const isHeld = Latch.makeUnsafe()
+  const fiber = yield* Effect.forkChild(
+    use(handles.locks.write(path).withLock(Effect.andThen(isHeld.open, Effect.never)))
+  )
+  return yield* Effect.as(isHeld.await, fiber)
+})
+
+/** Starts all kinds of waits. The result is what each has failed with. */
+const startWaits = Effect.fnUntraced(function* (client: Opened) {
+  const { handles, use } = client
+  yield* hold(client)
+  const subscription = yield* use(handles.news.subscribe("mailer"))
+  const job = yield* use(handles.reports.add(1, { keepResult: "1 hour" }))
+  const waits: Record<string, Effect.Effect<unknown, unknown, Store>> = {
+    changes: Stream.runDrain(handles.notes.changes()),
+    item: handles.inbox.take,
+    latch: handles.ready.await,
+    lock: handles.locks.write("/held").withLock(Effect.void),
+    message: subscription.process(() => Effect.void),
+    read: handles.tasks.read([any]),
+    result: handles.reports.awaitResult(job),
+    tuple: handles.tasks.take([any])
+  }
+  const errors = Effect.forEach(
+    Object.entries(waits),
+    ([name, wait]) => Effect.map(Effect.flip(use(wait)), (error) => `${name}: ${String(error)}`),
+    { concurrency: "unbounded" }
+  )
+  return Fiber.join(yield* Effect.forkChild(errors))
+})
+
+describe.for(clients)("$name", ({ open }) => {
+  it.for(["is silent", "has lost its store", "reads, but can't commit"])(
+    "leaves a server that %s, each time",
+    (fault) =>
+      simulated(
+        Effect.gen(function* () {
+          const { commits, first, reads, second } = yield* twoServers
+          for (let round = 0; round < 2; round++) {
+            const openedBefore = second.opened
+            const old = yield* open([first, second])
+            const holder = yield* hold(old, `/${round}`)
+            expect(second.opened).toBe(openedBefore)
+            if (fault === "is silent") first.isSilent = true
+            else commits.closeUnsafe()
+            if (fault === "has lost its store") reads.closeUnsafe()
+            // These responses must not keep the client at the server.
+            const reader = yield* Effect.forkChild(
+              Effect.forever(Effect.delay(Effect.forkChild(old.use(old.handles.total.get)), 100))
+            )
+            const writes = Effect.all([write(old), Effect.flatMap(open([first, second]), write)], { concurrency: 2 })
+            expect(yield* millisOf(writes)).toBeLessThan(2 * failoverMillis)
+            expect(holder.pollUnsafe()).toBeUndefined()
+            yield* Fiber.interruptAll([reader, holder])
+            first.isSilent = false
+            reads.openUnsafe()
+            commits.openUnsafe()
+            yield* Effect.sleep("1 second")
+          }
+        }),
+        20
+      )
+  )
+
+  it("keeps its connection to its only server and waits, and is told why if its time is over", () =>
+    simulated(
+      Effect.gen(function* () {
+        const { commits, first, reads } = yield* twoServers
+        const patient = yield* open([first])
+        const hasty = yield* open([first], { timeout: "1 second" })
+        reads.closeUnsafe()
+        commits.closeUnsafe()
+        yield* Effect.sleep("2 seconds")
+        const writing = yield* Effect.forkChild(write(patient))
+        expect((yield* Effect.flip(write(hasty))).reason).toMatchObject({
+          _tag: "Unavailable",
+          message: expect.stringContaining("The store of the server has not answered")
+        })
+        reads.openUnsafe()
+        commits.openUnsafe()
+        yield* Fiber.join(writing)
+        expect(first.opened).toBe(2)
+      }),
+      20
+    ))
+
+  it("does not take a long write on a slow line for silence", () =>
+    simulated(
+      Effect.gen(function* () {
+        const { first, second } = yield* twoServers
+        const client = yield* open([first, second])
+        yield* write(client)
+        first.bytesPerStep = 2_500
+        yield* Effect.forkScoped(
+          Effect.forever(
+            Effect.delay(
+              Effect.sync(() => first.step()),
+              100
+            )
+          )
+        )
+        yield* write(client, "x".repeat(100_000))
+        expect([first.opened, second.opened]).toEqual([1, 0])
+      }),
+      20
+    ))
+
+  it("keeps its lock during its own burst on a slow line", () =>
+    simulated(
+      Effect.gen(function* () {
+        const line = yield* lineTo(yield* serveDesk())
+        const client = yield* open([line])
+        const holder = yield* hold(client)
+        line.bytesPerStep = 10_000
+        yield* Effect.forkScoped(
+          Effect.forever(
+            Effect.delay(
+              Effect.sync(() => line.step()),
+              100
+            )
+          )
+        )
+        const set = (key: number) =>
+          Effect.catchIf(
+            client.handles.notes.set(key, "x".repeat(5_000)),
+            ({ reason }) => reason._tag === "Overloaded",
+            () => Effect.void
+          )
+        yield* client.use(Effect.forEach(Array.range(1, 280), set, { concurrency: "unbounded" }))
+        expect(holder.pollUnsafe()).toBeUndefined()
+        line.bytesPerStep = Infinity
+      }),
+      50
+    ))
+
+  it("counts each write once, and misses no change, while responses are lost and connections are cut", () =>
+    simulated(
+      Effect.gen(function* () {
+        const line = yield* lineTo(yield* serveDesk())
+        const { handles, use } = yield* open([line])
+        const changes = Stream.take(handles.notes.changes({ from: 0 }), 6)
+        const heard = yield* Effect.forkChild(use(Stream.runCollect(changes)))
+        for (let round = 0; round < 6; round++) {
+          yield* use(handles.notes.set(round, "x"))
+          const before = line.responseBytes
+          line.losesResponses = true
+          const adding = Effect.replicateEffect(handles.total.add(1), 4, { concurrency: 4 })
+          const added = yield* Effect.forkChild(use(adding))
+          yield* when(() => line.responseBytes > before)
+          line.cut()
+          yield* Fiber.join(added)
+        }
+        expect(yield* use(handles.total.get)).toBe(24)
+        expect(yield* Fiber.join(heard)).toMatchObject(Array.makeBy(6, (key) => ({ _tag: "Added", key })))
+      })
+    ))
+
+  it.for([
+    ["was never sent", "Unavailable", 0],
+    // The engine tries to learn the outcome for 5 seconds more.
+    ["has no response", "CommitUnknown", 7_500]
+  ] as const)("a write that %s fails with %s in time", ([, tag, moreMillis]) =>
+    simulated(
+      Effect.gen(function* () {
+        const line = yield* lineTo(yield* serveDesk())
+        const client = yield* open([line], { timeout: 10_000 })
+        // After some writes, a transaction needs no read before the next one.
+        yield* Effect.replicateEffect(Effect.delay(client.use(client.handles.total.add(1)), 700), 3)
+        line.isDown = line.isSilent = true
+        if (tag === "Unavailable") yield* Effect.andThen(Effect.sync(line.cut), Effect.sleep(500))
+        const failing = Effect.map(Effect.flip(client.use(client.handles.total.add(1))), ({ reason }) =>
+          expect(reason._tag).toBe(tag)
+        )
+        expect(yield* millisOf(failing)).toBeLessThan(10_500 + moreMillis)
+      }),
+      100
+    )
+  )
+
+  it.for(["lock", "item"])("a holder of a %s that is cut off in a write stops before the next one starts", (held) =>
+    simulated(
+      Effect.gen(function* () {
+        const served = yield* serveDesk()
+        const line = yield* lineTo(served)
+        const events: Array<string> = []
+        const note = (event: string) => Effect.sync(() => void events.push(event))
+        const holding = ({ handles, use }: Opened, work: Effect.Effect<unknown, unknown, Store>) =>
+          Effect.forkChild(
+            use(held === "lock" ? handles.locks.write("/a").withLock(work) : handles.inbox.process(() => work))
+          )
+        const [old, next] = [yield* open([line]), yield* open([served])]
+        yield* next.use(next.handles.inbox.offer(1))
+        const { notes, total } = old.handles
+        // A write and a take are in flight.
+        const calls = Effect.all([total.add(1), notes.remove(1)], { concurrency: 2 })
+        const work = Effect.andThen(Effect.andThen(calls, note("old works")), Effect.forever(Effect.delay(calls, 100)))
+        yield* holding(old, Effect.ensuring(work, note("old stops")))
+        yield* when(() => events.length > 0)
+        const successor = yield* holding(next, note("next starts"))
+        yield* Effect.sleep(1_000)
+        line.isSilent = true
+        expect(yield* millisOf(when(() => events.length > 1))).toBeLessThan(leaseMillis + 200)
+        yield* Fiber.join(successor)
+        expect(events).toEqual(["old works", "old stops", "next starts"])
+        line.isSilent = false
+        line.cut()
+      }),
+      100
+    )
+  )
+
+  it("a quiet stream reports no gap after others have filled the log", () =>
+    simulated(
+      Effect.gen(function* () {
+        const store = MemoryBackend.make({ limits: { recentCommits: 16 } })
+        const local = Effect.provideContext(yield* Layer.build(Store.layer(layerOf(store))))
+        const line = yield* lineTo(yield* serveDesk(store))
+        const { handles, use } = yield* open([line])
+        const heard: Array<string> = []
+        const listen = (stream: Stream.Stream<{ readonly _tag: string }, unknown, Store>) =>
+          Effect.forkChild(use(Stream.runForEach(stream, ({ _tag }) => Effect.sync(() => heard.push(_tag)))))
+        yield* listen(handles.notes.changes())
+        yield* listen(handles.tasks.notify([any]))
+        yield* Effect.sleep(1_000)
+        yield* Effect.replicateEffect(Effect.delay(local(desk.total.add(1)), 30), 40)
+        line.cut()
+        yield* when(() => line.opened === 2)
+        yield* local(Effect.andThen(desk.notes.set(1, "x"), desk.tasks.out(["x"])))
+        yield* when(() => heard.length >= 2)
+        expect(heard.toSorted()).toEqual(["Added", "Out"])
+      })
+    ))
+
+  it("every wait ends with Denied when its token is revoked", () =>
+    simulated(
+      Effect.gen(function* () {
+        const token = Redacted.make("the old token")
+        const updates = yield* Queue.unbounded<StoreServer.Credentials>()
+        const served = yield* serveDesk(undefined, { token, updates: Stream.fromQueue(updates) })
+        const errors = yield* startWaits(yield* open([served], { token }))
+        yield* Effect.sleep(300)
+        yield* Queue.offer(updates, { token: Redacted.make("the new token") })
+        for (const error of yield* errors) expect(error).toContain("expects another token")
+      })
+    ))
+
+  it.for([
+    ["no certificate", { ca: authority }, "client's certificate"],
+    ["a foreign certificate", { ca: authority, ...eve }, "client's certificate"],
+    ["no trust in the server's certificate", ada, "server's certificate"]
+  ] as const)("is denied at once with %s", ([, tls, text]) =>
+    run(
+      Effect.gen(function* () {
+        const served = yield* serveDesk(undefined, { tls: { ...server, ca: authority } })
+        const { reason } = yield* Effect.flip(Effect.flatMap(open([served], { tls, timeout: "30 minutes" }), write))
+        expect(reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining(text) })
+      })
+    )
+  )
+
+  const stores = {
+    memory: () => MemoryBackend.layer(),
+    "a Raft cluster": () => Layer.orDie(RaftBackend.layer({ id: "a" }))
+  }
+
+  // At first the waits have just begun. After a while, all of them wait.
+  it.for([
+    ["memory", 0],
+    ["memory", 300],
+    ["a Raft cluster", 0]
+  ] as const)(
+    "everything fails after a store was replaced, until the client opens the new one (%s, %i ms)",
+    ([kind, pause]) =>
+      simulated(
+        Effect.gen(function* () {
+          const line = yield* lineTo(yield* serveDesk(stores[kind]()))
+          const old = yield* open([line])
+          const errors = yield* startWaits(old)
+          yield* Effect.sleep(pause)
+          line.target = yield* serveDesk(stores[kind]())
+          line.cut()
+          for (const error of yield* errors) expect(error).toContain("Open the store again")
+          expect((yield* Effect.flip(write(old))).reason).toMatchObject({
+            _tag: "Denied",
+            message: expect.stringContaining("Open the store again")
+          })
+          const { handles, use } = yield* open([line])
+          expect(yield* use(handles.note.get)).toBe("")
+          yield* use(handles.note.set("new"))
+        }),
+        100
+      )
+  )
+
+  it("goes on if another server has the same store", () =>
+    run(
+      Effect.gen(function* () {
+        const store = MemoryBackend.make()
+        const line = yield* lineTo(yield* serveDesk(store))
+        const { handles, use } = yield* open([line])
+        yield* use(handles.notes.set(1, "a"))
+        line.target = yield* serveDesk(store)
+        line.cut()
+        yield* use(handles.notes.set(2, "b"))
+        expect(yield* use(handles.notes.size)).toBe(2)
+      })
+    ))
+})

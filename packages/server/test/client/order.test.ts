@@ -1,0 +1,157 @@
+/** The writes of a typed client to one collection, and its calls of one function, take effect in their order. */
+import * as Array from "effect/Array"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import { DList, DMap, DRef, Store, Tx } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
+import { unavailable } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import { layerOf, lineTo, serveRecord, simulated, when } from "../support/clients.ts"
+
+const log = DList.make("log", { value: Schema.Int })
+const cells = DMap.make("cells", { key: Schema.Int, value: Schema.Int })
+const draft = DRef.make("draft", { value: Schema.Int, initial: 0 })
+
+/** Takes `millis`, waits until `draft` is `needs`, and logs `n`. A negative `n` sets `draft`. */
+const step = ServerFunction.make("step", {
+  payload: { n: Schema.Int, millis: Schema.optional(Schema.Int), needs: Schema.optional(Schema.Int) },
+  success: Schema.Void,
+  run: Effect.fnUntraced(function* ({ millis, n, needs }) {
+    if (millis !== undefined) yield* Effect.sleep(millis)
+    if (needs !== undefined) yield* Tx.check((yield* draft.get) === needs)
+    if (n < 0) yield* draft.set(n)
+    yield* log.append(n)
+  })
+})
+
+const record = { cells, draft, log, step }
+const remote = Collections.remote(record)
+
+/** Two servers, whose store is 10 ms away. `onCommit` runs before each batch of the first that writes. */
+const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
+  const store = MemoryBackend.make()
+  const state = { batches: 0, onCommit: Effect.void as Effect.Effect<void, any> }
+  const far = (isFirst: boolean): Backend["Service"] => ({
+    capabilities: { ...store.capabilities, reach: "network" },
+    changes: store.changes,
+    outcome: store.outcome,
+    read: (request) => Effect.delay(store.read(request), 10),
+    commit: (requests) => {
+      const isWrite = isFirst && requests.some(({ id }) => id !== undefined)
+      if (isWrite) state.batches++
+      return Effect.andThen(isWrite ? state.onCommit : Effect.void, Effect.delay(store.commit(requests), 10))
+    }
+  })
+  const [first, second] = [yield* serveRecord(record, far(true)), yield* serveRecord(record, far(false))]
+  const line = yield* lineTo(first)
+  const context = yield* Layer.build(Client.layer(record, `weft://127.0.0.1:${line.port}`, options))
+  const use = Effect.provideContext(context)
+  const start = <A, E>(call: Effect.Effect<A, E, Collections.Remote>) =>
+    Effect.forkChild(use(call), { startImmediately: true })
+  const local = Effect.provideContext(yield* Layer.build(Store.layer(layerOf(store))))
+  yield* use(remote.draft.get)
+  return { line, local, second, start, state, use }
+})
+
+it("across reconnects, lost responses and changes of the server", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { line, local, second, start } = yield* setUp()
+      const servers = [line.target, second]
+      const calls = []
+      for (let n = 0; n < 60; n++) {
+        calls.push(yield* start(remote.log.append(n)))
+        if (n % 3 === 0) yield* Effect.sleep(20)
+        if (n % 20 === 3) line.losesResponses = true
+        if (n % 20 === 8) ((line.isDown = true), line.cut())
+        if (n % 20 === 17) ((line.isDown = false), (line.target = servers.reverse()[0]!), yield* Effect.sleep(600))
+      }
+      yield* Fiber.joinAll(calls)
+      expect(yield* local(log.values())).toEqual(Array.range(0, 59))
+    })
+  ))
+
+it("a slow call is not overtaken", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { local, start } = yield* setUp()
+      const calls = yield* Effect.forEach([90, 0, 60, 0, 30], (millis, n) => start(remote.step({ n, millis })))
+      yield* Fiber.joinAll(calls)
+      expect(yield* local(log.values())).toEqual([0, 1, 2, 3, 4])
+    })
+  ))
+
+it("they share round trips to the store", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { state, use } = yield* setUp()
+      const burst = use(Effect.forEach(Array.range(1, 50), (n) => remote.cells.set(n, n), { concurrency: "unbounded" }))
+      yield* burst
+      state.batches = 0
+      yield* burst
+      expect(state.batches).toBeLessThan(8)
+    })
+  ))
+
+it("a call that waits lets later ones pass, also after a reconnect", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { line, local, start, use } = yield* setUp()
+      const waiting = yield* start(remote.step({ n: 1, needs: -1 }))
+      const waitingLonger = yield* start(remote.step({ n: 2, needs: -2 }))
+      yield* use(remote.step({ n: -1 }))
+      yield* Fiber.join(waiting)
+      line.isDown = true
+      line.cut()
+      yield* Effect.delay(local(draft.set(-2)), 200)
+      line.isDown = false
+      yield* Fiber.join(waitingLonger)
+      expect(yield* local(log.values())).toEqual([-1, 1, 2])
+    })
+  ))
+
+it("after CommitUnknown, a write does not overtake a later one", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { line, local, second, state, use } = yield* setUp({ timeout: 800 })
+      yield* use(remote.draft.set(1))
+      const stalled = Latch.makeUnsafe()
+      let hasGone = false
+      state.onCommit = Effect.map(stalled.await, () => void (hasGone = true))
+      expect((yield* Effect.flip(use(remote.draft.set(2)))).reason._tag).toBe("CommitUnknown")
+      line.target = second
+      line.cut()
+      // The id of the stalled call must not be what stops it, so another call takes its series first.
+      yield* use(Effect.all([remote.cells.set(1, 1), remote.draft.set(3)], { concurrency: 2 }))
+      yield* stalled.open
+      yield* Effect.andThen(
+        when(() => hasGone),
+        Effect.sleep(200)
+      )
+      expect(yield* local(draft.get)).toBe(3)
+    })
+  ))
+
+it("if the store fails at one call, later ones do not pass it while it is retried", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { line, local, start, state, use } = yield* setUp()
+      yield* use(remote.step({ n: 0 }))
+      // After a lost response, a client retries a call that is refused.
+      line.isSilent = true
+      const calls = yield* Effect.forEach([1, 2, 3], (n) => start(remote.step({ n })))
+      yield* Effect.sleep(50)
+      state.onCommit = Effect.suspend(() => ((state.onCommit = Effect.void), Effect.fail(unavailable("no leader"))))
+      line.isSilent = false
+      line.cut()
+      yield* Fiber.joinAll(calls)
+      expect(yield* local(log.values())).toEqual([0, 1, 2, 3])
+    })
+  ))
