@@ -604,7 +604,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     })
 
   readonly #bulk = bulkActions<A, any>((action, search, cursor) => bulkStep(this.#queue, action, search, cursor))
-  readonly retryAll = this.#bulk.retryAll
-  readonly cancelAll = this.#bulk.cancelAll
-  readonly removeAll = this.#bulk.removeAll
+  readonly retryAll: JobTypes.DJobs<A, B, any>["retryAll"] = this.#bulk.retryAll
+  readonly cancelAll: JobTypes.DJobs<A, B, any>["cancelAll"] = this.#bulk.cancelAll
+  readonly removeAll: JobTypes.DJobs<A, B, any>["removeAll"] = this.#bulk.removeAll
 }

@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import type { DJobs } from "@weft/domain/DJobs"
 import type { JobsForClients } from "@weft/domain/internal"
 import { BulkAction, bulkActions, BulkStep, Criteria, type Search } from "@weft/domain/internal/client"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
@@ -35,7 +36,9 @@ export const sentCriteria = ({ criteria, where }: Search<never>): Effect.Effect<
   return where === undefined ? Effect.succeed(criteria) : Effect.fail(invalidInput(message))
 }
 
-export const bulkHandle = <A>(send: Caller<ReturnType<typeof bulkTable>>["send"]) =>
+export const bulkHandle = <A>(
+  send: Caller<ReturnType<typeof bulkTable>>["send"]
+): Pick<DJobs<A, unknown, Remote>, "cancelAll" | "removeAll" | "retryAll"> =>
   bulkActions<A, Remote>((action, search, cursor) =>
     Effect.flatMap(sentCriteria(search), (criteria) => send("bulk", { action, criteria, cursor }))
   )
