@@ -8,6 +8,9 @@
  * they also wait for its response. A handler is never stopped between two of its waits, so an endless loop still costs
  * the lease.
  *
+ * A fiber that waits for its turn can be interrupted, as at any other yield. Otherwise the loser of a race would go on,
+ * and take an item that nobody gets. So a wait that is resumed with an item must give it back in its finalizer.
+ *
  * All sessions of a process share its event loop. So there is one `Turns` for all stores, queues and locks.
  */
 import * as Clock from "effect/Clock"
@@ -160,20 +163,8 @@ export const turnsOf = (fiber: AnyFiber): Turns | undefined => {
   return isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock)) ? hostTurns : fiber.getRef(SimulatedTurns)
 }
 
-/**
- * Delays the interruptions of a fiber until it has run `task`. The fiber has just been resumed, perhaps with an item or
- * a permit that it has taken. Effect never interrupts a fiber at that point, and doing so would lose what it took.
- */
-const withInterruptionsAfter = (fiber: AnyFiber, task: Task): Task => {
-  const delayed: Array<Parameters<AnyFiber["interruptUnsafe"]>> = []
-  // The method is on the prototype, so deleting the property restores it.
-  Object.assign(fiber, { interruptUnsafe: (...call: (typeof delayed)[number]) => void delayed.push(call) })
-  return () => {
-    Reflect.deleteProperty(fiber, "interruptUnsafe")
-    task()
-    for (const call of delayed) fiber.interruptUnsafe(...call)
-  }
-}
+/** Effect has no public way to ask this. */
+const isInterrupted = (fiber: AnyFiber): boolean => Reflect.get(fiber, "_interruptedCause") !== undefined
 
 /** The scheduler of one handler, and of the fibers that it forks. */
 class HandlerScheduler implements Scheduler.Scheduler {
@@ -182,8 +173,8 @@ class HandlerScheduler implements Scheduler.Scheduler {
   readonly inner: Scheduler.Scheduler
   readonly #turns: Turns
   #newestFiberId: number
-  /** The fiber that `shouldYield` has just stopped. The next task that is scheduled continues it. */
-  #stopped: AnyFiber | undefined
+  /** Whether `shouldYield` has just stopped a fiber. The next task that is scheduled continues it. */
+  #hasStopped = false
 
   constructor(turns: Turns, fiber: AnyFiber) {
     this.inner = fiber.cache.scheduler
@@ -193,11 +184,12 @@ class HandlerScheduler implements Scheduler.Scheduler {
 
   shouldYield(fiber: AnyFiber): boolean {
     // The count is 1 if the fiber has just been started or resumed. A fiber that starts is not stopped, because its
-    // parent may rely on `startImmediately`.
+    // parent may rely on `startImmediately`. Nor is one that was interrupted: until its finalizers have run, it would be
+    // given items that it never passes on.
     if (fiber.currentOpCount === 1) {
       if (fiber.id > this.#newestFiberId) this.#newestFiberId = fiber.id
-      else if (this.#turns.mustWait()) {
-        this.#stopped = fiber
+      else if (!isInterrupted(fiber) && this.#turns.mustWait()) {
+        this.#hasStopped = true
         return true
       }
     }
@@ -208,9 +200,9 @@ class HandlerScheduler implements Scheduler.Scheduler {
     const [inner, turns] = [this.inner.makeDispatcher(), this.#turns]
     return {
       scheduleTask: (task, priority) => {
-        const stopped = this.#stopped
-        this.#stopped = undefined
-        if (stopped !== undefined) turns.resumeLater(withInterruptionsAfter(stopped, task))
+        const hasStopped = this.#hasStopped
+        this.#hasStopped = false
+        if (hasStopped) turns.resumeLater(task)
         else inner.scheduleTask(() => (turns.mustWait() ? turns.resumeLater(task) : task()), priority)
       },
       flush: () => inner.flush()

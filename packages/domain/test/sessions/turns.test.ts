@@ -156,29 +156,82 @@ it("a job's time limit does not count the time for which it has waited to start"
   expect(world.warnings).toEqual([])
 })
 
-it("a handler that waits for its turn gets what it has taken before it is interrupted", async () => {
+it("a handler that waits for its start or for its turn is interrupted at once", async () => {
   const world = new World()
   const events: Array<string> = []
+  const note = (event: string) => Effect.sync(() => events.push(event))
   await world.run(
     Effect.gen(function* () {
-      const item = Deferred.makeUnsafe<string>()
-      const take = Effect.uninterruptibleMask((restore) =>
-        Effect.map(restore(Deferred.await(item)), (taken) => events.push(taken))
-      )
-      const taker = yield* Effect.forkChild(inTurns(Effect.andThen(take, Effect.never)))
+      const gate = Deferred.makeUnsafe<void>()
+      const start = (waits: Effect.Effect<unknown>) =>
+        Effect.forkChild(inTurns(Effect.onInterrupt(Effect.andThen(waits, note("went on")), () => note("ended"))))
+      const started = [yield* start(Deferred.await(gate)), yield* start(Effect.never)]
       yield* Effect.sleep(1)
       yield* inTurns(world.compute())
-      const unstarted = yield* Effect.forkChild(inTurns(Effect.sync(() => events.push("started"))), {
-        startImmediately: true
-      })
-      yield* Deferred.succeed(item, "taken")
-      events.push("interrupting")
-      yield* Fiber.interruptAll([unstarted, taker])
-      yield* Effect.sleep(1)
+      const unstarted = yield* Effect.forkChild(inTurns(note("started")), { startImmediately: true })
+      yield* Deferred.succeed(gate, undefined)
+      for (const fiber of [unstarted, ...started]) fiber.interruptUnsafe()
+      yield* Effect.andThen(note("interrupted"), Effect.sleep(1))
     })
   )
-  expect(events).toEqual(["interrupting", "taken"])
+  expect(events).toEqual(["ended", "ended", "interrupted"])
 })
+
+describe("beside handlers that compute, a take that loses a race has taken nothing", () => {
+  const stored = [0, 1].map((i) => DQueue.make(`items ${i}`, { value: Schema.Int }))
+  const inMemory = Effect.map(Queue.unbounded<number>(), (queue) => ({
+    offer: (item: number) => Queue.offer(queue, item),
+    take: Queue.take(queue)
+  }))
+  type Take = Effect.Effect<number, unknown, Store>
+  const races: Record<string, (a: Take, b: Take) => Effect.Effect<unknown, unknown, Store>> = {
+    "with a timer": (a) => Effect.raceFirst(a, Effect.sleep(500)),
+    "with another take": (a, b) => Effect.raceFirst(a, b)
+  }
+  for (const kind of ["DQueue", "Queue"]) {
+    it.each(Object.keys(races))(`${kind}, %s`, async (name) => {
+      const world = new World()
+      const taken: Array<number> = []
+      await world.run(
+        Effect.gen(function* () {
+          const queues = kind === "DQueue" ? stored : yield* Effect.replicateEffect(inMemory, 2)
+          const [a, b] = queues.map(({ take }): Take => take)
+          const note = (item: unknown) => void (typeof item === "number" && taken.push(item))
+          const consume = (i: number) => (i % 2 === 0 ? races[name]!(a!, b!) : races[name]!(b!, a!))
+          for (const i of upTo(6)) yield* Effect.forkScoped(inTurns(Effect.forever(Effect.map(consume(i), note))))
+          const compute = (i: number) => inTurns(Effect.forever(Effect.delay(world.compute(60), i + 1)))
+          const computing = yield* Effect.forEach(upTo(2), (i) => Effect.forkScoped(compute(i)))
+          for (const item of upTo(20)) {
+            yield* Effect.forkScoped(Effect.delay(queues[item % 2]!.offer(item), item % 3))
+            if (item % 4 === 3) yield* Effect.sleep(1_000)
+          }
+          yield* Effect.andThen(Fiber.interruptAll(computing), Effect.sleep(1_000))
+        })
+      )
+      expect(taken.toSorted((a, b) => a - b)).toEqual(upTo(20))
+    })
+  }
+})
+
+it.each([1, 2])(
+  "a take that is interrupted before its turn passes on its item or its turn (%i items)",
+  async (count) => {
+    const world = new World()
+    const items = DQueue.make("items", { value: Schema.Int })
+    await world.run(
+      Effect.gen(function* () {
+        const start = (self: Effect.Effect<unknown, unknown, Store>) =>
+          Effect.tap(Effect.forkChild(inTurns(self)), Effect.sleep(10))
+        // The two takes share a commit. The first one makes the turn long, so the second is resumed, and must wait.
+        const interruptsSecond = Effect.sync(() => queueMicrotask(() => second.interruptUnsafe()))
+        yield* start(Effect.all([items.take, world.compute(), interruptsSecond]))
+        const second: Fiber.Fiber<unknown, unknown> = yield* start(items.take)
+        yield* Effect.all([items.offerAll(upTo(count)), Effect.sleep("2 seconds"), items.offer(2)])
+        expect(yield* Effect.timeout(items.take, "1 second")).toBe(count === 1 ? 2 : 1)
+      })
+    )
+  }
+)
 
 it("handlers go on while the store does not answer, and those that never end let others start", async () => {
   const world = new World()

@@ -160,6 +160,7 @@ export class SharedPriority {
     return Effect.callback((resume) => {
       if (this.engine.isClosed) return resume(Exit.fail(closedError()))
       let isAbandoned = false
+      let written: Key | undefined
       const writing = Effect.gen({ self: this }, function* () {
         const journal = new Journal()
         const prefix = this.cells.start
@@ -167,7 +168,7 @@ export class SharedPriority {
         // This commit reads nothing, so the store rejects it only if a new epoch has begun. The second try uses the new
         // epoch.
         const version = (yield* this.commit(journal)) ?? (yield* this.commit(journal)) ?? 0
-        const key = prefix + stampBytes(version, 0)
+        const key = (written = prefix + stampBytes(version, 0))
         this.own.add(key)
         this.engine.fork(this.renew(key, { value, version }, maxRenewals))
         if (isAbandoned) this.release(key)
@@ -177,7 +178,11 @@ export class SharedPriority {
       const end = (exit: Exit.Exit<Key, StoreError>) =>
         Effect.sync(() => resume(Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit))
       this.engine.fork(Effect.onExit(writing, end), true)
-      return Effect.sync(() => void (isAbandoned = true))
+      return Effect.sync(() => {
+        isAbandoned = true
+        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`Turns.ts`).
+        if (written !== undefined) this.release(written)
+      })
     })
   }
 

@@ -84,7 +84,7 @@ export class GroupTake<A> {
     let isFirst = false
     const taking = Effect.suspend((): Effect.Effect<ReadonlyArray<A>, StoreError, any> => {
       if (this.isTaking) {
-        return Effect.flatMap(this.waitForTurn, (result) => {
+        return Effect.flatMap(this.waitForTurn(source), (result) => {
           if (result !== "first") return result
           isFirst = true
           return this.takeForAll(source)
@@ -102,16 +102,22 @@ export class GroupTake<A> {
     return Effect.map(ended, (items) => items[0]!)
   }
 
-  private readonly waitForTurn: Effect.Effect<TakeResult<A>> = Effect.callback((resume) => {
-    const position = this.waiting.push((result) => resume(Exit.succeed(result)))
-    return Effect.suspend(() => {
-      // If the commit in flight takes an item for this fiber, the interruption waits until that item has reached
-      // another fiber or is requeued. The first item is for the first fiber, hence `taken - 1`.
-      const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
-      this.waiting.remove(position)
-      return isTakenFor ? this.allDelivered : Effect.void
+  private waitForTurn(source: Source<A>): Effect.Effect<TakeResult<A>> {
+    return Effect.callback((resume) => {
+      let given: TakeResult<A> | undefined
+      const position = this.waiting.push((result) => resume(Exit.succeed((given = result))))
+      return Effect.suspend(() => {
+        // The fiber of a handler may be resumed, and then be interrupted before it goes on (`Turns.ts`).
+        if (given === "first") return Effect.sync(() => this.startNext())
+        if (given !== undefined) return Exit.isSuccess(given) ? this.requeue(given.value, source) : Effect.void
+        // If the commit in flight takes an item for this fiber, the interruption waits until that item has reached
+        // another fiber or is requeued. The first item is for the first fiber, hence `taken - 1`.
+        const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
+        this.waiting.remove(position)
+        return isTakenFor ? this.allDelivered : Effect.void
+      })
     })
-  })
+  }
 
   /** Waits until each item that was taken has reached a fiber or is back in the collection. */
   private readonly allDelivered: Effect.Effect<void> = Effect.callback((resume) => {
@@ -151,22 +157,24 @@ export class GroupTake<A> {
     else queueMicrotask(() => this.distribute(exit, source))
   }
 
-  private distribute(exit: Exit.Exit<ReadonlyArray<A>, StoreError>, { requeue }: Source<A>): void {
+  private distribute(exit: Exit.Exit<ReadonlyArray<A>, StoreError>, source: Source<A>): void {
     if (Exit.isFailure(exit) && isOfStore(exit)) for (const notify of this.waiting.shiftAll()) notify(exit)
     const items = Exit.isSuccess(exit) ? exit.value : []
     let next = 1
     while (next < items.length && this.waiting.length > 0) this.waiting.shift()!(Exit.succeed([items[next++]!]))
     if (next >= items.length) return this.startNext()
-    const { engine } = this.shape
-    const requeueItems = Effect.provideService(requeue(items.slice(next)), this.store, this.shape)
-    // The cast is right: a requeue needs nothing but the store.
-    const requeueEventually = eventually(engine, requeueItems as Effect.Effect<unknown, StoreError>, Context.empty())
-    engine.fork(
+    this.shape.engine.fork(
       Effect.ensuring(
-        requeueEventually,
+        this.requeue(items.slice(next), source),
         Effect.sync(() => this.startNext())
       )
     )
+  }
+
+  private requeue(items: ReadonlyArray<A>, { requeue }: Source<A>): Effect.Effect<void> {
+    const requeueItems = Effect.provideService(requeue(items), this.store, this.shape)
+    // The cast is right: a requeue needs nothing but the store.
+    return eventually(this.shape.engine, requeueItems as Effect.Effect<unknown, StoreError>, Context.empty())
   }
 
   /** Makes the next waiting fiber the first, if there is one. */
