@@ -51,7 +51,7 @@ const addDuplicate = (
   onDuplicate: OnDuplicate,
   children: Flows.Children | undefined
 ): Added["outcome"] => {
-  const { cancel, hasNext, state } = before.record
+  const { cancel, hasNext, isHeld, state } = before.record
   const next = cells.nextOf(tx, before)
   if ((next?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
   // A job that is active or being cancelled can't absorb the new value: its handler may have read older data, or will
@@ -68,7 +68,8 @@ const addDuplicate = (
   }
   const replaced = (follows ? next : (next ?? before))?.record
   // A job that has waited for `maxWait` must not lose its place to each further value.
-  const isOverdue = next === undefined && state !== "delayed" && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
+  const hasPlace = state !== "delayed" || isHeld === true
+  const isOverdue = next === undefined && hasPlace && (replaced?.dueBy ?? Infinity) <= tx.nowMillis()
   const moves = onDuplicate === "debounce" && !isOverdue
   const record =
     onDuplicate === "debounce"

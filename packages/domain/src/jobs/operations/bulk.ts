@@ -5,7 +5,8 @@
  *
  * Cancels and removals go through a list backwards. They then move away from where jobs arrive, and meet the workers
  * only at the end. They also reach a parent before its children, and a group's wait queue before its slots. Retries must
- * keep the order of their jobs, so they go forwards, up to the key that was the last when the call began.
+ * keep the order of their jobs, so they go forwards, up to the key that was the last when the call began. A parent that
+ * comes before its children waits for another pass.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -15,8 +16,9 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { isDone, maxTimedJobs } from "../stored/JobCells.ts"
-import type { StoredJob } from "../stored/JobKeys.ts"
+import * as Flows from "../stored/flows.ts"
+import { isDone, JobCells, maxTimedJobs } from "../stored/JobCells.ts"
+import { isTaken, type StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput, startMillis } from "../stored/newJob.ts"
 import { pageOf } from "../stored/pages.ts"
 import type { State } from "../types/JobTypes.ts"
@@ -32,6 +34,9 @@ const statesOf: Record<BulkAction, ReadonlyArray<State>> = {
   cancel: ["delayed", "blocked", "waiting", "active"],
   remove: ["delayed", "blocked", "waiting", "active", "completed", "dead", "cancelled"]
 }
+
+/** A step of a retry reads the children of so many parents at most. A parent counts once for each 64 children. */
+const [maxParentsOfStep, childrenPerParent] = [16, 64]
 
 const Count = Schema.Int.check(Schema.isGreaterThanOrEqualTo(0))
 const StoredKey = Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/))
@@ -54,6 +59,8 @@ const Cursor = Schema.Struct({
   changed: Count,
   /** `changed` when this pass through the lists began. */
   changedBefore: Count,
+  /** How many parents this pass has left for the next one, which comes after the retries of their children. */
+  putOff: Count,
   /** How many values this pass could not read, and the id of the first. */
   unreadable: Count,
   firstUnreadable: Schema.optional(Schema.String)
@@ -99,7 +106,7 @@ class Bulk<A> {
     return this.#operation((tx) => {
       tx.prefetch([], lasts)
       const ends = lasts.map((range) => tx.range(range)[0]?.key.slice(range.start.length) ?? "")
-      const counts = { examined: 0, changed: 0, changedBefore: 0, unreadable: 0 }
+      const counts = { examined: 0, changed: 0, changedBefore: 0, putOff: 0, unreadable: 0 }
       const began = { since: startMillis(tx), version: tx.snapshotVersion, ends: this.#action === "retry" ? ends : [] }
       return { call: this.#call, ...began, list: 0, limit: stretchEntries.first, ...counts }
     })
@@ -133,8 +140,12 @@ class Bulk<A> {
    * the next job of a group. A clock may be ahead, so the times count only if the entry was written since.
    */
   #isLate(tx: TxView, { since, version }: Cursor, key: Key, { record }: StoredJob): boolean {
-    const { added, finished = since, ready, retried = -Infinity, state } = record
-    const isNewlyWaiting = state === "waiting" && ready > since && !this.#states.includes("blocked")
+    const { added, delayedAt, finished = since, isHeld, ready, retried = -Infinity, state } = record
+    // A job that gets a slot of its group may be held at once, or be taken before this call comes to it.
+    const isFreed = isTaken(state) ? ready > since : isHeld === true && (delayedAt ?? 0) >= Math.floor(since)
+    const mayBeFromBlocked = (record.since ?? record.children) !== undefined
+    const isNewlyWaiting =
+      isFreed && !this.#states.includes("blocked") && (mayBeFromBlocked || !this.#states.includes("delayed"))
     const isNewlyDone = finished > since && !this.#states.includes("active")
     const seemsLate = added > since || retried >= since || isNewlyWaiting || isNewlyDone
     return seemsLate && (tx.hasWritten(key) || tx.versionOf(key) > version)
@@ -167,25 +178,68 @@ class Bulk<A> {
     const handled = chosen.length < matches.length ? present.indexOf(chosen.at(-1)!) : present.length
     const unreadable = jobs.filter((_, i) => i < handled && typeof verdicts[i] !== "boolean")
     const changing = chosen.map(({ job }) => job)
+    const children = new Map(chosen.map(({ job, key }) => [key, this.#childrenToRetry(tx, cursor, job)]))
     if (this.#action === "retry") cells.prefetchStarts(tx, changing)
     else cells.prefetchEnds(tx, changing)
-    let changed = 0
+    let [changed, putOff] = [0, 0]
     for (const { key } of this.#action === "retry" ? chosen : childrenForwards(chosen)) {
       // The change of an earlier job may have moved or rewritten this one.
       const job = cells.jobWithKey(tx, key)
       if (job === undefined) continue
+      if (children.get(key)!.some((child) => tx.get(child) !== undefined)) {
+        putOff++
+        continue
+      }
       changed++
       if (this.#action === "remove") noteValueRemoval(queue, tx, job.id)
       if (this.#action === "retry") cells.restart(tx, job, Math.max(startMillis(tx), cursor.since))
       else cells.stopAlone(tx, job, this.#action === "cancel" ? "cancelled" : "removed")
     }
-    return { changed, unreadable, last: last === found.at(-1)!.key ? undefined : last }
+    return { changed, putOff, unreadable, last: last === found.at(-1)!.key ? undefined : last }
+  }
+
+  /** Whether this call may retry children of a job, too. A child that has completed does not hold up its parent. */
+  #mayRetryChildren({ record }: StoredJob): boolean {
+    const hasFailed = this.#states.includes("dead") || this.#states.includes("cancelled")
+    return this.#action === "retry" && hasFailed && record.children !== undefined && record.scheduled === undefined
+  }
+
+  /**
+   * Returns the keys of the children that this call has yet to retry. A parent often ends before its children, and so comes
+   * first in the lists. If it were retried first, it would start without their results.
+   */
+  #childrenToRetry(tx: TxView, { version }: Cursor, parent: StoredJob): ReadonlyArray<Key> {
+    if (!this.#mayRetryChildren(parent)) return []
+    const { cells } = this.#queue
+    const { criteria, where } = this.#search
+    const ref = { queue: cells.name, id: parent.id }
+    const isRetried = (state: string) => state !== "completed" && this.#states.some((each) => each === state)
+    const ended = [...Flows.list(tx, ref)].filter(({ child }) => child.queue === cells.name && isRetried(child.state))
+    JobCells.prefetchJobs(
+      tx,
+      ended.map(({ child }) => [cells, child.id])
+    )
+    const matches = ended.flatMap(({ child, index }) => {
+      const job = cells.getJob(tx, child.id)
+      if (job === undefined || !isRetried(job.record.state)) return []
+      const key = cells.listKey(job.id, job.record)
+      const isChild = job.record.told?.some((link) => Flows.isSameLink(link, { ...ref, index })) === true
+      const isMatch = isChild && !tx.hasWritten(key) && tx.versionOf(key) <= version
+      return isMatch && foundAt(tx, cells, criteria, key) !== undefined ? [{ key, job }] : []
+    })
+    const jobs = matches.map(({ job }) => job)
+    const verdicts = testValues(this.#queue, tx, jobs, where)
+    return matches.filter((_, i) => verdicts[i] === true).map(({ key }) => key)
   }
 
   /** Returns the first jobs, as many as one commit can write. A job that ends also rewrites others, hence the margin. */
   #fitting<J extends { readonly job: StoredJob }>(tx: TxView, jobs: ReadonlyArray<J>, max: number): ReadonlyArray<J> {
     let left = limitsOf(tx).requestBytes / 4
-    const count = jobs.findIndex(({ job }, i) => i === max || (i > 0 && (left -= job.value?.size ?? 0) < 0))
+    let parents = 0
+    const count = jobs.findIndex(({ job }, i) => {
+      if (this.#mayRetryChildren(job)) parents += Math.ceil(job.record.children! / childrenPerParent)
+      return i === max || (i > 0 && ((left -= job.value?.size ?? 0) < 0 || parents > maxParentsOfStep))
+    })
     return count < 0 ? jobs : jobs.slice(0, count)
   }
 
@@ -198,9 +252,9 @@ class Bulk<A> {
         this.#operation((tx) => readStretch(tx, cells, this.#search.criteria, { ...this.#rest(cursor, state), limit }))
       const stretch = yield* inSmallerBatches(read, cursor.limit)
       const found = stretch.found.filter(({ job }) => this.#applies(job))
-      const { changed, last, unreadable } =
+      const { changed, last, putOff, unreadable } =
         found.length === 0
-          ? { changed: 0, unreadable: [], last: undefined }
+          ? { changed: 0, putOff: 0, unreadable: [], last: undefined }
           : yield* inSmallerBatches((max) => this.#operation((tx) => this.#change(tx, cursor, found, max)))
       const after = (last ?? stretch.last)?.slice(cells.lists[state].length)
       const next: Cursor = {
@@ -214,18 +268,19 @@ class Bulk<A> {
             : Math.min(stretch.nextLimit, changed > 0 ? maxTimedJobs : stretchEntries.max),
         examined: cursor.examined + stretch.examined,
         changed: cursor.changed + changed,
+        putOff: cursor.putOff + putOff,
         unreadable: cursor.unreadable + unreadable.length,
         firstUnreadable: cursor.firstUnreadable ?? unreadable[0]?.id
       }
       return this.isDone(next) && this.#needsAnotherPass(next)
-        ? { ...next, list: 0, changedBefore: next.changed, unreadable: 0, firstUnreadable: undefined }
+        ? { ...next, list: 0, changedBefore: next.changed, putOff: 0, unreadable: 0, firstUnreadable: undefined }
         : next
     })
   }
 
-  /** A job may have moved to a list that was read already, for example after a failure. */
-  #needsAnotherPass({ changed, changedBefore }: Cursor): boolean {
-    return changed > changedBefore && this.#states.filter((state) => !isDone({ state })).length > 1
+  /** A job may have moved to a list that was read already, for example after a failure. Or a parent was put off. */
+  #needsAnotherPass({ changed, changedBefore, putOff }: Cursor): boolean {
+    return changed > changedBefore && (putOff > 0 || this.#states.filter((state) => !isDone({ state })).length > 1)
   }
 
   isDone({ list }: Cursor): boolean {

@@ -583,7 +583,9 @@ export class JobStates extends JobCells {
       const states = new JobStates(link.queue)
       const parent = states.getJob(tx, link.id, false)
       if (parent === undefined) return false
-      const { hasNext, position, slot, state } = parent.record
+      const { hasNext, position, scheduled, slot, state } = parent.record
+      // The job of a schedule waits only for the last attempt of the job before it. A retry would stop the schedule.
+      if (scheduled !== undefined) return false
       if (isTaken(state) || state === "completed" || slot !== undefined || hasNext === true) return false
       Flows.reopen(tx, link, child)
       // In the wait queue of its group, the parent would get a slot and start. It joins again after its children.

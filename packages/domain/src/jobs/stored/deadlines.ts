@@ -20,5 +20,7 @@ export const withTime = (record: JobRecord, ready: number): JobRecord => ({
 export const debounced = (record: JobRecord, replaces: JobRecord | undefined): JobRecord => {
   if (record.dueBy === undefined) return record
   const dueBy = Math.min(record.dueBy, replaces?.dueBy ?? Number.POSITIVE_INFINITY)
-  return { ...withTime(record, Math.min(record.ready, dueBy)), dueBy }
+  const ready = Math.min(record.ready, dueBy)
+  // That time may have passed long ago. The deadline of the new value must not count from before it was added.
+  return { ...withTime(record, Math.max(ready, record.added)), ready, dueBy }
 }

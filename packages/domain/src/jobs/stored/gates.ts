@@ -19,6 +19,7 @@ import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { Rate } from "../types/JobSchemas.ts"
+import { missesDeadline } from "./deadlines.ts"
 import type { Slot } from "./GroupCells.ts"
 import type { JobCells } from "./JobCells.ts"
 import type { Group, JobRecord } from "./JobValue.ts"
@@ -189,6 +190,8 @@ export const pass = (tx: TxView, cells: JobCells, given: JobRecord): JobRecord =
 
 /** Records the start of a run that ends now, if its group has a rate limit. */
 export const recordStart = (tx: TxView, cells: JobCells, run: JobRecord): void => {
+  // No handler has seen a job that was taken too late.
+  if (missesDeadline(run, run.started!)) return
   const group = run.group!
   const gate = read(tx, cells, group.key)
   const rate = rateOf(gate, group)

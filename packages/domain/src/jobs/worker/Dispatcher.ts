@@ -47,8 +47,9 @@ import type { LeasedHandlers, Unreadable } from "../../collections/queue/leases/
 import { interruptedByItself } from "../../collections/queue/leases/leasedRuns.ts"
 import type { SharedSlots } from "./SharedSlots.ts"
 import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
+import { missesDeadline } from "../stored/deadlines.ts"
 import { maxTakenJobs } from "../stored/JobCells.ts"
-import { keysAfter, runSuffix } from "../stored/JobKeys.ts"
+import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
 import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
@@ -260,8 +261,10 @@ export class Dispatcher<A, B> {
     // A round that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
     // same commit. The store would take these, too, and their starts would not be recorded.
     const allowed = succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
-    const { waiting } = cells.lists
-    if (allowed > 0) limits.recordStarts(tx, () => tx.range({ ...keysAfter(waiting), limit: allowed }).length)
+    // Jobs that have missed their deadline don't start. If they counted, the jobs behind them would miss theirs, too.
+    const isInTime = ({ record }: StoredJob) => !missesDeadline(record, tx.nowMillis())
+    if (allowed > 0)
+      limits.recordStarts(tx, () => cells.listJobs(tx, "waiting", { limit: allowed }).filter(isInTime).length)
     return allowed
   }
 
