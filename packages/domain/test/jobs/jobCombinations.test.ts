@@ -178,9 +178,10 @@ test("a worker goes on after it has taken more large jobs that it cannot read th
 
 test("a worker that is stopped while it takes many large jobs returns them all", () =>
   Effect.gen(function* () {
-    const jobs = make("jobs")
-    for (const id of idsOf(12)) yield* jobs.add(large, { id })
     for (let millis = 4; millis < 30; millis += 4) {
+      // Jobs that were often interrupted back off, so each worker gets new ones.
+      const jobs = make(`jobs ${millis}`)
+      yield* Effect.forEach(idsOf(12), (id) => jobs.add(large, { id }))
       const worker = jobs.worker(() => Effect.never, { concurrency: 20, grace: 0 })
       yield* Effect.andThen(Effect.timeoutOption(worker, millis), Effect.sleep(300))
       expect(yield* jobs.counts).toMatchObject({ active: 0, waiting: 12 })
