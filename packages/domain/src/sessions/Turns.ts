@@ -20,7 +20,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Scheduler from "effect/Scheduler"
 import { sharedByCopies } from "../backend/copies.ts"
 import { typeId } from "../core/typeId.ts"
-import { isHostClock } from "../transaction/engine/timers.ts"
+import { hasHostTimers } from "../backend/hostClock.ts"
 
 /** A turn is long after this time, in milliseconds. */
 const longTurnMillis = 50
@@ -160,7 +160,7 @@ export const SimulatedTurns = Context.Reference<Turns | undefined>("@weft/domain
 /** Returns `undefined` under the clock of a test. Its leases don't pass in real time, and it must be repeatable. */
 export const turnsOf = (fiber: AnyFiber): Turns | undefined => {
   const clock = fiber.getRef(Clock.Clock)
-  return isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock)) ? hostTurns : fiber.getRef(SimulatedTurns)
+  return hasHostTimers(clock) ? hostTurns : fiber.getRef(SimulatedTurns)
 }
 
 /** Effect has no public way to ask this. */

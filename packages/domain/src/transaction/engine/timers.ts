@@ -3,11 +3,10 @@
  * jump and goes on while the machine sleeps. `inBackground` uses timers that don't keep the process alive.
  */
 import * as Clock from "effect/Clock"
-import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
-import { sharedByCopies } from "../../backend/copies.ts"
+import { hasHostTimers, hostClock, isHostClock } from "../../backend/hostClock.ts"
 import { followedClock, storeMillis, storeNow } from "../../backend/storeTime.ts"
 
 /** A wait notices after this time at most that the machine slept or its clock was changed, in milliseconds. */
@@ -18,18 +17,6 @@ const timerMaxMillis = 2 ** 31 - 1
 
 /** Lets the process end while a timer runs. Node and similar hosts need this, browsers don't. */
 const unref = (timer: unknown): void => (timer as { readonly unref?: () => void }).unref?.()
-
-/** Effect's own clock. Other clocks, for example those of tests, have timers of their own and are used as they are. */
-const hostClock: Clock.Clock = Context.get(Context.empty(), Clock.Clock)
-
-/** A bundler that evaluates Weft twice does the same with Effect, and each copy of Effect has a clock of its own. */
-const hostClocks = sharedByCopies("hostClocks", () => new WeakSet<Clock.Clock>()).add(hostClock)
-
-/** Whether a clock is Effect's own. */
-export const isHostClock = (clock: Clock.Clock): boolean => hostClocks.has(clock)
-
-/** Whether two clocks have the same time and timers. */
-export const isSameClock = (a: Clock.Clock, b: Clock.Clock): boolean => a === b || (isHostClock(a) && isHostClock(b))
 
 // Until a time of the store -------------------------------------------------------------------------------------------
 
@@ -49,12 +36,6 @@ export const countWaits = (clock: Clock.Clock): number => [...waits].filter((wai
 const endReachedWaits = (): void => {
   for (const wait of waits) if (wait.isOver()) wait.end()
 }
-
-/**
- * Whether a clock's time can jump without waking its sleepers, as the host's can. Simulated time can't, so it needs no
- * periodic check. That check runs in real time, and would keep a simulation from being replayed.
- */
-const canJump = (clock: Clock.Clock): boolean => isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock))
 
 /** Waits until the periodic check finds that a wait is over. */
 const untilChecked = (clock: Clock.Clock, isOver: () => boolean): Effect.Effect<void> =>
@@ -97,7 +78,7 @@ export const sleepUntil = (
     if (millis <= 0) return Effect.void
     const isOver = () => left() <= 0 || followedClock(capabilities, clock)?.hasJumped() === true
     const timer = Effect.sleep(millis)
-    const end = canJump(clock) ? Effect.raceFirst(timer, untilChecked(clock, isOver)) : timer
+    const end = hasHostTimers(clock) ? Effect.raceFirst(timer, untilChecked(clock, isOver)) : timer
     // A timer may fire a little early.
     return Effect.flatMap(Effect.andThen(end, storeNow(backend)), (now) =>
       now >= untilMillis || untilMillis - now > checkMillis ? Effect.void : Effect.sleep(untilMillis - now)

@@ -23,7 +23,7 @@ import { eventually } from "./eventually.ts"
 import { fencesOf } from "./LockFences.ts"
 import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
 import { weftVersion } from "../../backend/copies.ts"
-import { isSameClock } from "../engine/timers.ts"
+import { isSameClock } from "../../backend/hostClock.ts"
 
 /** Number of fibers that one transaction takes for at most. */
 const maxGroupFibers = 1_024

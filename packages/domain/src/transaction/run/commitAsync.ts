@@ -14,7 +14,7 @@ import type { Engine } from "../engine/Engine.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "../engine/PendingCommit.ts"
 import { unlessCutOff } from "./cutOff.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
-import { isSameClock } from "../engine/timers.ts"
+import { isSameClock } from "../../backend/hostClock.ts"
 
 /** Whether a single read can check a result without writes. That is cheaper than sending a commit without writes. */
 export const canCheckByRead = (attempt: Attempt): boolean =>
