@@ -9,6 +9,12 @@ import type { PendingCommit } from "./PendingCommit.ts"
  */
 const heartbeatFactor = 8
 
+/**
+ * After a stall, the queue gets at least so many times `maxQueueMillis` to catch up. It must not get all of the time
+ * above again: the stall may be a large batch on a slow line, and the lease has run meanwhile.
+ */
+const afterStallFactor = 2
+
 export class CommitThrottle extends BatchThrottle {
   #heartbeats: Array<PendingCommit> = []
 
@@ -40,6 +46,7 @@ export class CommitThrottle extends BatchThrottle {
     if (this.#heartbeats.length === 0) return false
     this.#heartbeats = this.#heartbeats.filter(({ status }) => status === "queued")
     const since = this.#heartbeats[0]?.queuedMillis ?? now
-    return now - since > this.backlog.maxQueueMillis * heartbeatFactor + this.backlog.stallMillis
+    const { maxQueueMillis, stallMillis } = this.backlog
+    return now - since > Math.max(maxQueueMillis * heartbeatFactor, stallMillis + maxQueueMillis * afterStallFactor)
   }
 }
