@@ -315,7 +315,7 @@ describe("new versions of an application", () => {
   it.live("a new command that does not say its version is refused, and the replicas stay equal", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const nodes = yield* Effect.forEach(ids, (id) => restartable(id, transport))
+      const nodes = yield* Effect.forEach(ids, (id) => restartable(id, transport, { founding: "majority" }))
       const [a, b, c] = nodes
       const [{ objects: old }] = yield* Effect.all([a!.start({ counter: Old }), b!.start({ counter: Old })])
       yield* old.counter.add(1)
@@ -330,7 +330,7 @@ describe("new versions of an application", () => {
   it.live("a program without a command of the cluster stops instead of ignoring it", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
-      const nodes = yield* Effect.forEach(ids, (id) => restartable(id, transport))
+      const nodes = yield* Effect.forEach(ids, (id) => restartable(id, transport, { founding: "majority" }))
       const [a, b, c] = nodes
       const [{ objects }] = yield* Effect.all([a!.start({ counter: Careless }), b!.start({ counter: Careless })])
       yield* objects.counter.double()
