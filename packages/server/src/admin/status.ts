@@ -42,6 +42,12 @@ interface Findings {
   readonly collection?: Collection
 }
 
+/** A worker would take a waiting job. Without one, the late jobs are probably blocked by their groups. */
+const whyIdle = ({ blocked, waiting }: Queue["counts"]): string =>
+  waiting === 0 && blocked > 0
+    ? "No job runs. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker runs"
+    : "No job runs. Check that a worker runs, and the limits of the queue"
+
 const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"DJobs">) {
   const queue = yield* summaryOf(viewer, entry)
   const { counts, heldUntilMillis, isPaused, name: collection, oldestAgeMillis } = queue
@@ -61,7 +67,7 @@ const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"D
       level: isIdle ? "error" : "warning",
       collection,
       message: `jobs are ${minutes(oldestAgeMillis)} late`,
-      detail: isIdle ? "No job runs. Check that a worker runs, and the limits of the queue" : undefined
+      detail: isIdle ? whyIdle(counts) : undefined
     })
   }
   return { queue, problems } satisfies Findings
