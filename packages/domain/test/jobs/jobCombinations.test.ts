@@ -184,9 +184,7 @@ test("a worker that is stopped while it takes many large jobs returns them all",
       yield* Effect.forEach(idsOf(12), (id) => jobs.add(large, { id }))
       const worker = jobs.worker(() => Effect.never, { concurrency: 20, grace: 0 })
       yield* Effect.andThen(Effect.timeoutOption(worker, millis), Effect.sleep(300))
-      // A job that is interrupted for the fourth time backs off.
-      const { active, delayed, waiting } = yield* jobs.counts
-      expect([active, delayed + waiting]).toEqual([0, 12])
+      expect(yield* jobs.counts).toMatchObject({ active: 0, waiting: 12 })
     }
   }))
 
