@@ -38,8 +38,6 @@ export const toHeaders = ({ atMillis, sequence, series }: CallId): Record<string
   [header]: atMillis === undefined ? `${series}:${sequence}` : `${series}:${sequence}:${atMillis}`
 })
 
-export const hasCallId = (headers: Readonly<Record<string, string>>): boolean => header in headers
-
 /** Returns the id of a call. `undefined` for clients that send none. Their calls may take effect twice. */
 export const fromHeaders = (headers: Headers): CallId | undefined | StoreError => {
   const text = headers[header]
