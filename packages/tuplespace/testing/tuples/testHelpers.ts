@@ -71,10 +71,16 @@ export const reasonOf = (error: unknown): string | undefined =>
     ? (error.reason as { readonly _tag: string })._tag
     : undefined
 
-/** Runs an effect with a clock that is `millis` ahead. */
+/**
+ * Runs an effect as if `millis` had passed. The monotonic time moves, too: a store with a clock of its own takes a
+ * change of the wall time alone for a wrong clock, and ignores it.
+ */
 export const withClockAhead = <A, E, R>(self: Effect.Effect<A, E, R>, millis: number): Effect.Effect<A, E, R> =>
   Effect.flatMap(Clock.Clock, (clock) => {
+    const monotonic = () => clock.monotonicTimeNanosUnsafe() + BigInt(millis) * 1_000_000n
     const shifted: Clock.Clock = Object.assign(Object.create(clock) as Clock.Clock, {
+      monotonicTimeNanosUnsafe: monotonic,
+      monotonicTimeNanos: Effect.sync(monotonic),
       currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe() + millis,
       currentTimeMillis: Effect.map(clock.currentTimeMillis, (now) => now + millis)
     })
