@@ -127,6 +127,8 @@ export class Outbox {
     const { line, number } = place
     if (place.state === "sent" && outcome !== "unknown") this.#window.arrived(place.sentUpTo)
     if (this.#unsent.size > 0 && this.#unsent.delete(place)) this.wake()
+    if (place.state === "starting")
+      for (const [header, starting] of this.#starting) if (starting === place) this.#starting.delete(header)
     place.state = "idle"
     place.line = undefined
     if (line === undefined) return

@@ -10,6 +10,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as FiberSet from "effect/FiberSet"
 import * as Schedule from "effect/Schedule"
+import * as Scheduler from "effect/Scheduler"
 import * as Stream from "effect/Stream"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcClient from "effect/rpc/RpcClient"
@@ -157,6 +158,13 @@ interface Sender {
   readonly hasOrder: boolean
 }
 
+/**
+ * `RpcClient` installs its interruption handler one step before it forks the fiber that this handler interrupts. A caller
+ * that yields in between and is interrupted there dies without running any finalizer. So a copy starts without a yield.
+ */
+const withoutYields = <A, E>(copy: Effect.Effect<A, E>): Effect.Effect<A, E> =>
+  Effect.provideService(copy, Scheduler.PreventSchedulerYield, true)
+
 const sending = ({ clock, hasOrder, outbox, retry, servers, start, timeoutMillis, waits }: Sender) => {
   const { leave } = servers
 
@@ -165,9 +173,8 @@ const sending = ({ clock, hasOrder, outbox, retry, servers, start, timeoutMillis
     const { cutOff, maxMillis = Number.POSITIVE_INFINITY, onLoss, tag, unknown } = call
     const limitMillis = waits.has(tag) ? maxMillis : Math.min(timeoutMillis(), maxMillis)
     let mayStart = first === undefined && outbox.mayStart(place)
-    const copy = Effect.suspend(() =>
-      mayStart ? start(call, place, send) : Effect.flatMap(outbox.turn(place), () => start(call, place, send))
-    )
+    const startCopy = () => withoutYields(start(call, place, send))
+    const copy = Effect.suspend(() => (mayStart ? startCopy() : Effect.flatMap(outbox.turn(place), startCopy)))
     if (first === undefined) outbox.hold(place)
     return untilAnswered(copy, {
       first: first?.cause,
@@ -200,7 +207,7 @@ const sending = ({ clock, hasOrder, outbox, retry, servers, start, timeoutMillis
           return retried(call, send, own)
         // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
         const sentMillis = steadyMillis(clock)
-        return Effect.catchCause(start(call, own, send), (cause) =>
+        return Effect.catchCause(withoutYields(start(call, own, send)), (cause) =>
           isFinal(cause) ? Effect.failCause(cause) : retried(call, send, own, { cause, sentMillis })
         )
       })
