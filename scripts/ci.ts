@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process"
 import { mkdtempSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { count, type Report, type TestRun } from "./ciCount.ts"
+import { count, describeFailures, type Report, type TestRun } from "./ciCount.ts"
 import { root } from "./files.ts"
 
 const npm = (args: ReadonlyArray<string>): number => {
@@ -35,6 +35,10 @@ const test = (script: string): TestRun => {
   return { exit, report }
 }
 
-const { failed, passed } = count(npm(["run", "check"]), [test("test"), test("test:slow")])
+const checkExit = npm(["run", "check"])
+const [quick, slow] = [test("test"), test("test:slow")]
+if (checkExit !== 0) console.log("FAILED npm run check")
+for (const text of [...describeFailures("test", quick), ...describeFailures("test:slow", slow)]) console.log(text)
+const { failed, passed } = count(checkExit, [quick, slow])
 console.log(`${passed} passed, ${failed} failed`)
 process.exitCode = failed === 0 ? 0 : 1

@@ -4,8 +4,15 @@ export interface Report {
   readonly numPassedTests: number
   readonly numFailedTests: number
   readonly testResults: ReadonlyArray<{
+    readonly name: string
     readonly status: string
-    readonly assertionResults: ReadonlyArray<{ readonly status: string }>
+    /** Why the file could not be loaded. */
+    readonly message?: string
+    readonly assertionResults: ReadonlyArray<{
+      readonly status: string
+      readonly fullName: string
+      readonly failureMessages?: ReadonlyArray<string> | null
+    }>
   }>
 }
 
@@ -33,3 +40,20 @@ export const count = (
   passed: runs.reduce((sum, { report }) => sum + (report?.numPassedTests ?? 0), checkExit === 0 ? 1 : 0),
   failed: runs.reduce((sum, run) => sum + failuresOf(run), checkExit === 0 ? 0 : 1)
 })
+
+const maxReasonLines = 4
+
+const withReason = (what: string, reason = ""): string =>
+  [`FAILED ${what}`, ...reason.split("\n", maxReasonLines).map((line) => `    ${line.slice(0, 300)}`)].join("\n")
+
+/** Names what has failed in a run of `script`. A log is often cut to its end, so CI repeats this there. */
+export const describeFailures = (script: string, { exit, report }: TestRun): ReadonlyArray<string> => {
+  const named = (report?.testResults ?? []).flatMap(({ assertionResults, message, name, status }) => {
+    const failed = assertionResults.filter((test) => test.status === "failed")
+    if (failed.length === 0) return status === "failed" ? [withReason(name, message)] : []
+    return failed.map(({ failureMessages, fullName }) => withReason(`${name} > ${fullName}`, failureMessages?.[0]))
+  })
+  return named.length === 0 && (exit !== 0 || report === undefined)
+    ? [`FAILED npm run ${script}, outside its tests: look for "Unhandled" in its output`]
+    : named
+}

@@ -1,6 +1,6 @@
 /** The last lines of a CI run and of a test run. */
 import { assert, describe, it } from "@effect/vitest"
-import { count, type Report, type TestRun } from "../scripts/ciCount.ts"
+import { count, describeFailures, type Report, type TestRun } from "../scripts/ciCount.ts"
 import { notRun } from "../scripts/tests/notRun.ts"
 import { projects, slowProjects } from "../scripts/tests/projects.ts"
 
@@ -10,8 +10,15 @@ const report = (more: Partial<Report> = {}): Report => ({
   testResults: [],
   ...more
 })
-const unloadable = { status: "failed", assertionResults: [] }
-const withFailure = { status: "failed", assertionResults: [{ status: "failed" }] }
+const unloadable = { name: "a.test.ts", status: "failed", message: "no such module", assertionResults: [] }
+const withFailure = {
+  name: "b.test.ts",
+  status: "failed",
+  assertionResults: [
+    { status: "passed", fullName: "subtracts" },
+    { status: "failed", fullName: "adds", failureMessages: ["expected 3"] }
+  ]
+}
 
 const good = { exit: 0, report: report() }
 
@@ -41,6 +48,13 @@ describe("the count of a CI run", () => {
       assert.strictEqual(`${passed} passed, ${failed} failed`, want)
     })
   }
+})
+
+it("the end of a CI run names what has failed, and why", () => {
+  const run = { exit: 1, report: report({ testResults: [unloadable, withFailure] }) }
+  const named = ["FAILED a.test.ts\n    no such module", "FAILED b.test.ts > adds\n    expected 3"]
+  assert.deepStrictEqual([describeFailures("test", run), describeFailures("test", good)], [named, []])
+  assert.include(describeFailures("test", { exit: 1, report: report() })[0], "FAILED npm run test, outside its tests")
 })
 
 describe("the end of a test run", () => {
