@@ -20,7 +20,7 @@ import type { Locks } from "../locks/lockHandlers.ts"
 import type { Sessions } from "../locks/sessionHandlers.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Mode } from "../protocol/Mode.ts"
-import type { RecentCalls } from "../serve/RecentCalls.ts"
+import type { Done, RecentCalls } from "../serve/RecentCalls.ts"
 
 /** Requeues what a call has taken. */
 export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
@@ -52,6 +52,8 @@ export interface ServerCall {
   readonly inTurn: InTurn
   /** Deduplicates the calls of a member that lives in the server's memory. */
   readonly recentCalls: RecentCalls
+  /** Runs a change of such a member at most once, and not after a later call of its line. */
+  readonly once: <A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>) => Effect.Effect<A, E | StoreError, any>
   /** The sessions of the calling user in the store of the member. */
   readonly sessions: Sessions
   /** Takes and releases locks in the store of the member, under the session of the call. */

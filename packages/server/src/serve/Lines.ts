@@ -7,11 +7,14 @@
  *
  * - If the call before it has neither ended nor written the entry, a call is too early. It waits, and runs again.
  * - If a later call has written the entry, this is a late copy, perhaps on another server. It does nothing.
+ *
+ * Data in the memory of this process needs no round trip and no entry (`RecentLines.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { identity } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Fiber from "effect/Fiber"
@@ -27,6 +30,8 @@ import { reserved } from "../auth/needs.ts"
 import { User } from "../auth/Rights.ts"
 import { type Order, overtakenName, wasOvertaken } from "../protocol/callOrder.ts"
 import { isFault, lostStoreName } from "../protocol/protocolError.ts"
+import { isPrivate } from "./privateStores.ts"
+import { aloneInLine, lastOfLine } from "./RecentLines.ts"
 
 type AnyEffect<A = any> = Effect.Effect<A, any, any>
 
@@ -105,11 +110,33 @@ export class Place {
     return Effect.callback((resume) => void this.#waiting.push(() => resume(Effect.void)))
   }
 
-  /** For an operation outside of transactions: runs it when all calls before it have ended. */
+  /** Whether a copy of an earlier call may still come. Most calls are alone, and need not record their number. */
+  get #mayBeFollowed(): boolean {
+    return this.#order.previous !== 0 || this.#order.followsUnknown
+  }
+
+  /** `last`: the highest number that the line has recorded. */
+  #refusal(last: number): Effect.Effect<never, StoreError> | undefined {
+    const { number, previous } = this.#order
+    if (last > number) return refusal(overtakenName, "a later call of this client has taken effect first")
+    if (this.#line.owed.has(previous)) return refusal(lostStoreName, "the store has failed at the call before it")
+    return undefined
+  }
+
+  /** Runs a call when all calls before it have ended. */
   afterEarlier<A>(run: AnyEffect<A>): AnyEffect<A> {
     return Effect.suspend(() => {
       const before = this.#before
       return before === undefined ? run : Effect.andThen(before.#nextStep(), this.afterEarlier(run))
+    })
+  }
+
+  /** Refuses a late copy of a call, for data in memory. A copy whose outcome is known must not get as far as `work`. */
+  checkedInMemory<A>(work: AnyEffect<A>, transact: (work: AnyEffect<A>) => AnyEffect<A> = identity): AnyEffect<A> {
+    return Effect.flatMap(User, (user) => {
+      const key = heldFor(user, this.#order.line)
+      const checked = Effect.suspend(() => this.#refusal(lastOfLine(key)) ?? work)
+      return aloneInLine(key, this.#mayBeFollowed ? this.#order.number : 0, transact(checked))
     })
   }
 
@@ -164,7 +191,7 @@ export class Place {
     hasSucceeded: boolean,
     takes: boolean
   ): AnyEffect<unknown> {
-    const { followsUnknown, line, number, previous } = this.#order
+    const { line, number } = this.#order
     this.#isEarly = false
     this.lastWrite = undefined
     // A function that waits would wake at each later call.
@@ -177,10 +204,10 @@ export class Place {
       // An interruption is no outcome of the call, so nothing records it.
       if ((this.#isEarly = before !== undefined && last < before.#order.number)) return Effect.interrupt
       if (this.#hasLeft) return Effect.void
-      if (last > number) return refusal(overtakenName, "a later call of this client has taken effect first")
-      if (this.#line.owed.has(previous)) return refusal(lostStoreName, "the store has failed at the call before it")
-      // The next call waits for the end of one that has not written the entry. Most calls are alone, and save the write.
-      if (!hasSucceeded || (previous === 0 && !followsUnknown)) return Effect.void
+      const refused = this.#refusal(last)
+      if (refused !== undefined) return refused
+      // The next call waits for the end of one that has not written the entry.
+      if (!hasSucceeded || !this.#mayBeFollowed) return Effect.void
       this.#writes++
       this.#wakeNext(fiber)
       const now = storeMillis(Context.getUnsafe(fiber.context, store).capabilities, fiber.getRef(Clock.Clock))
@@ -206,18 +233,28 @@ const mayComeAgain = (error: unknown): boolean =>
   (error.reason._tag === "CommitUnknown" ||
     (error.reason._tag === "Unavailable" && !isFault(error) && !wasOvertaken(error)))
 
-/** Runs the `work` of a call at its place. `transact` runs it in a transaction of `store`, if there is one. */
+interface Ordered {
+  /** The store in whose transaction the operation runs, if any. */
+  readonly store: StoreKey<any> | undefined
+  readonly takes: boolean
+  /** A function may take any time, or wait. The calls after it must not wait for its end. */
+  readonly isFunction: boolean
+}
+
+/** Runs the `work` of a call at its place. `transact` runs it at most once, and in a transaction if it needs one. */
 export const inOrder = (
   place: Place | undefined,
-  store: StoreKey<any> | undefined,
+  { isFunction, store, takes }: Ordered,
   work: AnyEffect,
-  takes: boolean,
   transact: (work: AnyEffect) => AnyEffect
 ): AnyEffect => {
   if (place === undefined) return transact(work)
-  return store === undefined
-    ? place.afterEarlier(transact(work))
-    : place.repeated(transact(place.checked(store, work, takes)))
+  if (store === undefined) return place.afterEarlier(transact(work))
+  return Effect.withFiber((fiber) =>
+    !isFunction && isPrivate(Context.getUnsafe(fiber.context, store))
+      ? place.afterEarlier(place.checkedInMemory(work, transact))
+      : place.repeated(transact(place.checked(store, work, takes)))
+  )
 }
 
 /** The lines of a server. */

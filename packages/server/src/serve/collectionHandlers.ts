@@ -29,7 +29,7 @@ import { inOrder, type Place } from "./Lines.ts"
 import { guards } from "./middleware.ts"
 import { atStore } from "./storeRefusal.ts"
 import { withPositions } from "./withPositions.ts"
-import { RecentCalls } from "./RecentCalls.ts"
+import { type Done, RecentCalls } from "./RecentCalls.ts"
 import type { WorkLimits } from "./Workload.ts"
 
 /** Options of a server of collections. */
@@ -68,6 +68,10 @@ class MemberCall implements ServerCall {
     let calls = recentCalls.get(this.#member)
     if (calls === undefined) recentCalls.set(this.#member, (calls = new RecentCalls()))
     return calls
+  }
+
+  once<A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>): Effect.Effect<A, E | StoreError, any> {
+    return this.recentCalls.once(this.id, (done) => this.place?.checkedInMemory(run(done)) ?? run(done))
   }
 
   get locks() {
@@ -204,6 +208,7 @@ const handlerOf = (
     })
   }
   const around = wrapperOf(label, member, store, operation)
+  const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
   return guard.call(label, target, (payload, { headers, place }, permit) => {
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (StoreError.is(id)) return Effect.fail(id)
@@ -214,7 +219,7 @@ const handlerOf = (
     const refusal = refusalOf(member.name, payload)
     const run = refusal === undefined ? checks.call(operation.run(payload, call)) : Effect.fail(refusal)
     const work = runs === "unguarded" || right === "own" ? run : permit(run)
-    const handled = inOrder(place, store, work, mode === "take", (ordered) => around(ordered, call))
+    const handled = inOrder(place, ordered, work, (checked) => around(checked, call))
     const reported = isUpkeep === true ? handled : reportingDefects(label, handled)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })

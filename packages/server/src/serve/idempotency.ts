@@ -36,6 +36,7 @@ import { reportingDefects } from "./defects.ts"
 import { finalErrorOf, type Outcome, outcomeCodec } from "./outcomes.ts"
 import type { Place } from "./Lines.ts"
 import { type Done, RecentCalls } from "./RecentCalls.ts"
+import { isPrivate } from "./privateStores.ts"
 import { fingerprint } from "./secrets.ts"
 import { entryOf, left, storedCalls } from "./storedCalls.ts"
 
@@ -78,15 +79,6 @@ const canBeRequeued = (bytes: number, max: number): Effect.Effect<void, StoreErr
 const recentCalls = sharedByCopies("recentCallsOfStores", () => new WeakMap<Capabilities, RecentCalls>())
 
 /**
- * Stores that other processes use, too. They may serve the same collections, so
- * calls are deduplicated in the store.
- */
-const shared = sharedByCopies("sharedStores", () => new WeakSet<Capabilities>())
-
-/** Tells that other processes can use a store from now on. */
-export const share = ({ capabilities }: { readonly capabilities: Capabilities }): void => void shared.add(capabilities)
-
-/**
  * The calls of a store that are deduplicated outside of it. `undefined`: the store itself deduplicates this one. It
  * also does for users, whose right is checked in the transaction.
  */
@@ -100,7 +92,7 @@ const recentOf = (
   let recent = recentCalls.get(capabilities)
   if (recent === undefined) recentCalls.set(capabilities, (recent = new RecentCalls()))
   // This process may have run the call before the store was shared.
-  return shared.has(capabilities) && (id === undefined || !recent.knows(id)) ? undefined : recent
+  return !isPrivate({ capabilities }) && (id === undefined || !recent.knows(id)) ? undefined : recent
 }
 
 /** All members of a store share the series of a client. So what a call took begins with the name of its member. */

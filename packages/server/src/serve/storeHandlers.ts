@@ -24,7 +24,7 @@ import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wi
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
-import { share } from "./idempotency.ts"
+import { share } from "./privateStores.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "./ServedStore.ts"
 

@@ -4,14 +4,20 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
+import * as RpcClient from "effect/rpc/RpcClient"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DList, DMap, DRef, Store, Tx } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import { any } from "@weft/tuplespace/TupleSpace"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
+import { toHeaders } from "../../src/protocol/callId.ts"
+import { orderHeader, orderToText } from "../../src/protocol/callOrder.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import { layerOf, lineTo, serveRecord, simulated, when } from "../support/clients.ts"
 
@@ -153,5 +159,36 @@ it("if the store fails at one call, later ones do not pass it while it is retrie
       line.cut()
       yield* Fiber.joinAll(calls)
       expect(yield* local(log.values())).toEqual([0, 1, 2, 3])
+    })
+  ))
+
+it("in the server's memory, a late copy does nothing, and a copy of a call that has run gets its result", () =>
+  simulated(
+    Effect.gen(function* () {
+      const space = LocalTupleSpace.make("space", { tuple: Schema.Tuple([Schema.Int]) })
+      const inMemory = { log, space }
+      const { port } = yield* serveRecord(inMemory, MemoryBackend.layer(), { rawStore: false })
+      const connect = Effect.flatMap(
+        Layer.build(RemoteStore.layerConnection({ url: `weft://127.0.0.1:${port}` })),
+        (connection) => Effect.provideContext(RpcClient.make(Collections.rpcs(inMemory)), connection)
+      )
+      const [old, current] = [yield* connect, yield* connect]
+      const copy = (line: string, number: number) => ({
+        headers: {
+          ...toHeaders({ series: `${line}-${number}`, sequence: 1 }),
+          [orderHeader]: orderToText({ line, number, previous: 0, followsUnknown: true })
+        }
+      })
+      const writes = [
+        (client: typeof old, n: number) => Effect.asVoid(client["log.appendAll"]({ values: [n] }, copy("log", n))),
+        (client: typeof old, n: number) => client["space.out"]({ tuple: [n] }, copy("space", n))
+      ]
+      for (const write of writes) {
+        yield* Effect.andThen(write(current, 1), write(current, 3))
+        expect(String(yield* Effect.flip(write(old, 2)))).toContain("a later call of this client has taken effect")
+        yield* write(old, 1)
+      }
+      expect(yield* current["log.values"]({})).toEqual([1, 3])
+      expect(yield* space.readAll([any])).toEqual([[1], [3]])
     })
   ))

@@ -25,9 +25,9 @@ const tupleTable = <T extends ReadonlyArray<unknown>>(
       "write",
       { tuple, ...timeToLive },
       Schema.Void,
-      (p, { id, permit, recentCalls }) =>
-        recentCalls.once(id, (done) =>
-          permit(Effect.uninterruptible(Effect.map(space.out(p.tuple, optionsOf(p)), () => done(undefined))))
+      (p, server) =>
+        server.once((done) =>
+          server.permit(Effect.uninterruptible(Effect.map(space.out(p.tuple, optionsOf(p)), () => done(undefined))))
         ),
       unguarded
     ),
@@ -35,9 +35,9 @@ const tupleTable = <T extends ReadonlyArray<unknown>>(
       "await",
       template,
       tuple,
-      (p, { id, permit, recentCalls }) =>
-        recentCalls.once(id, (done) =>
-          permit(
+      (p, server) =>
+        server.once((done) =>
+          server.permit(
             Effect.flatMap(templateOf(p), (fields) =>
               space.takeFor(fields, undefined, ([first], requeue) => done(first!, Effect.sync(requeue)))
             )
@@ -49,9 +49,9 @@ const tupleTable = <T extends ReadonlyArray<unknown>>(
       "take",
       { ...template, max: Schema.Number },
       Schema.Array(tuple),
-      (p, { id, permit, recentCalls }) =>
-        recentCalls.once(id, (done) =>
-          permit(
+      (p, server) =>
+        server.once((done) =>
+          server.permit(
             Effect.flatMap(templateOf(p), (fields) =>
               space.takeFor(fields, p.max, (all, requeue) => done(all, Effect.sync(requeue)))
             )
