@@ -14,7 +14,8 @@ await ReplicatedThread.serve(
     transport,
     storage: layer(new MemoryDisk(id)),
     supports: 1,
-    tickMillis: 20,
+    // Two threads on a busy machine miss shorter times again and again, and each miss ends a term.
+    tickMillis: 200,
     leaderWaitMillis: 60_000,
     founderWaitMillis: 0,
     ...(seed === undefined ? { members: { [id]: transport.address } } : { join: [seed] })

@@ -7,7 +7,8 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DDoc, DMap, DQueue, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
-import { deduplicate, share } from "../../src/serve/idempotency.ts"
+import { deduplicate } from "../../src/serve/idempotency.ts"
+import { share } from "../../src/serve/privateStores.ts"
 import { protocol, serve } from "../support/connection.ts"
 
 const Mixed = Schema.Union([Schema.Date, Schema.String, Schema.BigInt, Schema.Number, Schema.Null, Schema.Undefined])
