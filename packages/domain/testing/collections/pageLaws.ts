@@ -6,6 +6,7 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
 import * as DSet from "../../src/collections/DSet.ts"
 import type { Store } from "../../src/transaction/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
 
@@ -97,6 +98,80 @@ export const pageLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "pages with fixed ends have each entry once after others have written, in both orders and both directions",
+    run: Effect.gen(function* () {
+      const random = Prng.make(Prng.chooseSeed())
+      const scores = scoresOf("paged-fixed")
+      const some = (count: number) => Array.from({ length: count }, () => [random.below(24), random.below(4)] as const)
+      yield* scores.setMany(Array.from({ length: 12 }, (_, i) => [2 * i, random.below(4)] as const))
+      const lists = []
+      for (const source of [scores, scores.by.score]) {
+        for (const reverse of [false, true]) {
+          const options = { limit: 5, reverse }
+          const [a, b, c] = yield* follow(source.page, options, "next")
+          const forwards = [{ untilCursor: a!.next }, { cursor: a!.next, untilCursor: b!.next }]
+          // The first page needs an end that no new entry can pass, so it is read forwards.
+          const backwards = [{ untilCursor: b!.previous }, { cursor: c!.previous, untilCursor: b!.previous }]
+          for (const spans of [forwards, backwards]) {
+            const all = [...spans, { cursor: b!.next, limit: 24 }].map((span) => source.page({ ...options, ...span }))
+            lists.push(Effect.all([source.entries({ reverse }), Effect.all(all), Effect.succeed([a!.next, b!.next])]))
+          }
+        }
+      }
+      yield* scores.setMany(some(8))
+      yield* scores.removeMany(some(4).map(([key]) => key))
+      for (const [all, pages, ends] of yield* Effect.all(lists)) {
+        const found = [pages.flatMap(({ entries }) => entries), pages.slice(0, 2).map(({ next }) => next)]
+        assert.deepEqual(found, [all, ends], `Replay: WEFT_SEED=${random.seed}`)
+      }
+    })
+  },
+  {
+    name: "a page with a fixed end proposes a split when it grows, and is cut at 4 times its limit",
+    run: Effect.gen(function* () {
+      const scores = scoresOf("paged-growing")
+      const fill = (count: number) => scores.setMany(Array.from({ length: count }, (_, i) => [i, i] as const))
+      for (const source of [scores, scores.by.score]) {
+        yield* Effect.andThen(scores.clear, fill(3))
+        const newest = { limit: 2, reverse: true }
+        const untilCursor = (yield* source.page(newest)).next
+        const keysOf = (span: object) =>
+          Effect.map(source.page({ ...newest, ...span }), ({ entries }) => entries.map(([key]) => key))
+        yield* fill(5)
+        assert.equal((yield* source.page({ ...newest, untilCursor })).splitAt, undefined)
+        yield* fill(6)
+        const { next, splitAt } = yield* source.page({ ...newest, untilCursor })
+        assert.equal(next, untilCursor)
+        assert.deepEqual(yield* keysOf({ untilCursor: splitAt }), [5, 4])
+        assert.deepEqual(yield* keysOf({ cursor: splitAt, untilCursor }), [3, 2, 1])
+        yield* fill(11)
+        const cut = yield* source.page({ ...newest, untilCursor })
+        assert.equal(cut.entries.length, 8)
+        assert.deepEqual(yield* keysOf({ cursor: cut.next, untilCursor }), [2, 1])
+      }
+    })
+  },
+  {
+    name: "no cursors make a page leave its range",
+    run: Effect.gen(function* () {
+      const scores = scoresOf("paged-hostile")
+      yield* scores.setMany([0, 1, 2, 3, 4, 5].map((key) => [key, key] as const))
+      for (const source of [scores, scores.by.score]) {
+        // These point up and down, from below and from above the range.
+        const [below, above] = [yield* source.page({ limit: 1 }), yield* source.page({ limit: 1, reverse: true })]
+        const turned = [below, above].map(({ next }) =>
+          source.page({ limit: 1, cursor: next, reverse: next === above.next })
+        )
+        const cursors = [undefined, below.next, above.next, ...(yield* Effect.all(turned)).map((each) => each.previous)]
+        const spans = cursors.flatMap((cursor) => cursors.map((untilCursor) => ({ cursor, untilCursor })))
+        const reads = spans.map((span) => source.page({ ...span, from: 2, through: 3, limit: 9 }))
+        const pages = yield* Tx.transact(Effect.all(reads))
+        const found = new Set(pages.map(({ entries }) => entries.map(([key]) => key).join()))
+        assert.deepEqual(found, new Set(["2,3", ""]))
+      }
+    })
+  },
+  {
     name: "pages refuse a cursor of another map, of another index, or of an index before its change",
     run: Effect.gen(function* () {
       const scores = scoresOf("paged-cursors")
@@ -109,6 +184,7 @@ export const pageLaws: ReadonlyArray<Law> = [
       yield* isInvalid(scoresOf("paged-other").page(ofMap))
       yield* isInvalid(scoresOf("paged-cursors", 2).by.score.page(ofIndex))
       for (const cursor of ["", "no cursor!"]) yield* isInvalid(scores.page({ limit: 1, cursor }))
+      yield* isInvalid(scores.page({ limit: 1, untilCursor: ofIndex.cursor }))
       yield* isInvalid(scores.page({ limit: 0 }))
     })
   },

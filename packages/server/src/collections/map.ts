@@ -7,6 +7,7 @@ import type { DMap, MapIndex } from "@weft/domain/DMap"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
+import type { Span } from "../Paging.ts"
 import {
   changeOf,
   followedIndexOf,
@@ -30,17 +31,26 @@ const listsOf = <K, V>(k: Wire<K>, v: Wire<V>) => {
   return {
     entry,
     results: Schema.Array(Schema.Tuple([k, Schema.Result(v, StoreError)])),
-    page: Schema.Struct({ entries: Schema.Array(entry), next: cursor, previous: cursor })
+    page: Schema.Struct({
+      entries: Schema.Array(entry),
+      next: cursor,
+      previous: cursor,
+      splitAt: omittable(Schema.String)
+    })
   }
 }
 
-const atPage = <K>(key: Wire<K>) => ({ range: Schema.optionalKey(rangeOf(key)), cursor: omittable(Schema.String) })
+const atPage = <K>(key: Wire<K>) => ({
+  range: Schema.optionalKey(rangeOf(key)),
+  cursor: omittable(Schema.String),
+  untilCursor: omittable(Schema.String)
+})
 
 /** `page` refuses a range without a limit. */
-const pageOf = <K>({ cursor, range }: { readonly range?: Range<K>; readonly cursor?: string | undefined }) => ({
+const pageOf = <K>({ range, ...span }: { readonly range?: Range<K> } & Span) => ({
   ...range,
   limit: range?.limit ?? Number.NaN,
-  cursor
+  ...span
 })
 
 /** The operations that change an entry whose value the client has seen, or gets. */
@@ -186,7 +196,7 @@ const mapHandle = <K, V>(
       ),
     entries,
     results: (range) => send("results", Fields.rangePayload(range)),
-    page: ({ cursor, ...range }) => send("page", { range, cursor }),
+    page: ({ cursor, untilCursor, ...range }) => send("page", { range, cursor, untilCursor }),
     keys: (range) => send("keys", Fields.rangePayload(range)),
     values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
     first: (range) => send("first", Fields.firstPayload(range)),
@@ -219,7 +229,7 @@ const indexHandle = <I, K, V>({ listen, send }: Caller<IndexTable<I, K, V>>): Ma
   entries: (range) => send("by", Fields.rangePayload(range)),
   get: (key) => send("by", { range: { from: key, through: key } }),
   results: (range) => send("resultsBy", Fields.rangePayload(range)),
-  page: ({ cursor, ...range }) => send("pageBy", { range, cursor }),
+  page: ({ cursor, untilCursor, ...range }) => send("pageBy", { range, cursor, untilCursor }),
   follow: (range) => listen("followBy", Fields.rangePayload(range))
 })
 

@@ -77,6 +77,7 @@ for (const format of ["ndjson", "binary"] as const) {
           const second = yield* page({ limit: 1, cursor: first.next })
           expect(second).toMatchObject({ entries: [[2n, "bob"]], next: undefined })
           expect((yield* page({ limit: 1, cursor: second.previous })).entries).toEqual([[1n, "ada"]])
+          expect(yield* page({ limit: 2, untilCursor: first.next })).toEqual(first)
         }
         yield* users.set(3n, "b\0😀!")
         expect(yield* users.by.name.entries({ prefix: "b\0😀" })).toEqual([[3n, "b\0😀!"]])

@@ -60,7 +60,7 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
         const prefix = cellPrefix(base.meta, "by", generation)
         const page: Index["page"] = (options) =>
           base.operation("index", (inner) => {
-            const { cells, pageOf } = planPage({ label, prefix }, rangeOf(prefix, indexKey, options), options.cursor)
+            const { cells, pageOf } = planPage({ label, prefix }, rangeOf(prefix, indexKey, options), options)
             const notes = { ...rangeWithin(cellPrefix(base.meta, "todo", generation)), limit: 1 }
             inner.prefetch([records.listKey], [notes, cells])
             if (records.stateOf(inner, id) !== "ready" || inner.range(notes).length > 0)

@@ -31,7 +31,7 @@ export const newest = (
   return inSmallSteps(limit, (most) =>
     base.operation("newest", (tx) => {
       const range = { start: items, end: prefixEnd(items), limit: most(), reverse: true }
-      const { cells, pageOf } = planPage({ label: `topic ${JSON.stringify(name)}`, prefix: items }, range, cursor)
+      const { cells, pageOf } = planPage({ label: `topic ${JSON.stringify(name)}`, prefix: items }, range, { cursor })
       const { entries, next } = pageOf(liveItems(base, tx, cells))
       const messages = entries.map(({ key, value }) => ({
         publishedMillis: publishedMillisOf(key.slice(items.length)),

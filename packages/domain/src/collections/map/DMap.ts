@@ -393,7 +393,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     const { base } = this
     return base.operation("page", (tx) => {
       const source = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items }
-      const { cells, pageOf } = planPage(source, rangeOf(base.items, this.key, options), options.cursor)
+      const { cells, pageOf } = planPage(source, rangeOf(base.items, this.key, options), options)
       const page = pageOf(Items.liveItems(base, tx, cells))
       return { ...page, entries: this.#entriesOf(tx, page.entries) }
     })

@@ -22,15 +22,22 @@ export interface Versioned<out V> {
 
 /** Selects one page of a range. Pass the same bounds and `reverse` for all pages. */
 export interface PageOptions<K> extends Range<K> {
-  /** Most entries of the page, at least 1. */
+  /** Most entries of the page, at least 1. With `untilCursor`, the page may have up to 4 times as many. */
   readonly limit: number
   /** `next` or `previous` of another page. Without it, you get the first page. */
   readonly cursor?: string | undefined
+  /**
+   * Fixes the end of the page, for a live query. Pass the `next` that the page had, or its `previous` if you came by
+   * `previous`. The page then has all entries up to there, and returns the same cursor again. So no entry gets lost
+   * between it and the following page. A page that outgrows 4 times its `limit` is cut, and returns an earlier cursor.
+   */
+  readonly untilCursor?: string | undefined
 }
 
 /**
  * A page of a range. A cursor is a string that fits into a URL. It is valid in every process, does not expire, and
- * contains the key at the edge of its page, not encrypted.
+ * contains the key at the edge of its page, not encrypted. It can only narrow the range that you pass with it, so you
+ * can take it from an end user.
  */
 export interface Page<out A> {
   /** In the order of the range, also if you came by `previous`. */
@@ -39,6 +46,11 @@ export interface Page<out A> {
   readonly next: string | undefined
   /** The cursor of the page before, or `undefined` if this is the first one. */
   readonly previous: string | undefined
+  /**
+   * A cursor in the middle of a page with `untilCursor` that has outgrown twice its `limit`. Replace the page by two, one
+   * that ends here and one that begins here, before it is cut.
+   */
+  readonly splitAt?: string | undefined
 }
 
 /**
@@ -303,7 +315,7 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Errors: `InvalidInput` for a cursor of another map.
    * - Conflicts: writers within the page, up to the next entry.
-   * - Cost: 1 range of `limit` + 1 entries.
+   * - Cost: 1 range of `limit` + 1 entries, or of the entries up to `untilCursor`.
    *
    * @example
    * ```ts run
@@ -574,7 +586,7 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    * before a change that built this one anew.
    *
    * - Conflicts: as `entries`, for the page and the next entry.
-   * - Cost: reads `limit` + 1 entries.
+   * - Cost: reads `limit` + 1 entries, or the entries up to `untilCursor`.
    *
    * @example
    * ```ts run

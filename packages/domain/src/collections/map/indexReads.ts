@@ -120,7 +120,7 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
     },
     page: (options) => {
       const planOf = (index: IndexCells<K, V>) =>
-        planPage({ label: index.label, prefix: index.cells }, within(options)(index).cells, options.cursor)
+        planPage({ label: index.label, prefix: index.cells }, within(options)(index).cells, options)
       return read(indexes, name, "page", planOf, ({ index, plan, tx }) => {
         const page = plan.pageOf(index.matches(tx, plan.cells))
         return { ...page, entries: entriesOf(tx, page.entries) }

@@ -7,7 +7,7 @@ import * as Result from "effect/Result"
 import { invalidInput } from "../../backend/errors.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { fromBytes, type Key, maxKeyBytes, successor, toBytes } from "../../core/keys/Key.ts"
-import type { Page } from "./MapTypes.ts"
+import type { Page, PageOptions } from "./MapTypes.ts"
 
 /** A map or an index, as paging reads it. */
 export interface PageSource {
@@ -47,24 +47,43 @@ export interface PageRead {
   readonly pageOf: <A extends { readonly key: Key }>(found: ReadonlyArray<A>) => Page<A>
 }
 
+/** A page with a fixed end proposes a split when it has more than so many times its limit. */
+const splitFactor = 2
+
+/** A page with a fixed end is cut at so many times its limit. Otherwise two cursors could make it read a whole range. */
+const cutFactor = 4
+
+/** Returns the part of a range that is behind a position, for a reader that goes down or up. */
+const behind = ({ end, start }: CellRange, position: Position | undefined, isDown: boolean): CellRange => {
+  if (position === undefined) return { start, end }
+  // A cursor may come from an end user, so its position may be outside the range.
+  const key = position.key < start ? start : position.key > end ? end : position.key
+  return isDown ? { start, end: key } : { start: key, end }
+}
+
 /** Plans the read of one page of a range, in the order of the range. Throws `StoreError` (`InvalidInput`). */
-export const planPage = (source: PageSource, range: CellRange, cursor: string | undefined): PageRead => {
+export const planPage = (
+  source: PageSource,
+  range: CellRange,
+  { cursor, untilCursor }: Pick<PageOptions<unknown>, "cursor" | "untilCursor">
+): PageRead => {
   const { limit = 0, reverse = false } = range
   if (limit < 1) throw invalidInput(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
   const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
+  const until = untilCursor === undefined ? undefined : decodeCursor(untilCursor, source)
   const isDown = from?.isDown ?? reverse
-  const start = from !== undefined && !isDown && from.key > range.start ? from.key : range.start
-  const end = from !== undefined && isDown && from.key < range.end ? from.key : range.end
+  const most = Math.min(until === undefined ? limit : cutFactor * limit, Number.MAX_SAFE_INTEGER - 1)
+  const after = ({ key }: { readonly key: Key }) => encodeCursor({ key: isDown ? key : successor(key), isDown })
   return {
-    cells: { start, end, limit: limit + 1, reverse: isDown },
+    cells: { ...behind(behind(range, from, isDown), until, !isDown), limit: most + 1, reverse: isDown },
     pageOf: (found) => {
-      const entries = found.slice(0, limit)
-      const last = found.length > limit ? entries.at(-1)!.key : undefined
-      const onward = last === undefined ? undefined : encodeCursor({ key: isDown ? last : successor(last), isDown })
+      const entries = found.slice(0, most)
+      const onward = found.length > most ? after(entries.at(-1)!) : until && encodeCursor({ key: until.key, isDown })
       const back = from && encodeCursor({ key: from.key, isDown: !isDown })
+      const split = entries.length > splitFactor * limit && { splitAt: after(entries[(entries.length >> 1) - 1]!) }
       return isDown === reverse
-        ? { entries, next: onward, previous: back }
-        : { entries: entries.toReversed(), next: back, previous: onward }
+        ? { entries, next: onward, previous: back, ...split }
+        : { entries: entries.toReversed(), next: back, previous: onward, ...split }
     }
   }
 }
