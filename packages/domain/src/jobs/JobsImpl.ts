@@ -311,7 +311,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
     })
     const values = this.#base.values.convertAll(found, ({ job }) => this.#valueToRun(tx, job))
-    const late = found.filter(({ job }) => missesDeadline(job.record, tx.nowMillis())).map(({ job }) => job)
+    // No rate limit has counted a job that was late at its take. So that job must not start if the clock has gone back.
+    const isLate = ({ record }: StoredJob) => missesDeadline(record, Math.max(tx.nowMillis(), record.started ?? 0))
+    const late = found.map(({ job }) => job).filter(isLate)
     if (late.length > 0) cells.endLate(tx, late)
     const opened = found.map(({ cell, job, key }, i) => {
       if (late.includes(job)) return undefined

@@ -250,7 +250,7 @@ export class Dispatcher<A, B> {
   }
 
   /** Returns how many jobs a round may take. If the queue has a rate limit, also records their starts. */
-  #admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
+  #admit(tx: TxView, { count, started, succeeded }: Round<A, B>): number {
     const { cells, limits } = this.#queue
     if (!limits.isLimited(tx)) {
       const value = tx.get(limits.controls)
@@ -262,7 +262,7 @@ export class Dispatcher<A, B> {
     // same commit. The store would take these, too, and their starts would not be recorded.
     const allowed = succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
     // Jobs that have missed their deadline don't start. If they counted, the jobs behind them would miss theirs, too.
-    const isInTime = ({ record }: StoredJob) => !missesDeadline(record, tx.nowMillis())
+    const isInTime = ({ record }: StoredJob) => !missesDeadline(record, started!)
     if (allowed > 0)
       limits.recordStarts(tx, () => cells.listJobs(tx, "waiting", { limit: allowed }).filter(isInTime).length)
     return allowed

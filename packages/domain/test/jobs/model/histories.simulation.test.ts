@@ -14,6 +14,8 @@ import { History } from "./History.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 100))
 const first = chooseSeed()
+/** Seeds that have found a fault which the short form misses. 1431: the clock goes back between a take and its start. */
+const knownSeeds = process.env["WEFT_SEED"] === undefined ? [1431] : []
 /** A long run goes on after a fault, until so many histories have had one. */
 const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 20)
 
@@ -21,7 +23,9 @@ it(
   `no job is lost, or runs early, out of its order, beyond a limit or before its children, in ${count} histories`,
   { timeout: 7_200_000 },
   async () => {
-    for (let seed = first, faulty = 0; seed < first + count && faulty < maxFaulty; seed++) {
+    let faulty = 0
+    for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
+      if (faulty >= maxFaulty) break
       const history = new History(seed)
       const played = history.play.pipe(
         Effect.provideService(Sessions.Lease, leaseMillis),
