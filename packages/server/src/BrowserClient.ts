@@ -11,6 +11,7 @@ import * as Layer from "effect/Layer"
 import type * as Redacted from "effect/Redacted"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { LoginOptions } from "./client/ClientLogin.ts"
 import { layerProtocol } from "./client/failover.ts"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
 import { webSocketTransport } from "./client/webSocketTransport.ts"
@@ -19,9 +20,15 @@ import type { Declarations } from "./collections/Kind.ts"
 import { planOfDeclarations } from "./collections/plan.ts"
 import { invalidAddress, parseAddress } from "./protocol/address.ts"
 
-export interface Options extends RemoteOptions {
-  /** The token of the user. It is never sent. Browsers can prove it only on pages from HTTPS or from their machine. */
+export interface Options extends RemoteOptions, LoginOptions {
+  /** A token of the server's `users`. It is never sent. Browsers can prove it only on pages from HTTPS or their machine. */
   readonly token?: Redacted.Redacted | undefined
+}
+
+/** A path stands for that path at the host of the page. */
+const absolute = (url: string): string => {
+  const { location } = globalThis as { readonly location?: { readonly origin: string } }
+  return url.startsWith("/") && location !== undefined ? location.origin.replace(/^http/, "ws") + url : url
 }
 
 /**
@@ -32,21 +39,24 @@ export interface Options extends RemoteOptions {
  */
 export const layerConnection = (
   url: string | ReadonlyArray<string>,
-  options: Pick<Options, "token"> = {}
+  options: Pick<Options, "credentials" | "token"> = {}
 ): Layer.Layer<RpcClient.Protocol, StoreError> =>
   Layer.unwrap(
-    Effect.flatMap(parseAddress(url), ({ isSecure, isWebSocket, servers, token }) => {
-      if (!isWebSocket) return invalidAddress("A browser has no TCP", "Use ws:// or wss://")
-      const open = (address: string) => new WebSocket(address)
-      return Effect.succeed(
-        layerProtocol(servers, webSocketTransport({ isSecure, open, token: options.token ?? token }))
-      )
-    })
+    Effect.flatMap(
+      Effect.suspend(() => parseAddress([url].flat().map(absolute))),
+      ({ isSecure, isWebSocket, servers, token }) => {
+        if (!isWebSocket) return invalidAddress("A browser has no TCP", "Use ws:// or wss://")
+        const open = (address: string) => new WebSocket(address)
+        return Effect.succeed(
+          layerProtocol(servers, webSocketTransport({ ...options, isSecure, open, token: options.token ?? token }))
+        )
+      }
+    )
   )
 
 /**
- * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `ws://` or `wss://`.
- * Separate servers by commas, or give a list of addresses. Fails with `InvalidInput` if an address is wrong. It does not
+ * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `ws://` or `wss://`,
+ * or is a path at the host of the page. Separate servers by commas, or give a list of addresses. Fails with `InvalidInput` if an address is wrong. It does not
  * wait for the connection: a server's refusal is the error of the first call.
  *
  * - Cost: one WebSocket for all handles. An operation runs on the server, and costs a round trip.

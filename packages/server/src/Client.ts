@@ -7,12 +7,14 @@
  */
 import * as Layer from "effect/Layer"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { LoginOptions } from "./client/ClientLogin.ts"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
 import { layerRemote } from "./Collections.ts"
 import type { Check } from "./collections/kinds.ts"
 import * as RemoteStore from "./RemoteStore.ts"
 
-export interface Options extends RemoteOptions, Pick<RemoteStore.Options, "failoverMillis" | "tls" | "token"> {}
+export interface Options
+  extends RemoteOptions, LoginOptions, Pick<RemoteStore.Options, "failoverMillis" | "tls" | "token"> {}
 
 /**
  * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `weft://` or `ws://`, or

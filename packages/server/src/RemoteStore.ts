@@ -14,6 +14,7 @@ import * as Settings from "@weft/backends/Settings"
 import type { Backend } from "@weft/domain/Backend"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { LoginOptions } from "./client/ClientLogin.ts"
 import { layerProtocol } from "./client/failover.ts"
 import { type Certificates, checkCertificates, nodeWebSocketTransport, tcpTransport } from "./client/nodeTransports.ts"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
@@ -68,7 +69,7 @@ export interface Options extends RemoteBackend.Options {
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(withAddress(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
 
-interface ConnectionOptions extends Pick<Options, "token" | "tls" | "failoverMillis"> {
+interface ConnectionOptions extends LoginOptions, Pick<Options, "token" | "tls" | "failoverMillis"> {
   /** Settings may follow only a single address. */
   readonly url: string | ReadonlyArray<string>
 }
@@ -121,6 +122,7 @@ const withAddress = (given: Options): Effect.Effect<Options, StoreError> => {
 }
 
 const connect = ({
+  credentials,
   failoverMillis,
   tls,
   token: given,
@@ -135,11 +137,16 @@ const connect = ({
         const scheme = isWebSocket ? "ws" : "weft"
         return yield* invalidAddress(`The option tls was given, but ${scheme}:// does not encrypt`, `Use ${scheme}s://`)
       }
+      if (credentials !== undefined && !isWebSocket)
+        return yield* invalidAddress(
+          "The option credentials is for a login, which needs WebSockets",
+          "Use ws:// or wss://"
+        )
       yield* checkCertificates(tls)
       const token = given ?? inUrl
       const certificates = isSecure ? (tls ?? {}) : undefined
       return isWebSocket
-        ? layerProtocol(servers, nodeWebSocketTransport({ token, certificates }), failoverMillis)
+        ? layerProtocol(servers, nodeWebSocketTransport({ token, certificates, credentials }), failoverMillis)
         : layerProtocol(servers, tcpTransport({ token, certificates }), failoverMillis)
     })
   )

@@ -9,10 +9,12 @@
  * tokens or client certificates. It refuses to start without them unless `allowAnyone` is set. Tokens themselves are
  * never sent. But without TLS, others on the network can read and change everything else.
  */
+import type { Server } from "node:http"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as HttpRouter from "effect/http/HttpRouter"
 import * as Layer from "effect/Layer"
-import * as ScopedCache from "effect/ScopedCache"
+import * as RcMap from "effect/RcMap"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
@@ -23,7 +25,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Identity } from "./auth/Authenticator.ts"
 import { layerRawStoreGuard, RawStoreGuard } from "./auth/rawStore.ts"
 import { checkSafety } from "./auth/safety.ts"
-import { listen, type ListenOptions } from "./serve/listen.ts"
+import { listen, type ListenOptions, type LoginOptions } from "./serve/listen.ts"
+import { makeMount, onUpgrades, routeOf } from "./serve/mount.ts"
 import { withLimits } from "./serve/withLimits.ts"
 import { type WorkLimits, Workload } from "./serve/Workload.ts"
 import { LostStore } from "./serve/storeRefusal.ts"
@@ -87,10 +90,10 @@ export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketSer
   )
 
 /** Options of a server that offers collections. */
-export interface OptionsWithCollections extends Options, WebSocketOptions {
+export interface OptionsWithCollections<R = never> extends Options, WebSocketOptions, LoginOptions<R> {
   /**
    * Also offers the whole store to every client, as `layer` does. Without tokens, whoever connects can then read and
-   * change all collections, also from a web page. Users still need their rights. Default: only an administrator's token
+   * change all collections, also from a web page. Users still need their rights, and end users never reach it. Default: only an administrator's token
    * or certificate reaches more than the record.
    */
   readonly rawStore?: boolean | undefined
@@ -128,54 +131,111 @@ export interface OptionsWithCollections extends Options, WebSocketOptions {
  * await program.pipe(Effect.provide(server), Effect.runPromise)
  * ```
  */
-export const layerWith = <const C extends Readonly<Record<string, unknown>>>(
+export const layerWith = <const C extends Readonly<Record<string, unknown>>, R = never>(
   collections: C & Check<C>,
-  options: OptionsWithCollections = {}
-): Layer.Layer<SocketServer.SocketServer, StoreError, Backend | Exclude<Services<C>, Store>> =>
+  options: OptionsWithCollections<R> = {}
+): Layer.Layer<SocketServer.SocketServer, StoreError, Backend | Exclude<Services<C> | R, Store>> =>
   Layer.effect(
     SocketServer.SocketServer,
-    Effect.gen(function* () {
-      const { group } = planOf(collections)
-      const taken = [...raw.requests.keys()].find((tag) => group.requests.has(tag))
-      if (taken !== undefined) {
-        const message = `The server itself has the call ${taken}. It was not started. Rename that member of the record`
-        return yield* invalidInput(message)
-      }
-      const storeOf = yield* transactionStoresOf(options)
-      const typed = collectionHandlers.layerHandlers<C>(collections, options)
-      const handlers = yield* Layer.build(
-        Layer.provide(
-          Layer.mergeAll(layerRawHandlers, layerRawStoreGuard, typed),
-          Layer.effect(Store, storeOf(undefined))
-        )
-      )
-      const server = yield* accept(options, options)
-      const serving = serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
-        disableTracing: options.traces !== true,
-        around: (connection) => Effect.provideServiceEffect(connection, Store, Effect.flatMap(User, storeOf))
-      })
-      // The handlers are those of the two groups.
-      return yield* Effect.as(Effect.provideContext(serving, handlers as Context.Context<unknown>), server)
-    })
+    Effect.flatMap(Effect.flatMap(Backend, openStore), (store) =>
+      Effect.provideService(serveRecord<C>(collections, options), Store, store)
+    )
   )
+
+/** Options of a server within an HTTP server of your own, which has the port and the certificates. */
+export interface MountOptions<R = never> extends Omit<OptionsWithCollections<R>, "admin" | "host" | "port" | "tls"> {
+  /** Where clients open their WebSockets, such as `/weft`. */
+  readonly path: `/${string}`
+}
+
+/**
+ * Offers a record as `layerWith` does, but at a route of Effect's `HttpRouter`, on the application's own `Store`. The
+ * router must run on `NodeHttpServer`. Clients connect by `ws://` or `wss://`, with the path.
+ *
+ * - Errors: `Denied` if there is neither a `login`, nor a token, nor `allowAnyone`.
+ * - Cost: as `layerWith`, without the port.
+ */
+export const layerRoute = <const C extends Readonly<Record<string, unknown>>, R = never>(
+  collections: C & Check<C>,
+  options: MountOptions<R>
+): Layer.Layer<never, StoreError, HttpRouter.HttpRouter | Store | Services<C> | R> =>
+  Layer.unwrap(
+    Effect.map(mount<C>(collections, options), (accept) => HttpRouter.add("GET", options.path, routeOf(accept)))
+  )
+
+/**
+ * Offers a record as `layerWith` does, but at a path of an HTTP server of Node, on the application's own `Store`. That
+ * is the result of `listen` in Express, and of `serve` in Hono. Their middleware does not see these connections.
+ *
+ * - Errors: as `layerRoute`.
+ * - Cost: as `layerRoute`.
+ */
+export const layerMount = <const C extends Readonly<Record<string, unknown>>, R = never>(
+  collections: C & Check<C>,
+  options: MountOptions<R> & { readonly server: Server }
+): Layer.Layer<never, StoreError, Store | Services<C> | R> =>
+  Layer.effectDiscard(
+    Effect.flatMap(mount<C>(collections, options), (accept) => onUpgrades(options.server, options.path, accept))
+  )
+
+const mount = Effect.fnUntraced(function* <C extends Readonly<Record<string, unknown>>>(
+  collections: C & Check<C>,
+  options: MountOptions<unknown>
+) {
+  const { accepting, server } = makeMount(options.path)
+  // The checks of tokens and their messages take the host for one beyond this machine.
+  const mounted = { ...options, mount: server, isMounted: true, host: "your HTTP server" }
+  yield* Effect.provideService(serveRecord<C>(collections, mounted), Backend, (yield* Store).engine.backend)
+  return yield* accepting
+})
+
+type AllOptions = OptionsWithCollections<unknown> & { readonly mount?: SocketServer.SocketServer["Service"] }
+
+/** Serves a record from `Store`, whose backend is `Backend`, until the scope ends. */
+const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<string, unknown>>>(
+  collections: C & Check<C>,
+  options: AllOptions
+) {
+  const { group } = planOf(collections)
+  const taken = [...raw.requests.keys()].find((tag) => group.requests.has(tag))
+  if (taken !== undefined) {
+    const message = `The server itself has the call ${taken}. It was not started. Rename that member of the record`
+    return yield* invalidInput(message)
+  }
+  const storeOf = yield* transactionStoresOf(options)
+  const typed = collectionHandlers.layerHandlers<C>(collections, options)
+  const handlers = yield* Layer.build(
+    Layer.provide(Layer.mergeAll(layerRawHandlers, layerRawStoreGuard, typed), Layer.effect(Store, storeOf(undefined)))
+  )
+  const server = yield* accept(options, options)
+  const serving = serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
+    disableTracing: options.traces !== true,
+    around: (connection) => Effect.scoped(Effect.provideServiceEffect(connection, Store, Effect.flatMap(User, storeOf)))
+  })
+  // The handlers are those of the two groups.
+  return yield* Effect.as(Effect.provideContext(serving, handlers as Context.Context<unknown>), server)
+})
+
+const openStore = (backend: Backend["Service"]) =>
+  Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend))), Context.get(Store))
+
+/** How long the `Store` of a user stays open after its last connection. Calls that can't be interrupted end meanwhile. */
+const idleStoreMillis = 30_000
 
 /** Returns the `Store` on which the server runs the calls of each client. For the audit log, each user has its own. */
 const transactionStoresOf = Effect.fnUntraced(function* ({ audit }: Options) {
-  const backend = yield* Backend
-  const open = (served: Backend["Service"]) =>
-    Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, served))), Context.get(Store))
-  const shared = yield* open(backend)
+  const [backend, shared] = [yield* Backend, yield* Store]
   if (audit !== true) return (_: Identity) => Effect.succeed(shared)
-  const schemaNumber = yield* Effect.provideService(openAudit, Store, shared)
-  const stores = yield* ScopedCache.make({
-    capacity: Number.POSITIVE_INFINITY,
-    lookup: (identity: Identity) => open(withAuditLog(backend, identity, schemaNumber))
+  const schemaNumber = yield* openAudit
+  const stores = yield* RcMap.make({
+    idleTimeToLive: idleStoreMillis,
+    lookup: (identity: Identity) => openStore(withAuditLog(backend, identity, schemaNumber))
   })
-  return (identity: Identity) => ScopedCache.get(stores, identity)
+  return (identity: Identity) => RcMap.get(stores, identity)
 })
 
 /** Listens, and gives each client the store as it may use it. */
-const accept = Effect.fnUntraced(function* (options: OptionsWithCollections, webSockets?: WebSocketOptions) {
+const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: WebSocketOptions) {
   const { maxSubscriptions = 1024, port = defaultPort } = options
   yield* checkSafety(options)
   yield* checkFailover(options.failoverMillis)
@@ -189,11 +249,7 @@ const accept = Effect.fnUntraced(function* (options: OptionsWithCollections, web
     Context.make(
       ConnectionStore,
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
-    ).pipe(
-      Context.add(IsAdministrator, identity === undefined),
-      Context.add(User, identity),
-      Context.add(LostStore, lost)
-    )
+    ).pipe(Context.add(IsAdministrator, identity === undefined), Context.add(LostStore, lost))
   return yield* listen({ ...options, port, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(failoverMillis !== undefined && { failoverMillis })
@@ -201,14 +257,15 @@ const accept = Effect.fnUntraced(function* (options: OptionsWithCollections, web
 })
 
 /** Returns the store that each client sees. */
-const storesOf = Effect.fnUntraced(function* ({ admin, audit, users }: Options) {
+const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: AllOptions) {
   const backend = yield* Backend
   const served = withMetrics(backend)
   if (admin === undefined && users === undefined && audit !== true) return () => served
   // The cleanup after users changes their collections, so the audit log has that, too.
   const own = audit === true ? yield* audited : backend
   const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, own))), Store)
-  if (admin !== undefined || users !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
+  // The `Store` of an end user closes when it has left, and can't clean up after that user.
+  if ((admin ?? users ?? login) !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined
   const refused = refusals()
   return (identity: Identity) => {

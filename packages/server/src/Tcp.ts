@@ -22,7 +22,6 @@ import { layerProtocol } from "./client/failover.ts"
 import { type Certificates, tcpTransport } from "./client/nodeTransports.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions } from "./serve/listen.ts"
-import { User } from "./auth/Rights.ts"
 import { layerSerialization } from "./protocol/StoreRpcs.ts"
 
 export interface ServerOptions extends ListenOptions {
@@ -39,15 +38,7 @@ export interface ServerOptions extends ListenOptions {
 export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> =>
   RpcServer.layerProtocolSocketServer.pipe(
     Layer.provide(layerSerialization),
-    Layer.provideMerge(
-      Layer.effect(
-        SocketServer,
-        Effect.andThen(
-          checkSafety(options),
-          listen(options, (identity) => Context.make(User, identity))
-        )
-      )
-    )
+    Layer.provideMerge(Layer.effect(SocketServer, Effect.andThen(checkSafety(options), listen(options, Context.empty))))
   )
 
 export interface ClientOptions {

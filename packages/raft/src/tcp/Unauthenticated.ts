@@ -21,13 +21,19 @@ interface Pending {
 /** Node takes a longer delay for 1 ms. */
 const maxTimerMillis = 2 ** 31 - 1
 
-/** With the remote address, this names a connection. A socket and the TLS socket on top of it have the same name. */
-const nameOf = ({ localAddress, remotePort }: Socket): string => `${localAddress} ${remotePort}`
+type Name = string | Socket
+
+/**
+ * With the remote address, this names a connection. A socket and the TLS socket on top of it have the same name. A socket
+ * of the Unix domain has no addresses.
+ */
+const nameOf = (socket: Socket): Name =>
+  socket.remotePort === undefined ? socket : `${socket.localAddress} ${socket.remotePort}`
 
 export class Unauthenticated {
   readonly #options: Options
   /** The connections of each address by their names, the oldest first. No address has none. */
-  readonly #byAddress = new Map<string, Map<string, Pending>>()
+  readonly #byAddress = new Map<string, Map<Name, Pending>>()
   readonly #closed = new WeakSet<Socket>()
   #size = 0
 
@@ -38,7 +44,7 @@ export class Unauthenticated {
   /** Call it with each new connection, before any TLS handshake. */
   add(socket: Socket): void {
     const { handshakeMillis, maxConnections } = this.#options
-    const address = socket.remoteAddress
+    const address = socket.remoteAddress ?? (socket.localAddress === undefined ? "" : undefined)
     // It has left already.
     if (address === undefined || socket.destroyed) return void socket.destroy()
     if (this.#size >= maxConnections) this.#closeOne()
@@ -47,7 +53,7 @@ export class Unauthenticated {
       this.#close(address, name, "handshakeMillis", `it did not authenticate within ${handshakeMillis} ms`)
     this.#remove(address, name)?.destroy()
     const pending = { socket, timer: setTimeout(late, Math.min(handshakeMillis, maxTimerMillis)).unref() }
-    this.#byAddress.set(address, (this.#byAddress.get(address) ?? new Map<string, Pending>()).set(name, pending))
+    this.#byAddress.set(address, (this.#byAddress.get(address) ?? new Map<Name, Pending>()).set(name, pending))
     this.#size++
     socket.once("close", () => {
       if (this.#byAddress.get(address)?.get(name) === pending) this.#remove(address, name)
@@ -73,13 +79,13 @@ export class Unauthenticated {
     this.#close(most.address, oldest!, "maxConnections", message)
   }
 
-  #close(address: string, name: string, limit: "maxConnections" | "handshakeMillis", message: string): void {
+  #close(address: string, name: Name, limit: "maxConnections" | "handshakeMillis", message: string): void {
     const socket = this.#remove(address, name)
     if (socket !== undefined) this.#closed.add(socket.destroy())
     this.#options.onClosed(limit, address, message)
   }
 
-  #remove(address: string, name: string): Socket | undefined {
+  #remove(address: string, name: Name): Socket | undefined {
     const ofAddress = this.#byAddress.get(address)
     const pending = ofAddress?.get(name)
     if (ofAddress === undefined || pending === undefined) return undefined

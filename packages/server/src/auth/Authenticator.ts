@@ -14,6 +14,7 @@ export interface Identities {
   readonly token?: Tokens.Accepted | undefined
   readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined
   readonly admin?: string | undefined
+  readonly login?: object | undefined
 }
 
 /** The name of a user, or `undefined` for an administrator. */
@@ -37,15 +38,17 @@ interface Grant {
 }
 
 export class Authenticator {
-  /** Whether clients need a token. It stays so when the last token is revoked. */
+  /** Whether clients need a token, unless they come by the login. It stays so when the last token is revoked. */
   readonly needsToken: boolean
   readonly #admin: string | undefined
+  readonly #hasLogin: boolean
   /** By the hash as a string. */
   #grants: ReadonlyMap<string, Grant> = new Map()
 
   constructor(identities: Identities) {
-    this.needsToken = identities.token !== undefined || identities.users !== undefined
+    this.needsToken = (identities.token ?? identities.users ?? identities.login) !== undefined
     this.#admin = identities.admin
+    this.#hasLogin = identities.login !== undefined
     this.replace(identities)
   }
 
@@ -74,6 +77,8 @@ export class Authenticator {
   }
 
   #byToken(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
+    if (knowsToken === undefined && this.#hasLogin)
+      return denied("needs a token over TCP. For the login of an end user, connect by ws:// or wss://")
     if (knowsToken === undefined)
       return denied(
         "needs a token. Put it into the option `token`, the URL (weft://TOKEN@host), or WEFT_TOKEN for the command line"

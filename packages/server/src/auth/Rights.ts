@@ -1,13 +1,4 @@
-/**
- * The rights of a server's users, and the log of what they have changed. Both are ordinary collections of the served
- * store, which only administrators can use.
- *
- * ```ts
- * yield* Rights.rights.set("shop", { read: ["prices"], write: ["orders", "stock*"] })
- * ```
- *
- * The server checks the rights within each commit. So a right that was taken away ends with the next commit.
- */
+/** The collections of rights and of the audit log, and the user of a call. `../Rights.ts` has the part that users see. */
 import * as Context from "effect/Context"
 import * as Schema from "effect/Schema"
 import { auditLog } from "@weft/domain/core/SystemKeys"
@@ -15,11 +6,9 @@ import * as DMap from "@weft/domain/DMap"
 import * as DTopic from "@weft/domain/DTopic"
 import { Entry, reserved } from "./needs.ts"
 
-export { Entry } from "./needs.ts"
-
 /**
- * The user for whom a server runs a call. `Tcp.layerServer` provides it. With another transport, provide it yourself. With
- * `undefined`, the default, the call may do everything.
+ * The user for whom a server runs a call. Each connection provides it (`identity.ts`). With `undefined`, no right is
+ * checked: the caller is an administrator, or the server has no users.
  */
 export const User = Context.Reference<string | undefined>("@weft/server/User", { defaultValue: () => undefined })
 

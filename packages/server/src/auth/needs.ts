@@ -44,6 +44,21 @@ export type Need =
 
 export const noRights: Rights = {}
 
+/** Returns the sum of some rights. */
+export const allOf = (rights: ReadonlyArray<Rights | undefined>): Rights => ({
+  read: rights.flatMap((each) => each?.read ?? []),
+  write: rights.flatMap((each) => each?.write ?? []),
+  locks: rights.flatMap((each) => each?.locks ?? []),
+  coordination: rights.flatMap((each) => each?.coordination ?? []),
+  functions: rights.flatMap((each) => each?.functions ?? [])
+})
+
+/** The names of users who come by the application's login begin with this. */
+export const endUserPrefix = "login:"
+
+/** The user of all callers who have not logged in. No end user has an empty name. */
+export const nobody: string = endUserPrefix
+
 export const defaultTree = "default"
 
 const matches = (right: string, name: string): boolean =>
@@ -82,6 +97,8 @@ const describe = (need: Need): readonly [what: string, field: keyof Rights] => {
 /** Tells a user which right is missing. */
 export const missingRight = (user: string, need: Need): string => {
   const [what, field] = describe(need)
+  if (user === nobody)
+    return `A caller without a login may not ${what}. Nothing was read or written. Log in, and connect again`
   return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for the right ("${field}")`
 }
 

@@ -10,7 +10,9 @@ import { denied } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { outsideTransactions } from "@weft/domain/internal"
-import { covers, mayHaveSessions, missingRight, type Need, type Rights } from "./needs.ts"
+import { loginKey } from "../protocol/introduction.ts"
+import { isGranted, LoggedIn } from "./identity.ts"
+import { allOf, covers, mayHaveSessions, missingRight, type Need, nobody, type Rights } from "./needs.ts"
 import { rights, User } from "./Rights.ts"
 
 export type { Need } from "./needs.ts"
@@ -39,19 +41,32 @@ const needsOf = ({ call, isWrite, kind = "collection", name }: Target): Readonly
   { kind, name, isWrite, call }
 ]
 
-/** Rights are in `Store`. Without that service, users may do nothing. */
-export const rightsOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
+/** The entries of users are in `Store`. Without that service, there are none. */
+const entryOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
   Effect.flatMap(Effect.serviceOption(Store), (store) =>
     Option.isNone(store) ? Effect.succeedNone : Effect.provideService(rights.get(user), Store, store.value)
   )
 
-const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
-  Effect.flatMap(rightsOf(user), (found) => {
-    const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
-    return missing === undefined ? Effect.void : Effect.fail(denied(missingRight(user, missing)))
-  })
+/** Returns the rights of the calling user: those of its entry, and those of its login. */
+export const rightsOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
+  Effect.flatMap(LoggedIn, (endUser) =>
+    endUser === undefined
+      ? entryOf(user)
+      : Effect.map(entryOf(user), (entry) => Option.some(allOf([endUser.rights, Option.getOrUndefined(entry)])))
+  )
 
-/** Fails with `Denied` if `Rights.User` has no right for which it would need a session. */
+const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+  Effect.withFiber((fiber) =>
+    isGranted(fiber, needs)
+      ? Effect.void
+      : Effect.flatMap(rightsOf(user), (found) => {
+          const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
+          if (missing === undefined) return Effect.void
+          return Effect.fail(denied(missingRight(user, missing), user === nobody ? { key: loginKey } : {}))
+        })
+  )
+
+/** Fails with `Denied` if the caller has no right for which it would need a session. */
 export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(User, (user) => {
   if (user === undefined) return Effect.void
   return Effect.flatMap(rightsOf(user), (found) => {
@@ -76,13 +91,13 @@ const lossOfRight = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<ne
   )
 
 /**
- * Fails with `Denied` unless `Rights.User` has all these rights. Within a transaction on `Store`, that transaction can't
+ * Fails with `Denied` unless the caller has all these rights. Within a transaction on `Store`, that transaction can't
  * commit after the user has lost one. Costs a read, and nothing for an administrator.
  */
 export const requireRights = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   Effect.flatMap(User, (user) => (user === undefined ? Effect.void : check(user, needs)))
 
-/** Runs a call if `Rights.User` has all these rights. If the user loses one, interrupts it and fails with `Denied`. */
+/** Runs a call if the caller has all these rights. If the user loses one, interrupts it and fails with `Denied`. */
 export const whileAllowed = <A, E, R>(
   needs: ReadonlyArray<Need>,
   call: Effect.Effect<A, E, R>
@@ -90,7 +105,12 @@ export const whileAllowed = <A, E, R>(
   Effect.flatMap(User, (user) =>
     user === undefined
       ? call
-      : Effect.andThen(outsideTransactions(check(user, needs)), interruptedBy(lossOfRight(user, needs), call))
+      : Effect.andThen(outsideTransactions(check(user, needs)), untilLossOfRight(user, needs, call))
+  )
+
+const untilLossOfRight = <A, E, R>(user: string, needs: ReadonlyArray<Need>, call: Effect.Effect<A, E, R>) =>
+  Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> =>
+    isGranted(fiber, needs) ? call : interruptedBy(lossOfRight(user, needs), call)
   )
 
 /**
@@ -113,7 +133,7 @@ export const permitted = <A, E>(
     return Tx.transactWith(Effect.andThen(check(user, needs), call), { label: target.name })
   const checked = Effect.andThen(outsideTransactions(check(user, needs)), call)
   if (target.store !== undefined || !target.waits) return checked
-  const result = interruptedBy(lossOfRight(user, needs), checked)
+  const result = untilLossOfRight(user, needs, checked)
   return target.isLease === true ? Effect.tap(result, check(user, needs)) : result
 }
 
@@ -154,5 +174,11 @@ export const permittedStream = <A>(
   // An element may come before the interruption. A query has read the right with its result.
   const checked =
     target.kind === "function" ? stream : Stream.mapArrayEffect(stream, (elements) => Effect.as(allowed, elements))
-  return Stream.unwrap(Effect.as(allowed, Stream.interruptWhen(checked, lossOfRight(user, needs))))
+  return Stream.unwrap(
+    Effect.withFiber((fiber) =>
+      isGranted(fiber, needs)
+        ? Effect.succeed(stream)
+        : Effect.as(allowed, Stream.interruptWhen(checked, lossOfRight(user, needs)))
+    )
+  )
 }

@@ -9,6 +9,8 @@ import * as Tokens from "./Tokens.ts"
 
 interface Options extends Identities {
   readonly host?: string | undefined
+  /** Whether the server is a part of the application's HTTP server, whose address it does not know. */
+  readonly isMounted?: boolean | undefined
   readonly allowAnyone?: boolean | undefined
   readonly tls?: { readonly ca?: string | undefined } | undefined
 }
@@ -53,9 +55,14 @@ export const duplicateProblem = (identities: Identities): Problem | undefined =>
 }
 
 const problemOf = (options: Options): Problem | undefined => {
-  const { admin, allowAnyone, host = "127.0.0.1", tls, token, users } = options
-  const needsToken = token !== undefined || users !== undefined
-  if (needsToken && tokensOf(options).length === 0)
+  const { admin, allowAnyone, host = "127.0.0.1", isMounted, login, tls, token, users } = options
+  const needsToken = (token ?? users ?? login) !== undefined
+  if (isMounted === true && !needsToken && allowAnyone !== true)
+    return {
+      danger: "Anyone who reaches your HTTP server could use the whole record",
+      advice: "Set `login` or tokens. If the record is public, set `allowAnyone`"
+    }
+  if (needsToken && login === undefined && tokensOf(options).length === 0)
     return {
       danger: "The list of users is empty and there is no administrator's token, so no client could connect",
       advice: "Add a user, or set a token (WEFT_TOKEN for `weft serve`)"
@@ -63,7 +70,7 @@ const problemOf = (options: Options): Problem | undefined => {
   if (admin !== undefined && (needsToken || tls?.ca === undefined))
     return {
       danger: "`admin` (--admin) names a certificate, but clients are not identified by certificates here",
-      advice: "Leave it out, or set `tls.ca` (--tls-ca) and no tokens"
+      advice: "Leave it out, or set `tls.ca` (--tls-ca) and no tokens or login"
     }
   if (needsToken || isLoopback(host) || allowAnyone === true || tls?.ca !== undefined) return tokenProblem(options)
   return {

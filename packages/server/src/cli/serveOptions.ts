@@ -6,6 +6,7 @@ import * as Argument from "effect/cli/Argument"
 import type * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { defaultHttpPort, defaultPort } from "../protocol/address.ts"
+import type { LoginOptions } from "../serve/listen.ts"
 import type * as StoreServer from "../StoreServer.ts"
 import { token } from "./common.ts"
 import { json, optional, toggle, withDefault } from "./flags.ts"
@@ -87,7 +88,7 @@ export const options = {
   ),
   traces: toggle("traces", "Records a span for each call. This takes up to half of the server's speed"),
   json
-} satisfies Record<Exclude<keyof StoreServer.OptionsWithCollections, "tls" | "updates">, unknown> &
+} satisfies Record<Exclude<keyof StoreServer.OptionsWithCollections, keyof LoginOptions | "tls" | "updates">, unknown> &
   Record<string, unknown>
 
 export type ServeOptions = Command.Command.Config.Infer<typeof options>

@@ -11,6 +11,8 @@ export interface Servers {
   readonly isConnected: () => boolean
   /** Each of these is called when there is a new connection. */
   readonly onConnect: Set<() => void>
+  /** The open streams that would fail with their connection. The renewal of a login waits for them while it can. */
+  readonly unresumable: { count: number }
 }
 
 export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
@@ -18,6 +20,7 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
     leave: undefined,
     failoverMillis: () => undefined,
     isConnected: () => true,
-    onConnect: new Set()
+    onConnect: new Set(),
+    unresumable: { count: 0 }
   })
 })

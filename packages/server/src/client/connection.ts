@@ -234,7 +234,7 @@ const sending = ({ clock, hasOrder, outbox, retry, servers, start, timeoutMillis
       )
     const stream =
       resumption === undefined
-        ? opened(payload)
+        ? Stream.unwrap(Effect.as(counted(servers.unresumable), opened(payload)))
         : resuming(opened, payload, resumption, { clock, leave, retry, timeoutMillis })
     return Stream.catchCause(stream, (cause) =>
       isAnswer(cause)
@@ -245,6 +245,12 @@ const sending = ({ clock, hasOrder, outbox, retry, servers, start, timeoutMillis
 
   return { ask, listen }
 }
+
+const counted = (open: { count: number }) =>
+  Effect.acquireRelease(
+    Effect.sync(() => open.count++),
+    () => Effect.sync(() => open.count--)
+  )
 
 interface FirstCopy<E> {
   readonly cause: Cause.Cause<E>

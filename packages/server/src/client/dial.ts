@@ -29,6 +29,8 @@ export interface Link {
 
 /** How a client reaches its servers: by TCP or by WebSockets. */
 export interface Transport<L extends Link> {
+  /** Runs before each round of attempts to connect. The client stays without a connection if this fails. */
+  readonly prepare?: Effect.Effect<void, Error> | undefined
   /** Opens a link, and does the handshake. Adds the link to `opened` at once, for the caller to close. */
   readonly connect: (server: Server, opened: Set<L>) => Effect.Effect<Connection<L>, Error>
   /** Returns a socket that runs `open` each time it is opened. */
@@ -60,8 +62,8 @@ export interface Connection<L extends Link> extends ServerState {
  */
 export const dial = <L extends Link>(
   servers: ReadonlyArray<Server>,
-  { connect }: Transport<L>,
-  { checkMillis, connectMillis }: Timeouts,
+  { connect, prepare }: Transport<L>,
+  { callMillis, checkMillis, connectMillis }: Timeouts,
   settleMillis: number
 ): Effect.Effect<Connection<L>, Error> =>
   Effect.suspend(() => {
@@ -99,6 +101,7 @@ export const dial = <L extends Link>(
         Effect.forever
       )
     const tryAll = Effect.gen(function* () {
+      if (prepare !== undefined) yield* Effect.timeout(prepare, callMillis)
       for (const server of servers) {
         const hasAnswered = Latch.makeUnsafe()
         yield* Effect.forkChild(keepTrying(server, hasAnswered))

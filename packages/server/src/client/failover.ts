@@ -16,6 +16,7 @@ import * as Socket from "effect/socket/Socket"
 import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
+import { isLoginRefusal, renewed } from "./ClientLogin.ts"
 import { type Connection, dial, type Link, type Transport } from "./dial.ts"
 import { Servers } from "./Servers.ts"
 
@@ -37,6 +38,9 @@ const maxDoublings = 4
 
 const firstBackoffMillis = 20
 
+/** A page whose login has ended may stay open for days. It must not ask the server twice a second. */
+const loginBackoffMillis = 30_000
+
 class Failover<L extends Link> {
   current: Connection<L> | undefined
   readonly #servers: ReadonlyArray<Server>
@@ -50,6 +54,10 @@ class Failover<L extends Link> {
   #departures = 0
   /** For so many checks, nothing that the server sends counts as a sign of life. */
   #lateChecks = 0
+  /** Whether the last attempt to connect has failed for its login. */
+  #needsLogin = false
+  /** See `Servers`. */
+  readonly unresumable = { count: 0 }
   readonly #shouldLeave = Latch.makeUnsafe()
 
   constructor(servers: ReadonlyArray<Server>, transport: Transport<L>, failoverMillis: number | undefined) {
@@ -79,19 +87,36 @@ class Failover<L extends Link> {
       yield* Effect.addFinalizer(() => Effect.sync(() => connection.socket.destroySoon()))
       this.current = connection
       this.#lateChecks = 0
+      this.#needsLogin = false
       this.#shouldLeave.closeUnsafe()
       yield* Effect.forkScoped(this.#watch(connection, ping))
+      if (connection.login?.expiry !== undefined) yield* Effect.forkScoped(this.#renew(connection))
       return connection.socket
     })
   }
 
+  /** Moves to a connection with a later expiry, before the server closes the present one. */
+  #renew(present: Connection<L>): Effect.Effect<void> {
+    const timeouts = this.#timeouts
+    const order = [present.server, ...this.#order.slice(0, -1)]
+    const next = renewed(present, dial(order, this.#transport, timeouts, timeouts.silenceMillis), this.unresumable)
+    return Effect.map(next, (found) => this.#moveTo(found, present.socket, "the client has renewed its login"))
+  }
+
+  #moveTo(better: Connection<L>, present: L, why: string): void {
+    this.#better?.socket.destroy()
+    this.#better = better
+    present.destroy(new Error(why))
+  }
+
   #reconnect(): Effect.Effect<Connection<L>, Socket.SocketError> {
     const timeouts = this.#timeouts
-    const longest = Math.min(timeouts.backoffMillis, firstBackoffMillis * 2 ** this.#attempts)
-    const dialed = Effect.mapError(
-      dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis),
-      (cause) => new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
-    )
+    const maxMillis = this.#needsLogin ? loginBackoffMillis : timeouts.backoffMillis
+    const longest = Math.min(maxMillis, firstBackoffMillis * 2 ** this.#attempts)
+    const dialed = Effect.mapError(dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis), (cause) => {
+      this.#needsLogin = isLoginRefusal(cause)
+      return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
+    })
     return this.#attempts++ === 0 ? dialed : Effect.delay(dialed, longest * (0.5 + Math.random() / 2))
   }
 
@@ -124,8 +149,7 @@ class Failover<L extends Link> {
       if (found._tag === "None") return
       if (found.value.isLate === true || (wasSilent && !isSilent())) return void found.value.socket.destroy()
       if (wasSilent) this.#departures++
-      this.#better = found.value
-      socket.destroy(new Error(wasSilent ? "the server was silent" : "its store does not answer"))
+      this.#moveTo(found.value, socket, wasSilent ? "the server was silent" : "its store does not answer")
       return yield* Effect.never
     })
     return Effect.raceFirst(Effect.forever(Effect.delay(check, checkMillis)), Effect.forever(search))
@@ -184,7 +208,8 @@ export const layerProtocol = <L extends Link>(
         leave: servers.length > 1 ? failover.leave : undefined,
         failoverMillis: () => Math.max(failoverMillis ?? 0, failover.current?.failoverMillis ?? 0) || undefined,
         isConnected: () => isOpen && failover.current?.socket.destroyed === false,
-        onConnect
+        onConnect,
+        unresumable: failover.unresumable
       })
     })
   ).pipe(Layer.provide(transport.serialization))

@@ -11,6 +11,7 @@ import type { Server } from "../protocol/address.ts"
 import { batchWrites } from "../protocol/batchWrites.ts"
 import { introduce } from "../protocol/handshake.ts"
 import { layerSerialization } from "../protocol/StoreRpcs.ts"
+import type { LoginOptions } from "./ClientLogin.ts"
 import { certificateError, type Connection, type Transport } from "./dial.ts"
 import { webSocketTransport } from "./webSocketTransport.ts"
 
@@ -49,8 +50,9 @@ export const tcpTransport = (credentials: Credentials): Transport<net.Socket> =>
 })
 
 /** Node's own `WebSocket` takes no certificates. */
-export const nodeWebSocketTransport = ({ certificates, token }: Credentials) =>
+export const nodeWebSocketTransport = ({ certificates, credentials, token }: Credentials & LoginOptions) =>
   webSocketTransport({
+    credentials,
     isSecure: certificates !== undefined,
     token,
     open: (url, { host, port }) => new WebSocket(url, certificates && tlsOptions(host, port, certificates))

@@ -2,13 +2,15 @@
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
 import type * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import * as Socket from "effect/socket/Socket"
 import type { Server } from "../protocol/address.ts"
-import { introduceOver, noWeft } from "../protocol/introduction.ts"
+import { noWeft } from "../protocol/introduction.ts"
 import { chunksOf, layerJsonLines } from "../protocol/webSocketFrames.ts"
 import { certificateError, type Link, type Transport } from "./dial.ts"
+import { ClientLogin, type LoginOptions } from "./ClientLogin.ts"
 
 /** What the WebSockets of browsers and of the package `ws` have in common. */
 export interface AnyWebSocket {
@@ -123,14 +125,24 @@ const socketOf = (open: Effect.Effect<WebSocketLink, Socket.SocketError, Scope.S
   })
 }
 
-interface Options {
+interface Options extends LoginOptions {
   readonly isSecure: boolean
   readonly token: Redacted.Redacted | undefined
   readonly open: (url: string, server: Server) => AnyWebSocket
 }
 
-export const webSocketTransport = ({ isSecure, open, token }: Options): Transport<WebSocketLink> => ({
-  connect: Effect.fnUntraced(function* (server, opened) {
+export const webSocketTransport = (options: Options): Transport<WebSocketLink> => {
+  const login = new ClientLogin(options)
+  return {
+    prepare: login.prepare,
+    connect: connector(options, login),
+    socketOf: (open) => Effect.succeed(socketOf(open)),
+    serialization: Layer.provide(login.layerLimit, layerJsonLines)
+  }
+}
+
+const connector = ({ isSecure, open, token }: Options, login: ClientLogin): Transport<WebSocketLink>["connect"] =>
+  Effect.fnUntraced(function* (server, opened) {
     const { host, path = "/", port } = server
     const url = `${isSecure ? "wss" : "ws"}://${host.includes(":") ? `[${host}]` : host}:${port}${path}`
     const socket = yield* Effect.try(() => {
@@ -144,8 +156,5 @@ export const webSocketTransport = ({ isSecure, open, token }: Options): Transpor
       onFailure: ({ message }) => noWeft(message),
       onSuccess: ([line]) => new TextDecoder().decode(line)
     })
-    return { ...(yield* introduceOver({ write: (text) => socket.write(text), read }, token)), server, socket }
-  }),
-  socketOf: (open) => Effect.succeed(socketOf(open)),
-  serialization: layerJsonLines
-})
+    return { ...(yield* login.introduce({ write: (text) => socket.write(text), read }, token)), server, socket }
+  })

@@ -26,7 +26,7 @@ export interface Options<
   readonly error?: ES | undefined
   /** The store of the transaction. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
-  /** The body of the transaction. It may run several times. `Rights.User` names the caller. */
+  /** The body of the transaction. It may run several times. `login.identity` and `Rights.User` name the caller. */
   readonly run: (
     payload: NoInfer<Schema.Struct.Type<F>>
   ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"]> | StoreError, R>

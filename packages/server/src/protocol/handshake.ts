@@ -5,7 +5,7 @@
  * 1. The client says which protocols it speaks.
  * 2. The server chooses one, and sends a random text, the challenge.
  * 3. The client proves that it knows its token (`tokenProof.ts`). The token itself is never sent, and a recorded proof
- * is useless on another connection.
+ * is useless on another connection. An end user has no such token, and may send one for the application's login instead.
  * 4. The server accepts or refuses. After that, both sides send the messages of `effect/rpc`.
  */
 import { randomBytes } from "node:crypto"
@@ -14,6 +14,7 @@ import * as Effect from "effect/Effect"
 import type * as Redacted from "effect/Redacted"
 import type * as StoreError from "@weft/domain/StoreError"
 import {
+  type Claims,
   FromServer,
   Hello,
   introduceOver,
@@ -41,17 +42,17 @@ const brace = "{".charCodeAt(0)
  */
 export const greet = <A>(
   socket: Duplex,
-  identify: (knowsToken: TokenCheck | undefined) => Effect.Effect<A, StoreError.Reason>,
-  state: () => ServerState = () => ({})
+  identify: (knowsToken: TokenCheck | undefined, claims: Claims) => Effect.Effect<A, StoreError.Reason>,
+  state: (client: A) => ServerState = () => ({})
 ): Effect.Effect<A, StoreError.Reason> =>
   Effect.gen(function* () {
     const { oldest, weft: newest } = yield* receive(linesOf(socket), Hello)
     const protocol = yield* agree({ oldest: oldest ?? newest, newest })
     const challenge = randomBytes(32).toString("hex")
     send(linesOf(socket), FromServer, { protocol, challenge })
-    const { proof } = yield* receive(linesOf(socket), Proof)
-    const client = yield* identify(proof === undefined ? undefined : proven(proof, challenge))
-    send(linesOf(socket), FromServer, state())
+    const { proof, ...claims } = yield* receive(linesOf(socket), Proof)
+    const client = yield* identify(proof === undefined ? undefined : proven(proof, challenge), claims)
+    send(linesOf(socket), FromServer, state(client))
     return client
   })
 

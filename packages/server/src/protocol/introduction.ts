@@ -10,12 +10,36 @@ import { protocols } from "./protocols.ts"
 export const Hello = Schema.fromJsonString(
   Schema.Struct({ weft: Schema.Number, oldest: Schema.optionalKey(Schema.Number) })
 )
-export const Proof = Schema.fromJsonString(Schema.Struct({ proof: Schema.optionalKey(Schema.String) }))
+const Claims = Schema.Struct({
+  /** A token for the application's login. */
+  bearer: Schema.optional(Schema.String),
+  /** The end user of the client's earlier connections. Empty for nobody. */
+  user: Schema.optional(Schema.String)
+})
+/** What a client tells the login of a server. */
+export type Claims = typeof Claims.Type
+export const Proof = Schema.fromJsonString(
+  Schema.Struct({ proof: Schema.optionalKey(Schema.String), ...Claims.fields })
+)
+
+/** The `key` of `Denied` if the caller has to log in. */
+export const loginKey = "login"
+
 const ServerState = Schema.Struct({
   /** The store of the server does not answer at the moment. The client should prefer another server. */
   isLate: Schema.optional(Schema.Boolean),
   /** Only if it was set. */
-  failoverMillis: Schema.optional(Schema.Finite)
+  failoverMillis: Schema.optional(Schema.Finite),
+  /** Only for a client that has come by the login. */
+  login: Schema.optionalKey(
+    Schema.Struct({
+      /** Empty for nobody. */
+      user: Schema.String,
+      maxRequestBytes: Schema.Finite,
+      /** The client's clock may be wrong. So it only compares `atMillis` with that of another connection. */
+      expiry: Schema.optionalKey(Schema.Struct({ atMillis: Schema.Finite, inMillis: Schema.Finite }))
+    })
+  )
 })
 /** What a server tells a client that it accepts. */
 export type ServerState = typeof ServerState.Type
@@ -47,17 +71,26 @@ export const receive = <A>(lines: Lines, line: Schema.Codec<A, string>): Effect.
 /** The client's side of the handshake. Fails with the reason if the server refuses. */
 export const introduceOver = (
   lines: Lines,
-  token: Redacted.Redacted | undefined
+  token: Redacted.Redacted | undefined,
+  claims: Claims = {}
 ): Effect.Effect<ServerState, StoreError.Reason> =>
   Effect.gen(function* () {
     send(lines, Hello, { weft: protocols.newest, oldest: protocols.oldest })
-    const { challenge, refused } = yield* receive(lines, FromServer)
+    const read = Effect.filterOrFail(lines.read, (text) => !text.includes('"_tag":"Defect"'), plainRpc)
+    const { challenge, refused } = yield* receive({ ...lines, read }, FromServer)
     if (refused !== undefined) return yield* Effect.fail(refused)
     if (challenge === undefined) return yield* Effect.fail(noWeft("no challenge"))
-    send(lines, Proof, token === undefined ? {} : { proof: yield* proofOf(token, challenge) })
+    send(lines, Proof, token === undefined ? claims : { proof: yield* proofOf(token, challenge) })
     const verdict = yield* receive(lines, FromServer)
     if (verdict.refused !== undefined) return yield* Effect.fail(verdict.refused)
     return verdict
+  })
+
+/** A server of `effect/rpc` takes the first line for a call that it does not know. No retry would change that. */
+const plainRpc = (): StoreError.Reason =>
+  new StoreError.Denied({
+    message:
+      "The server speaks only Effect's RPC, without Weft's handshake. Nothing was read or written. Serve the record by StoreServer.layerRoute or layerMount, or connect by Collections.layerRemote"
   })
 
 const bytesOf = (text: string) => new TextEncoder().encode(text)

@@ -90,6 +90,11 @@ export class Workload {
     }
   }
 
+  /** The number of users that have lanes. */
+  get users(): number {
+    return this.#users.size
+  }
+
   /**
    * Runs a call when it is its turn. If the call is refused, `start` is never called. If the call begins to wait for others,
    * it must call `yieldTurn`, because they may be in line behind it.

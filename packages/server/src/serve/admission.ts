@@ -5,6 +5,7 @@ import type * as net from "node:net"
 import type { Duplex } from "node:stream"
 import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
@@ -13,14 +14,16 @@ import * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
 import type { Unauthenticated } from "@weft/raft/internal"
 import type { Identity } from "../auth/Authenticator.ts"
+import { type Caller, contextOfCaller } from "../auth/identity.ts"
 import { batchWrites } from "../protocol/batchWrites.ts"
 import { greet, type ServerState, refuse } from "../protocol/handshake.ts"
+import type { Claims } from "../protocol/introduction.ts"
 import type { TokenCheck } from "../protocol/tokenProof.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "./refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
 import { certificateKey } from "./tls.ts"
-import { WebSocketStream } from "./webSockets.ts"
+import { Upgraded, WebSocketStream } from "./webSockets.ts"
 
 export interface Options {
   /** Clients that may be connected at once. */
@@ -35,10 +38,13 @@ export interface Options {
    */
   readonly identify: (
     socket: net.Socket,
-    knowsToken: TokenCheck | undefined
-  ) => Effect.Effect<Identity, StoreError.Reason>
-  /** Returns the context of a client's calls. */
-  readonly contextOf: (identity: Identity) => Context.Context<never>
+    knowsToken: TokenCheck | undefined,
+    claims: Claims
+  ) => Effect.Effect<Caller, StoreError.Reason>
+  /** Most bytes of a call of an end user. */
+  readonly maxRequestBytes: number
+  /** Returns the context of a client's calls, besides its caller. */
+  readonly contextOf: (caller: Caller) => Context.Context<never>
   readonly refused: Refused
   readonly state: () => ServerState
   /** See `signsOfLife`. */
@@ -67,22 +73,52 @@ const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
   }
 }
 
+/** Returns what the server tells a client of its login. */
+const loginOf = ({ endUser }: Caller, maxRequestBytes: number, nowMillis: number): Pick<ServerState, "login"> => {
+  if (endUser === undefined) return {}
+  const { expiresAtMillis: atMillis = Number.POSITIVE_INFINITY, user = "" } = endUser.identity ?? {}
+  const expiry = { atMillis, inMillis: atMillis - nowMillis }
+  return { login: { user, maxRequestBytes, ...(Number.isFinite(atMillis) && { expiry }) } }
+}
+
+/** Closes a connection when its login expires. Its calls and streams end with it. */
+const untilExpiry = <A, E, R>({ endUser }: Caller, socket: net.Socket, served: Effect.Effect<A, E, R>) => {
+  const expiresAtMillis = endUser?.identity?.expiresAtMillis
+  if (expiresAtMillis === undefined) return served
+  const expired = Effect.flatMap(Clock.currentTimeMillis, (now) => Effect.sleep(expiresAtMillis - now))
+  // It also interrupts the work, which would go on with calls that have arrived already.
+  return Effect.raceFirst(
+    served,
+    Effect.map(expired, () => void socket.destroy())
+  )
+}
+
+/** Returns a function that does the handshake of a connection, and gives it a slot. */
+const admitter = (options: Options) => {
+  const { handshakeMillis, identify, maxRequestBytes, state } = options
+  const enter = entrance(options)
+  return (socket: net.Socket, stream: Duplex, context: Context.Context<never>) =>
+    greet(
+      stream,
+      (knowsToken, claims) =>
+        Effect.tap(identify(socket, knowsToken, claims), ({ endUser, user }) => {
+          if (endUser !== undefined) Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
+          return enter(socket, user, context)
+        }),
+      (caller) => ({
+        ...state(),
+        ...loginOf(caller, maxRequestBytes, Context.get(context, Clock.Clock).currentTimeMillisUnsafe())
+      })
+    ).pipe(Effect.timeoutOrElse({ duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }))
+}
+
 /** Returns a server that passes only connections of clients that may use it. */
 export const admitClients = (
   server: SocketServer.SocketServer["Service"],
   options: Options
 ): SocketServer.SocketServer["Service"] => {
-  const { contextOf, handshakeMillis, identify, refused, state, unauthenticated, withSignsOfLife } = options
-  const enter = entrance(options)
-  const admit = (socket: net.Socket, stream: Duplex, context: Context.Context<never>) =>
-    greet(
-      stream,
-      (knowsToken) =>
-        Effect.flatMap(identify(socket, knowsToken), (user) =>
-          Effect.map(enter(socket, user, context), () => contextOf(user))
-        ),
-      state
-    ).pipe(Effect.timeoutOrElse({ duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }))
+  const { contextOf, refused, unauthenticated, withSignsOfLife } = options
+  const admit = admitter(options)
   return SocketServer.SocketServer.of({
     address: server.address,
     run: (handler) =>
@@ -107,7 +143,8 @@ export const admitClients = (
                 })
               },
               // Clients may leave at any time, or be killed.
-              onSuccess: (services) => {
+              onSuccess: (caller) => {
+                const services = Context.merge(contextOf(caller), contextOfCaller(caller))
                 const untilRead = untilReadOf(stream)
                 return handler(
                   readingAfter(
@@ -119,6 +156,7 @@ export const admitClients = (
                     untilRead
                   )
                 ).pipe(
+                  (served) => untilExpiry(caller, socket, served),
                   Effect.provideContext(Context.add(services, UntilRead, untilRead)),
                   // Effect's RPC server reports a connection that was reset as a defect.
                   Effect.catchCauseIf(

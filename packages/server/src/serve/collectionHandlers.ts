@@ -2,7 +2,7 @@
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
-import type * as Layer from "effect/Layer"
+import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
@@ -11,6 +11,7 @@ import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { sharedByCopies } from "@weft/domain/internal/copies"
+import { type AnyLogin, callerOf, contextOfCaller } from "../auth/identity.ts"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
@@ -33,7 +34,10 @@ import { type Done, RecentCalls } from "./RecentCalls.ts"
 import type { WorkLimits } from "./Workload.ts"
 
 /** Options of a server of collections. */
-export type ServerOptions = WorkLimits
+export interface ServerOptions extends WorkLimits {
+  /** Makes each call one of nobody, unless your transport runs it by `login.as`. Without this, no right is checked there. */
+  readonly login?: AnyLogin | undefined
+}
 
 /** All servers of a member in this process share them. */
 const recentCalls = sharedByCopies("recentCallsOfMembers", () => new WeakMap<Member, RecentCalls>())
@@ -226,8 +230,7 @@ const handlerOf = (
 }
 
 /**
- * Serves the group of a record of collections from their stores. A client that `Rights.User` names may use only the
- * collections that `Rights.rights` allows.
+ * Serves the group of a record of collections from their stores. A user may use only what its rights allow.
  */
 export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
@@ -245,5 +248,10 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
     })
   )
   // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.
-  return group.toLayer(Object.fromEntries(handlers) as never) as Layer.Layer<any, never, any>
+  const layer = group.toLayer(Object.fromEntries(handlers) as never) as Layer.Layer<any, never, any>
+  const { login } = limits
+  // The context of a connection overrides that of the handlers.
+  return login === undefined
+    ? layer
+    : Layer.provide(layer, Layer.succeedContext(contextOfCaller(callerOf(login["~login"], undefined))))
 }

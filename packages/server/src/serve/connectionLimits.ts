@@ -6,7 +6,8 @@ import type { Refused } from "./refusals.ts"
 export interface ConnectionLimits {
   /**
    * Connections that may be open at once, and as many more that have not authenticated yet. On a full server, the user
-   * with the most connections loses one to a user with fewer. Others are refused, and try again. Default 1,024.
+   * with the most connections loses one to a user with fewer. Others are refused, and try again. Default 1,024, or
+   * 10,000 with a `login`.
    */
   readonly maxConnections?: number | undefined
   /** Time that a client has to say who it is, in milliseconds. Default 10,000. */
@@ -15,6 +16,9 @@ export interface ConnectionLimits {
 
 export const defaultMaxConnections = 1024
 export const defaultHandshakeMillis = 10_000
+
+/** Without TCP's keep-alive, the connection of a client that has lost its power or its network would stay open for ever. */
+export const keepAliveMillis = 30_000
 
 /** Returns what bounds the unauthenticated connections of one port, and reports those that it closes. */
 export const unauthenticatedOf = (

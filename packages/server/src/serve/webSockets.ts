@@ -19,19 +19,55 @@ export const WebSocketStream = Context.Reference<Duplex | undefined>("@weft/serv
   defaultValue: () => undefined
 })
 
+/** The request that has opened the present WebSocket, and a way to limit each later line of JSON in bytes. */
+export const Upgraded = Context.Reference<
+  { readonly request: http.IncomingMessage; readonly limitLines: (maxBytes: number) => void } | undefined
+>("@weft/server/Upgraded", { defaultValue: () => undefined })
+
+/** The request of the present connection, if an HTTP server of the application has read it already (`mount.ts`). */
+export const PendingUpgrade = Context.Reference<Upgrade | undefined>("@weft/server/PendingUpgrade", {
+  defaultValue: () => undefined
+})
+
+interface Upgrade {
+  readonly request: http.IncomingMessage
+  readonly head: Buffer
+}
+
 export interface WebSocketOptions {
   /**
-   * The web pages that may connect, such as `https://shop.example`. Default: all if clients need a token, else only those
-   * of this machine. Otherwise any page could use the network and the certificate of its visitor.
+   * The web pages that may connect, such as `https://shop.example`. Otherwise any page could use the cookies, the network
+   * and the certificate of its visitor. Default with a `login`, or in your own HTTP server: only pages of the same host
+   * and port, by HTTPS or from this machine. Otherwise: all if clients need a token, else those of this machine.
    */
   readonly origins?: ReadonlyArray<string> | undefined
 }
 
+interface Options extends WebSocketOptions {
+  /** Which pages may connect without `origins`. */
+  readonly defaultOrigins: "all" | "loopback" | "same"
+  readonly refused: Refused
+}
+
 /** Clients that are no browsers name no origin. */
-const isAllowed = (origin: string | undefined, { origins }: WebSocketOptions, needsToken: boolean): boolean => {
+const isAllowed = ({ host, origin }: http.IncomingHttpHeaders, { defaultOrigins, origins }: Options): boolean => {
   if (origin === undefined) return true
   if (origins !== undefined) return origins.includes(origin)
-  return needsToken || isLoopback(URL.parse(origin)?.hostname.replace(/^\[|\]$/g, "") || "none")
+  const page = URL.parse(origin)
+  const isLocal = isLoopback(page?.hostname.replace(/^\[|\]$/g, "") || "none")
+  if (defaultOrigins !== "same") return defaultOrigins === "all" || isLocal
+  // Anybody on the network can forge a page without HTTPS, and its WebSocket would have the secure cookies, too.
+  return page !== null && page.host === host && (page.protocol === "https:" || isLocal)
+}
+
+/** Closes a WebSocket when a line gets too long. It counts whole messages, so a line may exceed the limit by one of them. */
+const limitLines = (webSocket: WebSocket, maxBytes: number, onExcess: () => void): void => {
+  let pending = 0
+  webSocket.prependListener("message", (bytes: Buffer) => {
+    const end = bytes.lastIndexOf("\n")
+    pending = end < 0 ? pending + bytes.length : bytes.length - end - 1
+    if (pending > maxBytes) onExcess()
+  })
 }
 
 const streamOf = (webSocket: WebSocket): Duplex => {
@@ -75,33 +111,46 @@ const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
     return Effect.sync(stop)
   })
 
-/** Returns a server that passes the connections of `server`, WebSockets after their upgrade. */
-export const acceptWebSockets = (
-  server: SocketServer.SocketServer["Service"],
-  options: WebSocketOptions & { readonly needsToken: boolean; readonly refused: Refused }
-): SocketServer.SocketServer["Service"] => {
-  /** What waits for each upgrade. It gets the stream, or why there is none. */
-  const upgrades = new WeakMap<Duplex, (result: Duplex | string) => void>()
+const notUpgraded = "This is the port of a Weft server. It takes WebSockets, but no other HTTP requests\n"
+
+/** Returns a function that waits for the WebSocket of a connection, or for the reason why there is none. */
+const upgrader = (options: Options) => {
+  type Result =
+    | { readonly webSocket: WebSocket; readonly stream: Duplex; readonly request: http.IncomingMessage }
+    | string
+  const waiting = new WeakMap<Duplex, (result: Result) => void>()
   const webSockets = new WebSocketServer({ noServer: true, clientTracking: false, maxPayload: maxChunkBytes })
-  const notUpgraded = "This is the port of a Weft server. It takes WebSockets, but no other HTTP requests\n"
+  const upgrade = (request: http.IncomingMessage, socket: Duplex, head: Buffer): void => {
+    const finish = waiting.get(socket)!
+    if (isAllowed(request.headers, options))
+      return webSockets.handleUpgrade(request, socket, head, (webSocket) =>
+        finish({ webSocket, stream: streamOf(webSocket), request })
+      )
+    const origin = JSON.stringify(request.headers.origin?.slice(0, 200))
+    socket.on("error", () => {}).end("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n")
+    finish(`its page is from ${origin}, which is not among the origins (--origin)`)
+  }
   // It does not listen.
   const parser = http.createServer((_, response) => response.writeHead(426, { connection: "close" }).end(notUpgraded))
-  parser.on("upgrade", (request, socket, head) => {
-    const finish = upgrades.get(socket)!
-    const { origin } = request.headers
-    if (isAllowed(origin, options, options.needsToken))
-      return webSockets.handleUpgrade(request, socket, head, (webSocket) => finish(streamOf(webSocket)))
-    socket.on("error", () => {}).end("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n")
-    finish(`its page is from ${JSON.stringify(origin?.slice(0, 200))}, which is not among the origins (--origin)`)
-  })
-  const upgrade = (socket: net.Socket) =>
-    Effect.callback<Duplex | string>((resume) => {
-      const finish = (result: Duplex | string) => resume(Effect.succeed(result))
-      upgrades.set(socket, finish)
+  parser.on("upgrade", upgrade)
+  return (socket: net.Socket, pending: Upgrade | undefined) =>
+    Effect.callback<Result>((resume) => {
+      const finish = (result: Result) => resume(Effect.succeed(result))
+      waiting.set(socket, finish)
+      if (socket.destroyed) return finish("it has left")
       socket.once("close", () => finish("it sent an HTTP request that opens no WebSocket"))
+      if (pending !== undefined) return upgrade(pending.request, socket, pending.head)
       parser.emit("connection", socket)
       socket.resume()
     })
+}
+
+/** Returns a server that passes the connections of `server`, WebSockets after their upgrade. */
+export const acceptWebSockets = (
+  server: SocketServer.SocketServer["Service"],
+  options: Options
+): SocketServer.SocketServer["Service"] => {
+  const upgrade = upgrader(options)
   return SocketServer.SocketServer.of({
     address: server.address,
     run: (handler) =>
@@ -109,16 +158,21 @@ export const acceptWebSockets = (
         Effect.fnUntraced(function* (connection) {
           const socket = Context.getUnsafe(yield* Effect.context<never>(), NodeSocket.NetSocket)
           const close = () => Effect.sync(() => socket.destroy())
-          if (!(yield* Effect.onInterrupt(beginsWithGet(socket), close))) return yield* handler(connection)
+          const pending = yield* PendingUpgrade
+          if (pending === undefined && !(yield* Effect.onInterrupt(beginsWithGet(socket), close)))
+            return yield* handler(connection)
           const who = socket.remoteAddress
-          const stream = yield* Effect.onInterrupt(upgrade(socket), close)
-          if (typeof stream === "string") {
+          const result = yield* Effect.onInterrupt(upgrade(socket, pending), close)
+          if (typeof result === "string") {
             socket.destroySoon()
-            return yield* options.refused({ what: "client", reason: "WebSocket", who, message: stream })
+            return yield* options.refused({ what: "client", reason: "WebSocket", who, message: result })
           }
+          const { request, stream, webSocket } = result
+          const limit = (maxBytes: number) => limitLines(webSocket, maxBytes, () => stream.destroy())
           const upgraded = yield* NodeSocket.fromDuplex(Effect.succeed(stream), { disableReconnects: true })
           return yield* handler(upgraded).pipe(
             Effect.provideService(WebSocketStream, stream),
+            Effect.provideService(Upgraded, { request, limitLines: limit }),
             Effect.ensuring(Effect.sync(() => stream.end(() => stream.destroy())))
           )
         })

@@ -70,6 +70,23 @@ describe("connections", () => {
     expect([slots.add("a", "a6"), slots.add(undefined, "6"), slots.size]).toEqual(["full", "full", 5])
   })
 
+  it("slots stay in equal shares among 100,000 users", () => {
+    const users = 100_000
+    const slots = new ConnectionSlots<string>(users + 10)
+    for (let i = 0; i < 5000; i++) slots.add("greedy", `greedy ${i}`)
+    const losers = Array.from({ length: users + 9 }, (_, i) => slots.add(`user ${i}`, `user ${i}`))
+    expect(new Set(losers.map((each) => (typeof each === "object" ? each.user : each)))).toEqual(
+      new Set([undefined, "greedy"])
+    )
+    // A look at all users for each of these would take minutes.
+    for (let i = 0; i < users; i++) if (slots.add(`late ${i}`, "") !== "full") expect.unreachable()
+    slots.remove("user 7", "user 7")
+    expect([slots.add("user 8", "second"), slots.add("late", "late")]).toEqual([
+      undefined,
+      { user: "user 8", connection: "second" }
+    ])
+  })
+
   const ports = [
     ["TLS", "\x16\x03", (limits: StoreServer.Options) => serve({ tls: certificate, ...limits })],
     ["a WebSocket", upgrade("/"), serveShop],

@@ -1,0 +1,26 @@
+/**
+ * The rights of a server's users, and the log of what they have changed. Both are ordinary collections of the served
+ * store, which only administrators can use.
+ *
+ * ```ts
+ * yield* Rights.rights.set("shop", { read: ["prices"], write: ["orders", "stock*"] })
+ * ```
+ *
+ * The server checks the rights within each commit. So a right that was taken away ends with the next commit. The end
+ * users of an application get their rights from `Login`.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "@weft/domain/StoreError"
+import { currentCaller, noUser } from "./auth/identity.ts"
+import { nobody } from "./auth/needs.ts"
+
+export { Entry } from "./auth/needs.ts"
+export { audit, Commit, rights } from "./auth/Rights.ts"
+
+/**
+ * The name of the user who calls a function or a query, as in `rights`. That of an end user begins with `login:`. Fails
+ * with `Denied` if no user calls: a visitor without a login, a client of a server without users, or an administrator.
+ */
+export const User: Effect.Effect<string, StoreError> = Effect.flatMap(currentCaller, ({ user }) =>
+  user === undefined || user === nobody ? noUser : Effect.succeed(user)
+)

@@ -1,0 +1,86 @@
+/** Asks the application's login who has opened a WebSocket. */
+import type { IncomingMessage } from "node:http"
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Cookies from "effect/http/Cookies"
+import * as Schema from "effect/Schema"
+import { Denied, type Reason, StoreError, Unavailable } from "@weft/domain/StoreError"
+import { type Claims, loginKey } from "../protocol/introduction.ts"
+import type { Refused } from "../serve/refusals.ts"
+import { type Caller, callerOf, type Identity, type Implementation, type Request } from "./identity.ts"
+
+const isIdentity = Schema.is(
+  Schema.Struct({
+    // Keys can't tell ill-formed names apart, so two such users would share their sessions.
+    user: Schema.String.check(Schema.makeFilter((user) => user !== "" && user.length <= 256 && user.isWellFormed())),
+    expiresAtMillis: Schema.Number.check(Schema.makeFilter((millis) => !Number.isNaN(millis))),
+    roles: Schema.optional(Schema.Array(Schema.String))
+  })
+)
+
+const requestOf = ({ headers, url = "/" }: IncomingMessage, bearer: string | undefined): Request => ({
+  cookies: Cookies.parseHeader(headers.cookie ?? ""),
+  headers: Object.fromEntries(Object.entries(headers).map(([name, value]) => [name, value?.toString()])),
+  token: bearer ?? /^Bearer (\S+)$/i.exec(headers.authorization ?? "")?.[1],
+  url
+})
+
+/** The message of an error may quote a token. Its name, such as `JWTExpired`, does not. */
+const nameOf = (error: unknown): string => {
+  if (Cause.isUnknownError(error)) return nameOf(error.cause)
+  return error instanceof Error ? error.name : "an error"
+}
+
+const refusal = (why: string): Effect.Effect<never, Reason> =>
+  Effect.fail(new Denied({ message: `${why}. Nothing was read or written. Log in, and connect again`, key: loginKey }))
+
+/** Returns the function that finds the caller of a connection. It runs `authenticate` with the services of its fiber. */
+export const logInBy = (login: Implementation<any>, refused: Refused) => {
+  const invalid = (reason: string, message: string) => Effect.as(refused({ what: "login", reason, message }), undefined)
+
+  /** A user whom the server can't check now is not logged out. Its client tries again. */
+  const broken = (why: unknown) =>
+    Effect.andThen(
+      invalid("Unavailable", `\`authenticate\` could not check it: ${String(why)}`),
+      Effect.fail(
+        new Unavailable({
+          message: "The server could not check the login. Nothing was read or written. Its log has more"
+        })
+      )
+    )
+
+  const identityOf = (request: Request): Effect.Effect<Identity | undefined, Reason> =>
+    Effect.suspend(() => login.authenticate(request) as Effect.Effect<Identity | undefined, unknown>).pipe(
+      Effect.catch((error) =>
+        StoreError.is(error) ? broken(error) : invalid("Denied", `\`authenticate\` has failed with ${nameOf(error)}`)
+      ),
+      Effect.catchDefect(broken),
+      Effect.flatMap(
+        Effect.fnUntraced(function* (identity) {
+          if (identity === undefined) return undefined
+          if (!isIdentity(identity))
+            return yield* broken(
+              "its result needs a `user` of 1 to 256 characters, a number `expiresAtMillis`, and strings as `roles`"
+            )
+          const { expiresAtMillis } = identity
+          if (expiresAtMillis > (yield* Clock.currentTimeMillis)) return identity
+          return yield* invalid("Expired", `it expired at ${expiresAtMillis} milliseconds since 1970`)
+        })
+      )
+    )
+
+  return Effect.fnUntraced(function* (
+    request: IncomingMessage,
+    { bearer, user }: Claims
+  ): Effect.fn.Return<Caller, Reason> {
+    // A client that began without a login stays so. Otherwise a call that it retries could take effect for two users.
+    const identity = user === "" ? undefined : yield* identityOf(requestOf(request, bearer))
+    if (user !== undefined && user !== (identity?.user ?? ""))
+      return yield* refusal(
+        identity === undefined ? "The login has expired or ended" : "Another user has logged in since this client began"
+      )
+    if (identity === undefined && !login.admitsNobody) return yield* refusal("The server needs a valid login")
+    return callerOf(login, identity)
+  })
+}

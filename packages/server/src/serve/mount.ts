@@ -1,0 +1,98 @@
+/** Takes the WebSockets that an HTTP server of the application gets at one path. */
+import type { IncomingMessage, Server } from "node:http"
+import type * as net from "node:net"
+import type { Duplex } from "node:stream"
+import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import * as Cause from "effect/Cause"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as FiberSet from "effect/FiberSet"
+import { HttpServerRequest } from "effect/http/HttpServerRequest"
+import * as HttpServerResponse from "effect/http/HttpServerResponse"
+import * as NetAddress from "effect/net/NetAddress"
+import * as Predicate from "effect/Predicate"
+import type * as Scope from "effect/Scope"
+import type { Socket } from "effect/socket/Socket"
+import { SocketServer } from "effect/socket/SocketServer"
+import { keepAliveMillis } from "./connectionLimits.ts"
+import { PendingUpgrade } from "./webSockets.ts"
+
+/** Takes over a socket whose request asks for an upgrade. `head`: the bytes that have come after the request. */
+type Accept = (request: IncomingMessage, socket: Duplex, head: Buffer) => void
+
+/** Returns a server without a port, and what gives it connections once it runs. */
+export const makeMount = (path: string): { server: SocketServer["Service"]; accepting: Effect.Effect<Accept> } => {
+  const running = Deferred.makeUnsafe<Accept>()
+  const server = SocketServer.of({
+    address: NetAddress.unixPathAddress(path),
+    run: <R, E, A>(handler: (socket: Socket) => Effect.Effect<A, E, R>) =>
+      Effect.gen(function* () {
+        const fork = yield* FiberSet.makeRuntime<R, unknown, never>()
+        yield* Deferred.succeed<Accept, never>(running, (request, given, head) => {
+          // An HTTP server of Node has the sockets of `net` or `tls`. It has stopped listening for their errors.
+          const socket = (given as net.Socket).on("error", () => {}).setKeepAlive(true, keepAliveMillis)
+          const served = Effect.flatMap(NodeSocket.fromDuplex(Effect.succeed(socket)), handler).pipe(
+            Effect.provideService(NodeSocket.NetSocket, socket),
+            Effect.provideService(PendingUpgrade, { request, head }),
+            Effect.catchCause((cause) =>
+              Cause.hasInterruptsOnly(cause) ? Effect.void : Effect.logError("A connection has failed", cause)
+            )
+          )
+          // The HTTP server can't close while one of its sockets is open.
+          fork(served).addObserver(() => socket.destroy())
+        })
+        return yield* Effect.never
+      }).pipe(Effect.scoped)
+  })
+  return { server, accepting: Deferred.await(running) }
+}
+
+/** The paths of the mounts on each HTTP server, by their listeners. */
+const paths = new WeakMap<object, string>()
+
+/** Accepts the upgrades of a server at a path, until the scope ends. */
+export const onUpgrades = (
+  server: Pick<Server, "listeners" | "off" | "on">,
+  path: string,
+  accept: Accept
+): Effect.Effect<void, never, Scope.Scope> => {
+  const listener: Accept = (request, socket, head) => {
+    const asked = request.url?.split("?", 1)[0]
+    if (asked === path) return accept(request, socket, head)
+    // Node leaves each upgrade to the listeners. If none of them answers, the socket would stay open for ever.
+    const all = server.listeners("upgrade")
+    if (all[0] === listener && all.every((each) => paths.has(each) && paths.get(each) !== asked))
+      socket.on("error", () => {}).end("HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n", () => socket.destroy())
+  }
+  paths.set(listener, path)
+  return Effect.asVoid(
+    Effect.acquireRelease(
+      Effect.sync(() => server.on("upgrade", listener)),
+      () => Effect.sync(() => server.off("upgrade", listener))
+    )
+  )
+}
+
+const notUpgraded = HttpServerResponse.text("This path takes only WebSockets, on NodeHttpServer with HTTP/1.1\n", {
+  status: 426
+})
+
+/**
+ * Returns the handler of a route of Effect's router. `request.upgrade` would hide the socket, which the limits and the signs
+ * of life need. So this takes the socket, and ends only when that has closed. The router then writes nothing to it.
+ */
+export const routeOf = (accept: Accept) =>
+  Effect.flatMap(HttpServerRequest, ({ source }) => {
+    if (!Predicate.hasProperty(source, "upgrade") || source.upgrade !== true) return Effect.succeed(notUpgraded)
+    // Only the requests of Node have that property.
+    const request = source as unknown as IncomingMessage
+    const { socket } = request
+    return Effect.callback<HttpServerResponse.HttpServerResponse>((resume) => {
+      const closed = () => resume(Effect.succeed(HttpServerResponse.empty({ status: 101 })))
+      if (socket.destroyed) return closed()
+      socket.once("close", closed)
+      // A client sends nothing between its request and the response.
+      accept(request, socket, Buffer.alloc(0))
+      return Effect.sync(() => void socket.destroy())
+    })
+  })
