@@ -1,4 +1,7 @@
-/** Runs the law suites with a store that another copy of Weft has opened. */
+/**
+ * Runs the law suites with a store that another copy of Weft has opened. The short form runs each suite on one store, and
+ * `WEFT_SCALE=full` on both.
+ */
 import { Effect, Layer } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
 import * as Coordination from "@weft/domain/Coordination"
@@ -14,6 +17,7 @@ import { newFiles } from "../tuples/files.ts"
 import { suiteOptions } from "../tuples/suiteOptions.ts"
 import { loadCopy, loadWeft, second } from "./loadCopy.ts"
 
+const isFull = process.env["WEFT_SCALE"] === "full"
 const copy = await loadWeft(second)
 const newFile = newFiles()
 
@@ -30,7 +34,10 @@ withOtherTx.suite("the store and transactions of another copy, on a file", {
 })
 
 const calls = new StoreCalls()
-const backends = { "in memory": copy.MemoryBackend.layer, "on a file": () => FileBackend.layer({ path: newFile() }) }
+const backends = {
+  "in memory": copy.MemoryBackend.layer,
+  ...(isFull && { "on a file": () => FileBackend.layer({ path: newFile() }) })
+}
 
 for (const [where, backend] of Object.entries(backends)) {
   const store = () => copy.Store.layer(calls.counted(backend()))
@@ -51,10 +58,9 @@ SessionSuite.suite("sessions in the store of another copy", {
   })
 })
 
-for (const [where, address] of [
-  ["in memory", () => "memory"],
-  ["on a file", () => `file:${newFile()}`]
-] as const) {
+const addresses = { "on a file": () => `file:${newFile()}`, ...(isFull && { "in memory": () => "memory" }) }
+
+for (const [where, address] of Object.entries(addresses)) {
   TupleSpaceSuite.suite(
     `tuples in the store of another copy, ${where}`,
     suiteOptions({ address, storeLayer: copy.Store.layer })

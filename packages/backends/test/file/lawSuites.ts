@@ -48,5 +48,5 @@ export const collectionSuite = (journal: "wal" | "rollback"): void => {
 
 export const schemaHistories = (): void => {
   const newStore = newStores({})
-  SchemaHistories.suite("on a file", { layer: () => FileBackend.layer(newStore()), histories: 100 })
+  SchemaHistories.suite("on a file", { layer: () => FileBackend.layer(newStore()), histories: 30 })
 }

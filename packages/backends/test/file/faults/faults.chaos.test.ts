@@ -2,7 +2,8 @@
  * A failing disk: `strace` makes calls on the store's files fail (EIO, ENOSPC) or hang. No acknowledged commit is lost,
  * no rejected commit is there, and each error is typed.
  *
- * The short form injects each kind of fault once, at random calls. The full size tests many calls of each kind.
+ * The short form injects each kind of fault once, at random calls, with the default journal. The full size tests many
+ * calls of each kind, with both journals.
  */
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
@@ -58,7 +59,7 @@ const sum = (verdicts: ReadonlyArray<Verdict>, of: (verdict: Verdict) => number)
   verdicts.reduce((total, verdict) => total + of(verdict), 0)
 
 describeUnless(withoutStrace(), "a failing disk", () => {
-  for (const journal of ["wal", "rollback"] as const) {
+  for (const journal of isFull ? (["wal", "rollback"] as const) : (["wal"] as const)) {
     it.live(
       `errors of writes, syncs and truncations: ${journal}`,
       () =>
