@@ -59,6 +59,11 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/bystanders.ts"))
   },
+  fanout: {
+    title: "1,000 WebSockets on live queries, beside a broadcast of ws",
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/fanout.ts"))
+  },
   "cold-start": {
     title: "a new process adds one job, beside BullMQ",
     needs: [redis],

@@ -24,7 +24,15 @@ export type { ExternalCommit } from "./transaction/external/ExternalCommit.ts"
 export { beginSavepoint, endSavepoint, transactExternally } from "./transaction/external/transactExternally.ts"
 export type { Attempt } from "./transaction/run/Attempt.ts"
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
-export { type InTurn, liveQuery, readOnly } from "./transaction/run/liveQuery.ts"
+export {
+  holdsUntil,
+  type InTurn,
+  liveQuery,
+  type QueryResult,
+  readOnly,
+  runQuery,
+  untilOutdated
+} from "./transaction/run/liveQuery.ts"
 export { attemptOf, isInTransaction } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"

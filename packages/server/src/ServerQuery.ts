@@ -12,7 +12,6 @@
  * ```
  */
 import * as Effect from "effect/Effect"
-import { identity } from "effect/Function"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
@@ -20,22 +19,22 @@ import { liveQuery, readOnly } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import type { ServerCall } from "./collections/Kind.ts"
 import type { ServerQuery } from "./collections/query.ts"
 import type { Options } from "./collections/serverFunction.ts"
 import { wire } from "./protocol/Wire.ts"
 
-export type { Query, ServerQuery } from "./collections/query.ts"
+export type { Query, RemoteQuery, ServerQuery } from "./collections/query.ts"
 export type { Options } from "./collections/serverFunction.ts"
 
 /**
  * Makes a query. A user needs its name among the `functions` of `Rights.rights`, and no right to the collections that it
- * reads. Each run checks the right first, and a stream ends with `Denied` when the user loses it.
+ * reads. A stream ends with `Denied` when the user loses the right, and has no result from after that.
  *
  * - Errors: the declared `error`, or `StoreError` as for a transaction. `Denied` without the right.
  *   `InvalidInput` if `run` writes.
  * - Conflicts: none for others, because it only reads.
  * - Cost: the reads of `run` on the server. `live` repeats them after each change of what it has read.
+ *   Clients with the same payload share that run, unless it reads their identity.
  */
 export const make = <
   const F extends Schema.Struct.Fields,
@@ -53,9 +52,7 @@ export const make = <
   const call = (input: Input): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
     Tx.transactWith(readOnly(body(input), name), { label: name, store })
   const equivalence = Schema.toEquivalence(wire<S["Type"]>(success))
-  const results = (input: Input, { inTurn, permit }: Pick<ServerCall, "inTurn" | "permit">, minVersion?: number) =>
-    liveQuery(permit(body(input)), store, { equivalence, inTurn, label: name, minVersion })
-  const live = (input: Input) =>
-    Stream.map(results(input, { inTurn: identity, permit: identity }), ({ value }) => value)
-  return Object.assign(call, { live, "~serverQuery": { name, store, payload, success, error, results } })
+  const live = (input: Input): Stream.Stream<S["Type"], ES["Type"] | StoreError, any> =>
+    Stream.map(liveQuery(body(input), store, { equivalence, label: name }), ({ value }) => value)
+  return Object.assign(call, { live, "~serverQuery": { name, store, payload, success, error, body } })
 }

@@ -5,6 +5,7 @@
 export * as Api from "./Api.ts"
 export * as Client from "./Client.ts"
 export * as Collections from "./Collections.ts"
+export * as Live from "./Live.ts"
 export * as Login from "./Login.ts"
 export * as Paging from "./Paging.ts"
 export * as ServerFunction from "./ServerFunction.ts"

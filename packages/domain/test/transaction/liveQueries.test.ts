@@ -10,7 +10,6 @@ import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError, Unavailable } from "../../src/backend/StoreError.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import { liveQuery } from "../../src/transaction/run/liveQuery.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { nextOf } from "../../testing/collections/liveLaws.ts"
@@ -76,11 +75,19 @@ it.live("a live query outlasts an outage of its store, and has what was written 
 
 it.live("a member whose reads lag gives no result older than one that the consumer has", () => {
   const memory = MemoryBackend.make()
+  let staleReads = 0
+  const read: typeof memory.read = (request) =>
+    staleReads-- > 0
+      ? Effect.map(MemoryBackend.make().read(request), (reply) => ({ ...reply, version: 1 }))
+      : memory.read(request)
+  const capabilities = { ...memory.capabilities, reads: "local" } as const
   return Effect.gen(function* () {
-    yield* numbers.set(1, 1)
-    const first = Stream.runHead(liveQuery(numbers.values(), Store, { minVersion: memory.sync!.version + 1 }))
-    assert.isTrue((yield* Effect.flip(first)).isRetryable)
-    yield* numbers.set(1, 2)
-    assert.deepStrictEqual(Option.getOrThrow(yield* first).value, [2])
-  }).pipe(Effect.provide(storeOn({ ...memory, capabilities: { ...memory.capabilities, reads: "local" } })))
+    const other = Effect.provideContext(yield* Layer.build(Layer.fresh(storeOn(memory))))
+    yield* other(Effect.andThen(numbers.set(1, 0), numbers.set(1, 1)))
+    const next = yield* nextOf(Tx.live(numbers.values()))
+    assert.deepStrictEqual(yield* next, [1])
+    yield* other(numbers.set(1, 2))
+    staleReads = 1
+    assert.deepStrictEqual(yield* next, [2])
+  }).pipe(Effect.provide(storeOn({ ...memory, capabilities, sync: undefined, read })))
 })

@@ -13,7 +13,7 @@ import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import type * as RpcClient from "effect/rpc/RpcClient"
+import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
@@ -26,6 +26,9 @@ import { type Client, make as makeClient, noHeaders, type Route } from "./calls.
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
 import { datedCalls } from "./datedCalls.ts"
 import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
+import { LiveQueries } from "./LiveQueries.ts"
+import type { LiveClient, LiveQuery } from "./LiveTypes.ts"
+import { Servers } from "./Servers.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import { type CallId, deduplicationMillis, shownId } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
@@ -68,6 +71,9 @@ export interface RemoteShape {
   readonly list: (tag: string, chunksTag: string, payload: unknown) => Effect.Effect<any, StoreError>
   /** Calls an operation whose result is a stream. With `resume`, it goes on after a lost connection. */
   readonly feed: (tag: string, payload: unknown, resume?: Resume<any, any>) => Stream.Stream<any, StoreError>
+  readonly live: LiveClient
+  /** Streams the results that a query has in the snapshots of `live`. */
+  readonly follow: <A, E>(query: LiveQuery<A, E>) => Stream.Stream<A, E | StoreError>
 }
 
 /** The connection that remote handles use. */
@@ -87,7 +93,10 @@ export const make = (
   options: RemoteOptions = {}
 ): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
   Effect.gen(function* () {
-    const { ask, listen, retry, timeoutMillis } = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
+    const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
+    const { ask, listen, retry, timeoutMillis } = client
+    const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck)
+    yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
 
     const { connection, session } = yield* makeSessions({
@@ -95,7 +104,7 @@ export const make = (
       retry
     })
 
-    const write = writer({ ask, connection, retry, timeoutMillis }, yield* datedCalls)
+    const write = writer({ ask, connection, retry, timeoutMillis }, yield* datedCalls, live, routes)
 
     const start = (tag: string, mode: Mode, payload: unknown) => (fiber: Fiber.Fiber<unknown, unknown>) => {
       const defect = misplaced(tag, fiber)
@@ -115,6 +124,14 @@ export const make = (
       weftVersion,
       call,
       session,
+      live,
+      follow: (query) =>
+        Stream.unwrap(
+          Effect.withFiber((fiber) => {
+            const defect = misplaced(query["~request"].tag, fiber)
+            return defect === undefined ? Effect.succeed(live.stream(query)) : Effect.die(defect)
+          })
+        ),
       list: (tag, chunksTag, payload) =>
         Effect.catchIf(call(tag, "read", payload), isTooLong, () =>
           Effect.map(call(chunksTag, "read", payload), (chunks: ReadonlyArray<ReadonlyArray<unknown>>) => chunks.flat())
@@ -148,7 +165,12 @@ const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | u
 }
 
 /** Returns the function that sends calls with an id, so that they take effect once. */
-const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions, dated: Effect.Success<typeof datedCalls>) => {
+const writer = (
+  { ask, connection, retry, timeoutMillis }: WriterOptions,
+  dated: Effect.Success<typeof datedCalls>,
+  live: LiveQueries,
+  routes: ReadonlyMap<string, Route>
+) => {
   const ids = new CallIds()
 
   /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
@@ -178,7 +200,12 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions, dated:
     }
     const send = (own: typeof noHeaders) =>
       withSessionHeaders(fiber, connection, own, (headers) => ask(tag, payload, headers, lost, cutOffOf(fiber)))
-    const sent = dated(id, mode === "await", send, lost)
+    const route = routes.get(tag)
+    // A take that is interrupted while it waits for the snapshot is requeued, too.
+    const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, (more) => {
+      const copies = dated(id, mode === "await", more ? (own) => send({ ...own, ...more }) : send, lost)
+      return mode === "write" ? Effect.uninterruptible(copies) : copies
+    })
     const asked = Effect.onExitPrimitive(sent, (exit) => {
       const isUndelivered =
         Exit.hasInterrupts(exit) ||
@@ -192,7 +219,7 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions, dated:
       ids.release(id)
       return undefined
     })
-    if (mode === "write") return Effect.uninterruptible(asked)
+    if (mode === "write") return asked
     // The server may have taken an item that this process can't read. That item is back in its place by now.
     return Effect.mapError(asked, (error) =>
       isRequeued && misunderstanding !== undefined ? denied(`${misunderstanding}. Nothing was taken`) : error

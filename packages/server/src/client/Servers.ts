@@ -11,6 +11,8 @@ export interface Servers {
   readonly isConnected: () => boolean
   /** Each of these is called when there is a new connection. */
   readonly onConnect: Set<() => void>
+  /** Each of these is called when a connection has ended. */
+  readonly onDisconnect: Set<() => void>
   /** The open streams that would fail with their connection. The renewal of a login waits for them while it can. */
   readonly unresumable: { count: number }
 }
@@ -21,6 +23,7 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
     failoverMillis: () => undefined,
     isConnected: () => true,
     onConnect: new Set(),
+    onDisconnect: new Set(),
     unresumable: { count: 0 }
   })
 })

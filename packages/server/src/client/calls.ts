@@ -133,24 +133,26 @@ export const make = Effect.fnUntraced(function* (
     })
   }
 
-  /** Opens a stream. With `resume`, it goes on after a lost connection. */
+  /** Opens a stream. With `resume`, it goes on after a lost connection. A function gives the payload of each copy. */
   const listen = (tag: string, payload: unknown, headers?: Headers, resume?: Resume<any, any>) =>
     Stream.catchCause(
       connection.listen(
         { tag, headers },
         payload,
-        (next) => (sent) => send(tag, next, sent) as Stream.Stream<unknown, unknown>,
+        (next) => (sent) => send(tag, present(next), sent) as Stream.Stream<unknown, unknown>,
         resume && { resume, isPatient: true }
       ),
       (cause) => {
         const died = defectOf(cause)
         if (died === undefined) return Stream.failCause(cause)
-        return Stream.fail(unencodable(tag, payload) ?? protocolError(tag, died.defect))
+        return Stream.fail(unencodable(tag, present(payload)) ?? protocolError(tag, died.defect))
       }
     )
 
-  return { ask, listen, retry: connection.retry, timeoutMillis: connection.timeoutMillis }
+  return { ask, listen, fork: connection.fork, retry: connection.retry, timeoutMillis: connection.timeoutMillis }
 })
+
+const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)
 
 /** The handle comes from another record than the connection. */
 const notInLayer = (tag: string): StoreError =>

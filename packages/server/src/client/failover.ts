@@ -187,14 +187,17 @@ export const layerProtocol = <L extends Link>(
   Layer.effectContext(
     Effect.gen(function* () {
       const { failover, socket } = yield* connectToAny(servers, transport, failoverMillis)
-      const onConnect = new Set<() => void>()
+      const [onConnect, onDisconnect] = [new Set<() => void>(), new Set<() => void>()]
       let isOpen = false
       const hooks = {
         onConnect: Effect.sync(() => {
           isOpen = true
           for (const listener of onConnect) listener()
         }),
-        onDisconnect: Effect.sync(() => void (isOpen = false))
+        onDisconnect: Effect.sync(() => {
+          isOpen = false
+          for (const listener of onDisconnect) listener()
+        })
       }
       const protocol = yield* RpcClient.makeProtocolSocket(protocolOptions).pipe(
         Effect.provideService(Socket.Socket, socket),
@@ -209,6 +212,7 @@ export const layerProtocol = <L extends Link>(
         failoverMillis: () => Math.max(failoverMillis ?? 0, failover.current?.failoverMillis ?? 0) || undefined,
         isConnected: () => isOpen && failover.current?.socket.destroyed === false,
         onConnect,
+        onDisconnect,
         unresumable: failover.unresumable
       })
     })

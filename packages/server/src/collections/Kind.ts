@@ -11,7 +11,7 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { OfferOptions } from "@weft/domain/DQueue"
 import type { StoreKey } from "@weft/domain/extension"
-import { Description, type InTurn } from "@weft/domain/internal"
+import { Description } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
@@ -19,6 +19,7 @@ import type { Resume } from "../client/resume.ts"
 import type { Locks } from "../locks/lockHandlers.ts"
 import type { Sessions } from "../locks/sessionHandlers.ts"
 import type { CallId } from "../protocol/callId.ts"
+import type { Change, Frame, Opening } from "../protocol/liveFrames.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import type { Done, RecentCalls } from "../serve/RecentCalls.ts"
 
@@ -48,8 +49,10 @@ export interface ServerCall {
   readonly id: CallId | undefined
   /** For operations that run `unguarded`, and for streams that check the right again with what they read. */
   readonly permit: Permit
-  /** For a stream that reads again and again. Lets each read wait like a call, or fail with `Overloaded`. */
-  readonly inTurn: InTurn
+  /** Streams the frames of a client's live queries in the store of the member. */
+  openLive(opening: Opening): Stream.Stream<Frame, StoreError>
+  /** Returns `false` if this server does not have that stream. */
+  changeLive(change: Change): Effect.Effect<boolean>
   /** Deduplicates the calls of a member that lives in the server's memory. */
   readonly recentCalls: RecentCalls
   /** Runs a change of such a member at most once, and not after a later call of its line. */
@@ -194,6 +197,13 @@ export interface Caller<T> {
   ) => Stream.Stream<PartsOf<T[N]>["success"], PartsOf<T[N]>["error"] | StoreError, Remote>
 }
 
+/** A query, as a server runs it for live readers. */
+export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" | "payload" | "success"> {
+  readonly name: string
+  /** The body of its transaction. */
+  readonly body: (payload: P) => Effect.Effect<A, E | StoreError, any>
+}
+
 /** One member of a record, as RPC sees it. */
 export interface Member {
   /** The name by which users have rights. */
@@ -203,8 +213,10 @@ export interface Member {
   /** `undefined` if it lives in the memory of the server. */
   readonly store: StoreKey<any> | undefined
   readonly table: Table
-  /** Makes the handle of a client. */
-  readonly client: (caller: Caller<any>) => unknown
+  /** Only for a query. On a client, it has no body. */
+  readonly query?: QueryBody<unknown, unknown, unknown> | undefined
+  /** Makes the handle of a client. `tag` is the name of the member in the record. */
+  readonly client: (caller: Caller<any>, tag: string) => unknown
 }
 
 /** Stands for the handle `H` on a client. `Api.ts` makes declarations. */

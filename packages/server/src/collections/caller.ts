@@ -52,7 +52,7 @@ const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => (
 })
 
 export const handlesOf = ({ members }: Plan): Readonly<Record<string, unknown>> =>
-  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(callerOf(tag, member))]))
+  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(callerOf(tag, member), tag)]))
 
 export const layerRemoteOf = (
   plan: () => Plan,

@@ -11,12 +11,13 @@ import { wire } from "../protocol/Wire.ts"
 import type { Declarations, Member, Operation } from "./Kind.ts"
 import { memberOf } from "./kinds.ts"
 import { withListChunks } from "./listChunks.ts"
+import { liveMembers } from "./liveTable.ts"
 import { writePayload } from "./sentFields.ts"
 
 export interface Plan {
   /** By their names in the record. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
-  /** These, and for each store one that has the calls of sessions. */
+  /** These, and for each store one that has the calls of sessions, and one for its live queries. */
   readonly served: Plan["members"]
   readonly group: RpcGroup.RpcGroup<any>
 }
@@ -50,7 +51,7 @@ const planBy = (collections: object, find: (tag: string, handle: any) => Member)
     const member = find(tag, handle)
     return [tag, { ...member, table: withListChunks(member.table) }] as const
   })
-  const served = [...members, ...sessionMembers(members)]
+  const served = [...members, ...sessionMembers(members), ...liveMembers(members)]
   const rpcs = served.flatMap(([tag, { table }]) =>
     Object.entries(table).map(([name, operation]) => rpcOf(`${tag}.${name}`, operation))
   )

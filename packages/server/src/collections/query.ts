@@ -1,13 +1,19 @@
-/** Queries (`ServerQuery`) over RPC. */
-import type * as Effect from "effect/Effect"
+/** Queries (`ServerQuery`) over RPC. Their live results travel in the stream of `liveTable.ts`. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import { hasProperty } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import { JsonCodec } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
-import { omittable, wire, type Wire } from "../protocol/Wire.ts"
-import { Version } from "./fields.ts"
-import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "./Kind.ts"
+import type { LiveQuery } from "../client/LiveTypes.ts"
+import { currentRemote, type Remote } from "../client/Remote.ts"
+import { valueMark } from "../protocol/liveFrames.ts"
+import { failuresOf, protocolError, ServerDefect } from "../protocol/protocolError.ts"
+import { wire, type Wire } from "../protocol/Wire.ts"
+import { type Caller, kind, type KindTypes, type Member, type QueryBody, rpc, type Types } from "./Kind.ts"
 import type { Declaration } from "./serverFunction.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
@@ -20,55 +26,71 @@ export interface Query<in P, out A, out E, out R> {
   readonly live: (payload: P) => Stream.Stream<A, E | StoreError, R>
 }
 
-interface Implementation<in P, out A, out E> extends Declaration {
-  /** Like `live`, with versions. Each run waits for its turn, and passes its body to `permit`. */
-  readonly results: (
-    payload: P,
-    server: Pick<ServerCall, "inTurn" | "permit">,
-    minVersion?: number
-  ) => Stream.Stream<{ readonly value: A; readonly version: number }, E | StoreError, any>
+/** A query on a client. */
+export interface RemoteQuery<in P, out A, out E> extends Query<P, A, E, Remote> {
+  /** Names the query with a payload, for the snapshots of `Live.client`. Pure. */
+  readonly with: (payload: P) => LiveQuery<A, E>
 }
 
 /** A query where its store is. */
 export interface ServerQuery<in P, out A, out E, out R> extends Query<P, A, E, R> {
-  readonly "~serverQuery": Implementation<P, A, E>
+  readonly "~serverQuery": Declaration & QueryBody<P, A, E>
 }
 
 const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>, declaration: Declaration) => {
   const args: Wire<P> = wire(Schema.Struct(declaration.payload))
   const value: Wire<A> = wire(declaration.success)
   const error = declaration.error && wire<E>(declaration.error)
-  return {
-    call: rpc("read", { args }, value, (p) => h(p.args), { error }),
-    live: feed(
-      { args, minVersion: omittable(Version) },
-      Schema.Struct({ value, version: Version }),
-      (p, server) => h["~serverQuery"].results(p.args, server, p.minVersion),
-      { error, resume: (p, { version }) => ({ ...p, minVersion: version }) }
-    )
-  }
+  return { call: rpc("read", { args }, value, (p) => h(p.args), { error }) }
 }
 
 type QueryTable<P, A, E> = ReturnType<typeof queryTable<P, A, E>>
 
+const isServerDefect: (error: unknown) => boolean = Schema.is(ServerDefect)
+
+const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCodec.of(wire<A>(schema)))
+
+const liveQueriesOf = <P, A, E>(tag: string, { error, payload, store, success }: Declaration) => {
+  const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(payload)))
+  const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
+  const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
+  const unreadable = (cause: Cause.Cause<unknown>) => Exit.fail(protocolError(`${tag}.live`, Cause.squash(cause)))
+  const decode = (text: string): Exit.Exit<A, E | StoreError> => {
+    if (text.startsWith(valueMark)) {
+      const value = decodeValue(text.slice(1))
+      return Exit.isSuccess(value) ? Exit.succeed(value.value) : unreadable(value.cause)
+    }
+    const failure = decodeError(text.slice(1))
+    if (Exit.isFailure(failure)) return unreadable(failure.cause)
+    return isServerDefect(failure.value) ? Exit.die(failure.value) : Exit.fail(failure.value)
+  }
+  return (args: P): LiveQuery<A, E> => {
+    const encoded = encode(args)
+    const text = Exit.isSuccess(encoded) ? encoded.value : String(Cause.squash(encoded.cause))
+    const refusal = Exit.isSuccess(encoded) ? undefined : Exit.fail(invalidInput(`${tag}.live was not sent: ${text}`))
+    return { key: `${tag} ${text}`, "~request": { store: store.key, tag, payload: text, refusal, decode } }
+  }
+}
+
 const queryHandle = <P, A, E>(
-  { listen, send }: Caller<QueryTable<P, A, E>>,
-  success: Wire<A>
-): Query<P, A, E, Remote> =>
-  Object.assign((args: P) => send("call", { args }), {
+  { send }: Caller<QueryTable<P, A, E>>,
+  tag: string,
+  declaration: Declaration
+): RemoteQuery<P, A, E> => {
+  const liveQuery = liveQueriesOf<P, A, E>(tag, declaration)
+  return Object.assign((args: P) => send("call", { args }), {
+    with: liveQuery,
     live: (args: P) =>
-      listen("live", { args }).pipe(
-        Stream.map(({ value }) => value),
-        // The protocol would keep results for a slow consumer.
-        Stream.buffer({ capacity: 1, strategy: "sliding" }),
-        // After a reconnect, the server begins with its present result.
-        Stream.changesWith(Schema.toEquivalence(success))
+      Stream.unwrap(Effect.map(currentRemote, ({ follow }) => follow(liveQuery(args)))).pipe(
+        // The server compares texts. The Schema may have an equivalence of its own.
+        Stream.changesWith(Schema.toEquivalence(wire<A>(declaration.success)))
       )
   })
+}
 
 export interface QueryKind extends KindTypes {
   readonly types: this["handle"] extends ServerQuery<infer P, infer A, infer E, infer R>
-    ? Types<QueryTable<P, A, E>, Query<P, A, E, Remote>, R>
+    ? Types<QueryTable<P, A, E>, RemoteQuery<P, A, E>, R>
     : never
 }
 
@@ -80,7 +102,8 @@ export const queryMember = (declaration: Declaration, local?: AnyQuery): Member 
   need: "function",
   store: declaration.store,
   table: queryTable(local!, declaration),
-  client: (caller) => queryHandle(caller, wire(declaration.success))
+  query: { ...declaration, body: (payload) => local!["~serverQuery"].body(payload) },
+  client: (caller, tag) => queryHandle(caller, tag, declaration)
 })
 
 export const queryKind = /* @__PURE__ */ kind<QueryKind>((local: AnyQuery) =>

@@ -6,7 +6,7 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
-import { Description, type InTurn, IsYielding, outsideTransactions } from "@weft/domain/internal"
+import { Description, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -19,15 +19,17 @@ import type { Call, IdempotencyKey, Member, Operation, Requeuing, ServerCall, Un
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
 import { refusalOf } from "../collections/sentFields.ts"
+import { LiveQueries } from "../live/LiveQueries.ts"
 import { type Locks, locksIn } from "../locks/lockHandlers.ts"
 import { sessionsIn, type Stores, streamUnderHeaders, underHeaders } from "../locks/sessionHandlers.ts"
 import { type CallId, fromHeaders } from "../protocol/callId.ts"
+import type { Change, Opening } from "../protocol/liveFrames.ts"
 import { waits, writes } from "../protocol/Mode.ts"
 import { conforming } from "./conforming.ts"
 import { reportingDefects, streamReportingDefects } from "./defects.ts"
 import * as idempotency from "./idempotency.ts"
 import { inOrder, type Place } from "./Lines.ts"
-import { guards } from "./middleware.ts"
+import { type Call as Request, guards, type Guards } from "./middleware.ts"
 import { atStore } from "./storeRefusal.ts"
 import { withPositions } from "./withPositions.ts"
 import { type Done, RecentCalls } from "./RecentCalls.ts"
@@ -48,6 +50,7 @@ interface Others {
   /** By the keys of the stores. */
   readonly locks: ReadonlyMap<string, Locks>
   readonly named: (name: string) => ReadonlyArray<unknown>
+  readonly live: LiveQueries
 }
 
 class MemberCall implements ServerCall {
@@ -55,17 +58,17 @@ class MemberCall implements ServerCall {
   readonly #others: Others
   readonly id: CallId | undefined
   readonly permit: Permit
-  readonly inTurn: InTurn
+  readonly #request: Request
   took: { readonly taken: string; readonly undo: Undo } | undefined
   key: IdempotencyKey | undefined
   place: Place | undefined
 
-  constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, inTurn: InTurn = identity) {
+  constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, request: Request) {
     this.#member = member
     this.#others = others
     this.id = id
     this.permit = permit
-    this.inTurn = inTurn
+    this.#request = request
   }
 
   get recentCalls(): RecentCalls {
@@ -84,6 +87,14 @@ class MemberCall implements ServerCall {
 
   get sessions() {
     return sessionsIn(this.#member.store!)
+  }
+
+  openLive(opening: Opening) {
+    return this.#others.live.open(this.#member.store!, opening, this.#request)
+  }
+
+  changeLive(change: Change) {
+    return this.#others.live.change(change)
   }
 
   orNone<A, E>(operation: Effect.Effect<A, E, any>) {
@@ -178,13 +189,7 @@ const wrapperOf = (
   return (run) => (transact ? Tx.transactWith(run, { label, store }) : run)
 }
 
-const handlerOf = (
-  guard: ReturnType<typeof guards>,
-  others: Others,
-  label: string,
-  member: Member,
-  operation: Operation
-) => {
+const handlerOf = (guard: Guards, others: Others, label: string, member: Member, operation: Operation) => {
   const { isUpkeep, mode, right = writes(mode) ? "write" : "read", runs } = operation
   const { stores } = others
   const store = storeOf(member, operation)
@@ -200,30 +205,37 @@ const handlerOf = (
     isRepeatable: mode === "read" && isUpkeep !== true && right === "read",
     isUpkeep
   }
-  const checks = conforming(member, operation)
   if (operation.mode === "feed") {
     const permitPart: Permit = (run) =>
       Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
-    return guard.stream(label, target, (payload, { client, headers }, permit) => {
-      const call = new MemberCall(member, others, undefined, permitPart, guard.inTurn(label, client))
-      const parts = Stream.suspend(() => checks.stream(operation.run(payload, call)))
-      const opened = streamUnderHeaders(stores, headers, permit(streamReportingDefects(label, parts)))
+    return guard.stream(label, target, (payload, request, permit) => {
+      const { headers } = request
+      const call = new MemberCall(member, others, undefined, permitPart, request)
+      const parts = streamReportingDefects(
+        label,
+        Stream.suspend(() => operation.run(payload, call))
+      )
+      const opened = streamUnderHeaders(stores, headers, right === "own" ? parts : permit(parts))
       return Stream.unwrap(atStore(member.store, headers, false, Effect.succeed(opened)))
     })
   }
+  const conform = conforming(member, operation)
   const around = wrapperOf(label, member, store, operation)
   const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
-  return guard.call(label, target, (payload, { headers, place }, permit) => {
+  return guard.call(label, target, (payload, request, permit) => {
+    const { headers, place } = request
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (StoreError.is(id)) return Effect.fail(id)
     // The guard passes the errors of the operation on.
-    const call = new MemberCall(member, others, id, permit as Permit)
+    const call = new MemberCall(member, others, id, permit as Permit, request)
     call.place = place
     call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
-    const run = refusal === undefined ? checks.call(operation.run(payload, call)) : Effect.fail(refusal)
+    const run = refusal === undefined ? conform(operation.run(payload, call)) : Effect.fail(refusal)
     const work = runs === "unguarded" || right === "own" ? run : permit(run)
-    const handled = inOrder(place, ordered, work, (checked) => around(checked, call))
+    const handled = others.live.reporting(request, (onAttempt) =>
+      inOrder(place, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) => around(checked, call))
+    )
     const reported = isUpkeep === true ? handled : reportingDefects(label, handled)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })
@@ -236,19 +248,22 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
   collections: C & Check<C>,
   limits: ServerOptions = {}
 ): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
-  const { group, served } = planOf(collections)
+  const { group, members, served } = planOf(collections)
   const stores = new Map(served.flatMap(([, { store }]) => (store === undefined ? [] : [[store.key, store] as const])))
   const named = (name: string) => served.flatMap(([tag, member]) => (member.name === name ? [collections[tag]] : []))
   const locks = new Map(Array.from(stores, ([key, store]) => [key, locksIn(store, Object.values(collections))]))
   const guard = guards(limits)
-  const handlers = served.flatMap(([tag, member]) =>
-    Object.entries(member.table).map(([name, operation]) => {
-      const label = `${tag}.${name}`
-      return [label, handlerOf(guard, { stores, locks, named }, label, member, operation)] as const
-    })
-  )
+  const handlers = Effect.map(Effect.context<never>(), (context) => {
+    const others = { stores, locks, named, live: new LiveQueries(members, guard, context) }
+    return served.flatMap(([tag, member]) =>
+      Object.entries(member.table).map(([name, operation]) => {
+        const label = `${tag}.${name}`
+        return [label, handlerOf(guard, others, label, member, operation)] as const
+      })
+    )
+  })
   // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.
-  const layer = group.toLayer(Object.fromEntries(handlers) as never) as Layer.Layer<any, never, any>
+  const layer = group.toLayer(Effect.map(handlers, Object.fromEntries) as never) as Layer.Layer<any, never, any>
   const { login } = limits
   // The context of a connection overrides that of the handlers.
   return login === undefined

@@ -5,16 +5,12 @@
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import * as Schema from "effect/Schema"
-import * as Stream from "effect/Stream"
 import { JsonCodec } from "@weft/domain/internal"
 import type { Member, Operation } from "../collections/Kind.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
 
-interface Checks {
-  readonly call: (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
-  readonly stream: (run: Stream.Stream<any, any, any>) => Stream.Stream<any, any, any>
-}
+type Check = (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
 
 const checkOf = (what: string, schema: Schema.Constraint) => {
   const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
@@ -25,11 +21,8 @@ const checkOf = (what: string, schema: Schema.Constraint) => {
 }
 
 /** Collections have decoded their values with the same Schemas, and need no check. */
-export const conforming = ({ need }: Member, { error, success }: Operation): Checks => {
-  if (need !== "function") return { call: identity, stream: identity }
+export const conforming = ({ need }: Member, { error, success }: Operation): Check => {
+  if (need !== "function") return identity
   const [result, failure] = [checkOf("result", success), checkOf("error", failuresOf(error))]
-  return {
-    call: (run) => Effect.tap(Effect.tapError(run, failure), result),
-    stream: (run) => Stream.tap(Stream.tapError(run, failure), result)
-  }
+  return (run) => Effect.tap(Effect.tapError(run, failure), result)
 }

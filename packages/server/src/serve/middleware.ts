@@ -48,29 +48,27 @@ const laneOf = (target: Target | undefined): LaneName => {
 const isOfReader = (user: string | undefined, target: Target | undefined): boolean =>
   user !== undefined && target?.isReading === true
 
-/** Lets the reads of streams wait among those of their user. They don't count towards `maxCalls` a second time. */
+/** Lets the runs of live queries wait among the reads of a user. They don't count towards `maxCalls` a second time. */
 const turnsIn = (workload: Workload) => {
-  const connections = new WeakMap<ServerClient, InFlight>()
-  return (name: string, client: ServerClient): InTurn => {
+  const connections = new WeakMap<object, InFlight>()
+  return (name: string, client: object, user: string | undefined): InTurn => {
     const connection = connections.get(client) ?? new InFlight()
     connections.set(client, connection)
     return (run) =>
-      Effect.flatMap(User, (user) =>
-        workload.call({ name, lane: "read", connection, user, bytes: 0, weight: 1 }, (yieldTurn) =>
-          Effect.provideService(run, OnWait, yieldTurn)
-        )
+      workload.call({ name, lane: "read", connection, user, bytes: 0, weight: 1 }, () =>
+        user === undefined ? run : Effect.provideService(run, IsYielding, true)
       )
   }
 }
 
-/** Returns the guards of one server, for calls with one result and for streams. */
-export const guards = (
-  limits: WorkLimits
-): {
+/** The guards of one server, for calls with one result and for streams. */
+export interface Guards {
   readonly call: Guard<Effect.Effect<any, StoreError, any>>
   readonly stream: Guard<Stream.Stream<any, StoreError, any>>
-  readonly inTurn: (name: string, client: ServerClient) => InTurn
-} => {
+  readonly inTurn: (name: string, client: object, user: string | undefined) => InTurn
+}
+
+export const guards = (limits: WorkLimits): Guards => {
   const workload = new Workload(limits)
   const lines = new Lines()
   const reportError = reportDenial(refusals())

@@ -21,15 +21,18 @@ it("live queries run only as many at once as calls would", () =>
       const gate = yield* Deferred.make<void>()
       let begun = 0
       const slow = ServerQuery.make("slow", {
-        payload: {},
+        payload: { n: Schema.Int },
         success: Schema.Int,
         run: () => Effect.suspend(() => (begun++, Effect.andThen(Deferred.await(gate), counter.get)))
       })
       const all = { counter, slow }
       const remote = Collections.remote(all)
       const { use } = yield* (yield* twoServers(all)).client()
-      const untilOne = Stream.runDrain(Stream.takeUntil(remote.slow.live({}), (count) => count === 1))
-      const queries = yield* Effect.forkChild(use(Effect.replicateEffect(untilOne, 100, { concurrency: "unbounded" })))
+      const untilOne = (_: unknown, n: number) =>
+        Stream.runDrain(Stream.takeUntil(remote.slow.live({ n }), (count) => count === 1))
+      const queries = yield* Effect.forkChild(
+        use(Effect.forEach(Array.from({ length: 100 }), untilOne, { concurrency: "unbounded" }))
+      )
       yield* until(
         Effect.sync(() => begun),
         (count) => count >= 8

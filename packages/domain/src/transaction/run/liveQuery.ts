@@ -4,7 +4,6 @@
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
-import { identity } from "effect/Function"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { invalidInput, unavailable } from "../../backend/errors.ts"
@@ -31,13 +30,6 @@ export interface QueryResult<A> {
 export interface LiveOptions<A> {
   readonly label?: string | undefined
   readonly equivalence?: ((a: A, b: A) => boolean) | undefined
-  /**
-   * The version of the last result that the consumer has got, for example from another server. A store whose reads may
-   * lag must not give an older result.
-   */
-  readonly minVersion?: Version | undefined
-  /** Wraps each run of the query. A server uses it to delay or refuse runs under load. */
-  readonly inTurn?: InTurn | undefined
 }
 
 /** Runs a transaction when a server has the capacity. */
@@ -106,6 +98,23 @@ export const isCurrent = ({ attempt }: QueryResult<unknown>): Effect.Effect<bool
 }
 
 /**
+ * Finds out whether a result that holds at version `known` still holds at `wanted`, which the store must have reached.
+ * Returns a version up to which it holds, or `undefined` if what it has read has changed. If this process knows the keys
+ * of the commits in between, the effect is an `Exit`.
+ */
+export const holdsUntil = (
+  { attempt }: QueryResult<unknown>,
+  known: Version,
+  wanted: Version
+): Effect.Effect<Version | undefined, StoreError> => {
+  const { backend, reader, sync } = attempt.engine
+  const commits = (backend.readCache ?? sync)?.recentKeys?.(known, wanted, [...attempt.journal.readChannels()]) ?? []
+  if (commits.length > 0) return Effect.succeed(attempt.readsAmong(commits.flat()) === undefined ? wanted : undefined)
+  if (AsyncReader.is(reader)) return reader.fetcher.check(attempt)
+  return Effect.succeed(SyncReader.is(reader) && !reader.isChanged(attempt) ? sync!.version : undefined)
+}
+
+/**
  * Refuses a result that is older than `minVersion`, if the store's reads may lag. A retry will see a newer state. Any
  * other store reports a lower version only if it has lost commits. Its result is then the newest there is, and is
  * accepted.
@@ -122,9 +131,9 @@ const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Ef
 export const liveQuery = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   store: StoreKey<any>,
-  { equivalence = Equal.equals, inTurn = identity, label, minVersion = -1 }: LiveOptions<A>
+  { equivalence = Equal.equals, label }: LiveOptions<A>
 ): Stream.Stream<QueryResult<A>, E | StoreError, R> => {
-  const run = inTurn(runQuery(self, store, { label }))
+  const run = runQuery(self, store, { label })
   const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))
   const backoff = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
   /**
@@ -145,7 +154,7 @@ export const liveQuery = <A, E, R>(
   return Stream.fromPull(
     Effect.sync(() => {
       let last: QueryResult<A> | undefined
-      const next = Effect.suspend(() => (last === undefined ? runAfter(minVersion) : nextAfter(last)))
+      const next = Effect.suspend(() => (last === undefined ? run : nextAfter(last)))
       return Effect.map(next, (result) => [(last = result)] as const)
     })
   )

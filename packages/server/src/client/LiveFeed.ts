@@ -1,0 +1,257 @@
+/** The live queries of a client in one store, and the stream that brings their results (`protocol/liveFrames.ts`). */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "@weft/domain/StoreError"
+import { applyPatch, type Change, type Frame, liveTag, maxHoldMillis, type Opening } from "../protocol/liveFrames.ts"
+import { randomName } from "./CallIds.ts"
+import type { Client } from "./calls.ts"
+import type { LiveQuery } from "./LiveTypes.ts"
+
+/** The result of a query, and whether it holds at the version of the snapshot. */
+export interface Shown {
+  readonly exit: Exit.Exit<unknown, unknown>
+  readonly isCurrent: boolean
+}
+
+export interface Entry {
+  id: number
+  readonly query: LiveQuery<unknown, unknown>
+  subscribers: number
+  /** Whether the present stream has this query, or will have it. */
+  isTold: boolean
+  /** What the server's next patch applies to. */
+  text: string
+  shown: Shown | undefined
+}
+
+/** A write, or any other moment with which the snapshot must catch up. */
+export class OwnCall {
+  readonly number: number
+  /** Only for an optimistic call. */
+  readonly onArrival: (() => void) | undefined
+  /** Opens after the listeners have heard of the snapshot with the change. */
+  readonly arrived = Latch.makeUnsafe()
+  isAnswered = false
+  /** The stream that will report the call without being told. */
+  knownTo: string | undefined
+
+  constructor(number: number, onArrival: (() => void) | undefined) {
+    this.number = number
+    this.onArrival = onArrival
+  }
+}
+
+export interface Owner extends Pick<Client, "ask" | "fork" | "listen"> {
+  /** Makes a new snapshot, in which these calls have arrived. */
+  readonly publish: (arrived: ReadonlyArray<OwnCall>) => void
+}
+
+export class LiveFeed {
+  /** By the keys of their queries. */
+  readonly entries = new Map<string, Entry>()
+  /** The name of the present stream. */
+  name = ""
+  /** `opening`: the first stream has no frame yet. `broken`: a later one has none. */
+  state: "closed" | "opening" | "open" | "broken" = "closed"
+  readonly #tag: string
+  readonly #owner: Owner
+  readonly #byId = new Map<number, Entry>()
+  readonly #calls = new Map<number, OwnCall>()
+  #removed: Array<number> = []
+  #fiber: Fiber.Fiber<unknown, unknown> | undefined
+  #nextId = 0
+  #nextCall = 0
+  #version = -1
+  #isScheduled = false
+  /** The name of the stream for which a change is in flight. Two of them could overtake each other. */
+  #changing: string | undefined
+
+  constructor(store: string, owner: Owner) {
+    this.#tag = liveTag(store)
+    this.#owner = owner
+  }
+
+  subscribe(query: LiveQuery<unknown, unknown>): () => void {
+    const known = this.entries.get(query.key)
+    const entry = known ?? { id: this.#nextId++, query, subscribers: 0, isTold: false, text: "", shown: undefined }
+    // The server does not look at a query again that it has refused. A new subscriber may have the right by now.
+    if (entry.shown !== undefined && Exit.isFailure(entry.shown.exit)) {
+      this.#drop(entry)
+      entry.id = this.#nextId++
+      entry.isTold = false
+    }
+    this.entries.set(query.key, entry)
+    this.#byId.set(entry.id, entry)
+    entry.subscribers++
+    this.#schedule()
+    let isSubscribed = true
+    return () => {
+      if (isSubscribed) entry.subscribers--
+      isSubscribed = false
+      this.#schedule()
+    }
+  }
+
+  begin(onArrival?: () => void): OwnCall {
+    const call = new OwnCall(this.#nextCall++, onArrival)
+    this.#calls.set(call.number, call)
+    return call
+  }
+
+  answered(call: OwnCall): void {
+    call.isAnswered = true
+    if (call.knownTo !== this.name || this.state !== "open") this.#schedule()
+  }
+
+  forget(call: OwnCall): void {
+    this.#calls.delete(call.number)
+  }
+
+  /** No frame has come in time. The results lack a change, so the snapshot must not give them as present ones. */
+  giveUp(call: OwnCall): void {
+    for (const entry of this.entries.values()) entry.shown &&= { exit: entry.shown.exit, isCurrent: false }
+    this.forget(call)
+    this.#restart()
+    this.#owner.publish([call])
+  }
+
+  close(error: StoreError): void {
+    this.#stop()
+    this.#fail(error, false)
+    this.entries.clear()
+  }
+
+  /** Sends all changes of one tick together. */
+  #schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    queueMicrotask(() => {
+      this.#isScheduled = false
+      this.#flush()
+    })
+  }
+
+  #flush(): void {
+    const unused = [...this.entries.values()].filter(({ subscribers }) => subscribers === 0)
+    for (const entry of unused) this.#drop(entry)
+    if (this.entries.size === 0) {
+      this.#stop()
+      const calls = this.#takeAnswered()
+      if (unused.length + calls.length > 0) this.#owner.publish(calls)
+      return
+    }
+    if (this.state === "closed") this.#start()
+    else if (this.state === "open" && this.#changing !== this.name) this.#change()
+    if (unused.length > 0) this.#owner.publish([])
+  }
+
+  #drop({ id, isTold, query }: Entry): void {
+    this.entries.delete(query.key)
+    this.#byId.delete(id)
+    if (isTold) this.#removed.push(id)
+  }
+
+  #takeAnswered(): ReadonlyArray<OwnCall> {
+    const calls = [...this.#calls.values()].filter(({ isAnswered }) => isAnswered)
+    for (const call of calls) this.forget(call)
+    return calls
+  }
+
+  /** Returns what the present stream does not know yet. */
+  #news(): Omit<Change, "removed"> {
+    const { name } = this
+    const entries = [...this.entries.values()].filter(({ isTold }) => !isTold)
+    const calls = [...this.#calls.values()].filter(({ isAnswered, knownTo }) => isAnswered && knownTo !== name)
+    for (const entry of entries) entry.isTold = true
+    for (const call of calls) call.knownTo = name
+    const added = entries.map(({ id, query: { "~request": request } }) => ({
+      id,
+      tag: request.tag,
+      payload: request.payload
+    }))
+    return { name, added, answered: calls.map(({ number }) => number) }
+  }
+
+  #change(): void {
+    const change: Change = { ...this.#news(), removed: this.#removed.splice(0) }
+    if (change.added.length + change.answered.length + change.removed.length === 0) return
+    this.#changing = change.name
+    const asked = Effect.exit(this.#owner.ask(`${this.#tag}.change`, change, {}))
+    this.#owner.fork(
+      Effect.map(asked, (exit) => {
+        if (change.name !== this.name || this.state === "closed") return
+        this.#changing = undefined
+        if (Exit.isSuccess(exit) && exit.value === true) this.#schedule()
+        else this.#restart()
+      })
+    )
+  }
+
+  /** Called for each attempt to open the stream. */
+  readonly #opening = (): Opening => {
+    const wasOpen = this.state === "open"
+    if (this.name !== "") this.state = "broken"
+    this.name = randomName()
+    this.#removed = []
+    for (const entry of this.entries.values()) entry.isTold = false
+    const running = [...this.#calls.values()].filter(({ isAnswered, onArrival }) => !isAnswered && onArrival)
+    if (wasOpen) queueMicrotask(() => this.#owner.publish([]))
+    return { ...this.#news(), running: running.map(({ number }) => number), minVersion: this.#version }
+  }
+
+  #start(): void {
+    this.state = "opening"
+    const frames = this.#owner.listen(`${this.#tag}.open`, this.#opening, undefined, (opening) => opening)
+    const received = Stream.runForEach(frames, (frame) => Effect.sync(() => this.#receive(frame as Frame)))
+    const run: Effect.Effect<void> = Effect.catch(received, (error) =>
+      this.#fail(error) ? Effect.delay(run, maxHoldMillis) : Effect.void
+    )
+    this.#fiber = this.#owner.fork(run)
+  }
+
+  #stop(): void {
+    this.state = "closed"
+    this.name = ""
+    this.#fiber?.interruptUnsafe()
+  }
+
+  #restart(): void {
+    this.#stop()
+    this.#schedule()
+  }
+
+  #receive([version, updates, numbers]: Frame): void {
+    if (this.state === "closed") return
+    if (this.state !== "open") this.#schedule()
+    this.state = "open"
+    if (version >= 0) this.#version = version
+    for (const [id, isCurrent, ...patch] of updates) {
+      const entry = this.#byId.get(Number(id))
+      if (entry === undefined) continue
+      const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
+      // After a reconnect the server sends all results again. A page need not render the equal ones.
+      const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text)
+      entry.text = text
+      entry.shown = exit && { exit, isCurrent: isCurrent === 1 }
+    }
+    const calls = numbers.flatMap((number) => this.#calls.get(number) ?? [])
+    for (const call of calls) this.forget(call)
+    this.#owner.publish(calls)
+  }
+
+  /** Returns whether the stream is to open again. During an outage, only queries without a result fail. */
+  #fail(error: StoreError, isRetryable = error.isRetryable): boolean {
+    this.state = isRetryable ? "broken" : "closed"
+    if (!isRetryable) this.name = ""
+    for (const entry of this.entries.values()) {
+      if (isRetryable && entry.shown !== undefined) continue
+      entry.text = ""
+      entry.shown = { exit: Exit.fail(error), isCurrent: true }
+    }
+    this.#owner.publish(isRetryable ? [] : this.#takeAnswered())
+    return isRetryable
+  }
+}

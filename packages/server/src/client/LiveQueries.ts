@@ -1,0 +1,182 @@
+/** Keeps the snapshot of a client's live queries, and lets each write wait until the snapshot has its change. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "@weft/domain/StoreError"
+import { headerOf, liveHeader } from "../protocol/liveFrames.ts"
+import type { Client } from "./calls.ts"
+import { type Headers, notAnswered } from "./connection.ts"
+import { LiveFeed, type OwnCall, type Shown } from "./LiveFeed.ts"
+import type { LiveClient, LiveQuery, Snapshot } from "./LiveTypes.ts"
+import type { Servers } from "./Servers.ts"
+
+/** Ends the optimistic update of the present call. Idempotent. */
+const OnArrival = Context.Reference<(() => void) | undefined>("@weft/server/OnArrival", {
+  defaultValue: () => undefined
+})
+
+const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["connection"]): Snapshot => {
+  const exitOf = <A, E>({ key, "~request": { refusal } }: LiveQuery<A, E>, mayBeOld: boolean) => {
+    const shown = results.get(key)
+    // The query with this key has decoded the result.
+    return refusal ?? (mayBeOld || shown?.isCurrent ? (shown?.exit as Exit.Exit<A, E | StoreError>) : undefined)
+  }
+  return { connection, get: (query) => exitOf(query, false), latest: (query) => exitOf(query, true) }
+}
+
+export class LiveQueries implements LiveClient {
+  readonly #client: Client
+  readonly #servers: Servers
+  /** `false` for HTTP, where a write may reach another server than the stream. */
+  readonly #isOneServer: boolean
+  readonly #feeds = new Map<string, LiveFeed>()
+  readonly #listeners = new Set<(snapshot: Snapshot) => void>()
+  #snapshot: Snapshot
+  #isClosed = false
+
+  constructor(client: Client, servers: Servers, isOneServer: boolean) {
+    this.#client = client
+    this.#servers = servers
+    this.#isOneServer = isOneServer
+    this.#snapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
+    servers.onConnect.add(this.#onConnection)
+    servers.onDisconnect.add(this.#onConnection)
+  }
+
+  /** Ends the streams and the waits of writes. */
+  close(): void {
+    this.#isClosed = true
+    this.#servers.onConnect.delete(this.#onConnection)
+    this.#servers.onDisconnect.delete(this.#onConnection)
+    for (const feed of this.#feeds.values()) feed.close(notAnswered("A live query", "the client has closed"))
+  }
+
+  readonly snapshot = (): Snapshot => this.#snapshot
+
+  readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
+    const { refusal, store } = query["~request"]
+    return refusal === undefined && !this.#isClosed ? this.#feedOf(store).subscribe(query) : () => {}
+  }
+
+  readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
+    const own = (snapshot: Snapshot) => listener(snapshot)
+    this.#listeners.add(own)
+    return () => void this.#listeners.delete(own)
+  }
+
+  readonly optimistic = <A, E, R>(call: Effect.Effect<A, E, R>, onEnd: () => void): Effect.Effect<A, E, R> =>
+    Effect.suspend(() => {
+      let hasEnded = false
+      const end = () => {
+        if (hasEnded) return
+        hasEnded = true
+        onEnd()
+      }
+      const endNow = () => void (hasEnded || this.#publish([], end))
+      return Effect.onExitPrimitive(Effect.provideService(call, OnArrival, end), endNow)
+    })
+
+  /** Streams the results of a query, up to its first error. Each pull takes the newest one. Run it only once. */
+  stream<A, E>(query: LiveQuery<A, E>): Stream.Stream<A, E | StoreError> {
+    const { refusal, store, tag } = query["~request"]
+    if (refusal !== undefined) return Stream.fromEffect(refusal)
+    const changed = Latch.makeUnsafe()
+    let last: unknown
+    const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
+      const exit = this.#snapshot.latest(query)
+      if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
+      changed.closeUnsafe()
+      return Effect.andThen(changed.await, next)
+    })
+    const subscribed = Effect.acquireRelease(
+      Effect.sync(() => [this.subscribe(query), this.onSnapshot(() => changed.openUnsafe())]),
+      (ends) => Effect.sync(() => ends.forEach((end) => end()))
+    )
+    // The snapshot may have the query already. The first result must still have all commits from before the stream began.
+    const caughtUp = Effect.suspend(() => {
+      const feed = this.#feedOf(store)
+      return this.#untilArrived(feed, feed.begin())
+    })
+    const pull = Effect.flatMap(Effect.andThen(subscribed, caughtUp), (isInTime) =>
+      isInTime ? Effect.succeed(next) : Effect.fail(notAnswered(`${tag}.live`, "its time was over"))
+    )
+    return Stream.scoped(Stream.fromPull(pull))
+  }
+
+  /** Sends a write with some more headers. After a success, waits until the snapshot has the change. */
+  write<A, E>(
+    store: string | undefined,
+    fiber: Fiber.Fiber<unknown, unknown>,
+    send: (headers: Headers | undefined) => Effect.Effect<A, E>
+  ): Effect.Effect<A, E> {
+    if (store === undefined) return send(undefined)
+    const feed = this.#feedOf(store)
+    const onArrival = fiber.getRef(OnArrival)
+    let call: OwnCall | undefined
+    // A query may be added while the call is in flight.
+    const untilShown = () => (feed.entries.size === 0 ? Effect.void : this.#untilArrived(feed, call ?? feed.begin()))
+    if (feed.entries.size === 0 && onArrival === undefined) return Effect.tap(send(undefined), untilShown)
+    const sent = Effect.suspend(() => {
+      const { name, state } = feed
+      call = feed.begin(onArrival)
+      if (state === "open" && this.#isOneServer) call.knownTo = name
+      return send({ [liveHeader]: headerOf({ name, call: call.number, isOptimistic: onArrival !== undefined }) })
+    })
+    return Effect.onExitPrimitive(Effect.tap(sent, untilShown), () => void (call && feed.forget(call)))
+  }
+
+  /** Returns `false` if the time of a call has passed first. */
+  #untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
+    if (this.#isClosed || call.arrived.isOpen()) return Effect.succeed(!this.#isClosed)
+    feed.answered(call)
+    let isInTime = true
+    const giveUp = Effect.sync(() => ((isInTime = false), feed.giveUp(call)))
+    const timer = this.#client.fork(Effect.delay(giveUp, this.#client.timeoutMillis()))
+    const arrived = Effect.map(call.arrived.await, () => isInTime)
+    return Effect.onExitPrimitive(arrived, () => void timer.interruptUnsafe())
+  }
+
+  #feedOf(store: string): LiveFeed {
+    let feed = this.#feeds.get(store)
+    if (feed === undefined) {
+      feed = new LiveFeed(store, { ...this.#client, publish: (arrived) => this.#publish(arrived) })
+      this.#feeds.set(store, feed)
+    }
+    return feed
+  }
+
+  readonly #onConnection = (): void => {
+    if (!this.#servers.isConnected())
+      for (const feed of this.#feeds.values()) if (feed.state === "open") feed.state = "broken"
+    if (this.#connection() !== this.#snapshot.connection) this.#publish([])
+  }
+
+  #connection(): Snapshot["connection"] {
+    const isUp = this.#servers.isConnected() && ![...this.#feeds.values()].some(({ state }) => state === "broken")
+    return isUp ? "connected" : this.#snapshot.connection === "connecting" ? "connecting" : "reconnecting"
+  }
+
+  #publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {
+    const results = new Map<string, Shown>()
+    for (const { entries } of this.#feeds.values())
+      for (const [key, { shown }] of entries) if (shown !== undefined) results.set(key, shown)
+    const snapshot = (this.#snapshot = snapshotOf(results, this.#connection()))
+    for (const { onArrival } of arrived) this.#tell(onArrival)
+    this.#tell(onEnd)
+    // A listener may end an optimistic call. All listeners have then heard of a newer snapshot.
+    for (const listener of this.#listeners) if (this.#snapshot === snapshot) this.#tell(() => listener(snapshot))
+    for (const call of arrived) call.arrived.openUnsafe()
+  }
+
+  /** A listener that throws must not end the stream of the others. */
+  #tell(listener: (() => void) | undefined): void {
+    try {
+      listener?.()
+    } catch (defect) {
+      this.#client.fork(Effect.logError("A listener of live queries has thrown an error", defect))
+    }
+  }
+}

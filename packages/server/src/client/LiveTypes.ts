@@ -1,0 +1,57 @@
+/** What a page sees of the live queries of a client. `Live.ts` exports these types. */
+import type * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type { StoreError } from "@weft/domain/StoreError"
+
+/** A query with its payload, as `remote.leaders.with({ limit: 10 })` makes it. */
+export interface LiveQuery<out A, out E> {
+  /** Equal for the same query with an equal payload. */
+  readonly key: string
+  readonly "~request": {
+    /** The key of its store. */
+    readonly store: string
+    readonly tag: string
+    /** JSON. */
+    readonly payload: string
+    /** Set if the payload does not fit its Schema. The query is then never sent. */
+    readonly refusal: Exit.Exit<never, StoreError> | undefined
+    readonly decode: (text: string) => Exit.Exit<A, E | StoreError>
+  }
+}
+
+/** The results of all live queries of a client. It never changes. */
+export interface Snapshot {
+  /**
+   * Returns the result of a query. All results of one store are of one version. A result that has not changed is the same
+   * object as in the snapshot before.
+   *
+   * Returns `undefined` if the query has no subscriber, is still loading, or is blocked. A query is blocked while it waits
+   * by `Tx.retry`, and when a run takes more than a second.
+   */
+  get<A, E>(query: LiveQuery<A, E>): Exit.Exit<A, E | StoreError> | undefined
+  /** Like `get`. For a blocked query it returns the last result, which may be of an older version than the others. */
+  latest<A, E>(query: LiveQuery<A, E>): Exit.Exit<A, E | StoreError> | undefined
+  /** The results stay while the client reconnects. */
+  readonly connection: "connecting" | "connected" | "reconnecting"
+}
+
+/** The live queries of one connection. */
+export interface LiveClient {
+  /** Returns the present snapshot. It is the same object until the listeners hear of the next one. */
+  snapshot(): Snapshot
+  /**
+   * Adds a query to the snapshots, until the returned function is called. Equal queries share one subscription. An error
+   * of the query is a result like any other, and a later commit may replace it.
+   */
+  subscribe(query: LiveQuery<unknown, unknown>): () => void
+  /** Calls `listener` once for each new snapshot, until the returned function is called. */
+  onSnapshot(listener: (snapshot: Snapshot) => void): () => void
+  /**
+   * Runs a call that makes one remote write, and tells when to drop its optimistic update. `onEnd` runs once: when the
+   * first snapshot with the change has become the present one, before the listeners hear of it. If the call fails, or the
+   * client has no queries, `onEnd` runs when the call ends, and the listeners hear of a snapshot after that, too.
+   *
+   * The server holds this client's snapshots back while it runs the call, for a second at most.
+   */
+  optimistic<A, E, R>(call: Effect.Effect<A, E, R>, onEnd: () => void): Effect.Effect<A, E, R>
+}

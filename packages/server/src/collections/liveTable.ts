@@ -1,0 +1,24 @@
+/** The calls that carry the live queries of a client (`protocol/liveFrames.ts`). Each store with queries has them. */
+import * as Schema from "effect/Schema"
+import { upkeep } from "../locks/sessionTable.ts"
+import { Change, Frame, liveTag, Opening } from "../protocol/liveFrames.ts"
+import { feed, type Member, rpc } from "./Kind.ts"
+
+type Members = ReadonlyArray<readonly [tag: string, member: Member]>
+
+/** The server checks the right to each query, and counts each like a call that waits. */
+const liveTable = () => ({
+  open: feed(Opening.fields, Frame, (opening, server) => server.openLive(opening), { right: "own" }),
+  change: rpc("read", Change.fields, Schema.Boolean, (change, server) => server.changeLive(change), upkeep)
+})
+
+/** Returns a member without a handle for each store of some queries. */
+export const liveMembers = (members: Members): Members => {
+  const stores = new Map(
+    members.flatMap(([, { query, store }]) => (query && store ? [[store.key, store] as const] : []))
+  )
+  return Array.from(stores, ([name, store]) => [
+    liveTag(name),
+    { name, store, table: liveTable(), client: () => undefined }
+  ])
+}

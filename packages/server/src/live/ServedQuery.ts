@@ -1,0 +1,96 @@
+/** A query of the record, as the server of live queries sees it: it decodes payloads, and encodes results. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { JsonCodec, readOnly } from "@weft/domain/internal"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
+import type { QueryBody } from "../collections/Kind.ts"
+import { errorMark, valueMark } from "../protocol/liveFrames.ts"
+import { maxFrameBytes } from "../protocol/messageSize.ts"
+import { failuresOf, protocolError } from "../protocol/protocolError.ts"
+import { wire } from "../protocol/Wire.ts"
+import { reportingDefects } from "../serve/defects.ts"
+import { ResultText } from "./ResultText.ts"
+
+/** How a run has ended. `None`: it would wait, by `Tx.retry`. */
+export type Outcome = Exit.Exit<Option.Option<unknown>, unknown>
+
+/** A frame escapes the text, which can double it. A frame that is too long would end all queries of its client. */
+const maxTextLength = maxFrameBytes / 2
+
+const encoderOf = (what: string, mark: string, schema: Schema.Constraint) => {
+  const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
+  return (value: unknown): Effect.Effect<ResultText> =>
+    Effect.matchEffect(encode(value), {
+      onSuccess: (json) => Effect.succeed(new ResultText(mark, json)),
+      onFailure: ({ message }) => Effect.die(new TypeError(`its ${what} does not fit its Schema: ${message}`))
+    })
+}
+
+/** The text of an error that every query can have. */
+export const failureText = encoderOf("error", errorMark, failuresOf(undefined))
+
+export const isOutage = (error: unknown): error is StoreError => StoreError.is(error) && error.isRetryable
+
+export class ServedQuery {
+  /** For logs and errors. */
+  readonly label: string
+  /** The name by which users have the right. */
+  readonly name: string
+  readonly #query: QueryBody<unknown, unknown, unknown>
+  readonly #decode: (json: string) => Effect.Effect<unknown, Schema.SchemaError>
+  readonly #valueText: (value: unknown) => Effect.Effect<ResultText>
+  readonly #errorText: (error: unknown) => Effect.Effect<ResultText>
+
+  constructor(tag: string, query: QueryBody<unknown, unknown, unknown>) {
+    this.label = `${tag}.live`
+    this.name = query.name
+    this.#query = query
+    this.#decode = Schema.decodeUnknownEffect(Schema.fromJsonString(JsonCodec.of(wire(Schema.Struct(query.payload)))))
+    this.#valueText = encoderOf("result", valueMark, query.success)
+    this.#errorText = encoderOf("error", errorMark, failuresOf(query.error))
+  }
+
+  /**
+   * Returns the body of a transaction that runs the query for a payload. The transaction neither waits nor fails with
+   * the query, so each outcome has a version and a read set. Only an outage fails it.
+   */
+  bodyOf(payload: string): Effect.Effect<Effect.Effect<Outcome, StoreError, any>, StoreError> {
+    return Effect.mapBoth(this.#decode(payload), {
+      onFailure: (error) => protocolError(this.label, error),
+      onSuccess: (input) => {
+        const run = Effect.asSome(readOnly(this.#query.body(input), this.name))
+        return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
+          const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
+          return isOutage(error) ? Effect.fail(error) : Effect.succeed(outcome)
+        })
+      }
+    })
+  }
+
+  /** Returns `undefined` for a query that would wait. Logs a defect. */
+  textOf(outcome: Outcome): Effect.Effect<ResultText | undefined> {
+    const encoded = Exit.isSuccess(outcome)
+      ? Option.match(outcome.value, { onNone: () => Effect.undefined, onSome: this.#valueText })
+      : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
+        ? this.#errorText(Cause.squash(outcome.cause))
+        : Effect.die(Cause.squash(outcome.cause))
+    return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, encoded), {
+      onFailure: failureText,
+      onSuccess: (result) =>
+        result !== undefined && result.text.length > maxTextLength
+          ? failureText(tooLong(this.label, result.text.length))
+          : Effect.succeed(result)
+    })
+  }
+}
+
+const tooLong = (label: string, length: number): StoreError =>
+  limitExceeded(
+    `The result of ${label} has ${length} characters, more than the ${maxTextLength} of a live query. It was not sent. Read with a limit`,
+    { limit: "maxFrameBytes", max: maxTextLength, actual: length }
+  )

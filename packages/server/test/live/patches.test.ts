@@ -1,0 +1,58 @@
+/** The difference between two results makes the second of the first, and is about as long as what has changed. */
+import { expect, it } from "vitest"
+import * as Prng from "@weft/domain/testing/Prng"
+import { ResultText } from "../../src/live/ResultText.ts"
+import { applyPatch } from "../../src/protocol/liveFrames.ts"
+
+/** Checks the patch, and returns its length. */
+const lengthOfPatch = (before: unknown, after: unknown): number => {
+  const earlier = new ResultText("v", before)
+  const patch = new ResultText("v", after).patchFrom(earlier)
+  expect(applyPatch(earlier.text, patch)).toBe(`v${JSON.stringify(after)}`)
+  return JSON.stringify(patch).length
+}
+
+const seed = Prng.chooseSeed()
+
+it(`a patch makes any JSON of any other (WEFT_SEED=${seed})`, () => {
+  const random = Prng.make(seed)
+  const leaves = [null, true, 0, 1, -1.5, "", ",", "]", '"', "😀", "\ud83d", "a longer string", "x".repeat(600), [], {}]
+  const any = (depth: number): unknown => {
+    if (depth === 0 || random.chance(0.3)) return leaves[random.below(leaves.length)]
+    const items = Array.from({ length: random.below(7) }, () => any(depth - 1))
+    return random.chance(0.6) ? items : Object.fromEntries(items.map((item) => [`field ${random.below(9)}`, item]))
+  }
+  const changed = (json: unknown): unknown => {
+    if (random.chance(0.1)) return any(2)
+    if (Array.isArray(json)) {
+      const items = json
+        .map(changed)
+        .toSpliced(random.below(json.length + 1), random.below(2), ...(random.chance(0.3) ? [any(1)] : []))
+      return random.chance(0.1) ? items.toReversed() : items
+    }
+    return typeof json === "object" && json !== null
+      ? Object.fromEntries(Object.entries(json).map(([name, value]) => [name, changed(value)]))
+      : json
+  }
+  for (let i = 0; i < 2000; i++) {
+    const before = any(3)
+    lengthOfPatch(before, changed(before))
+  }
+})
+
+const row = (n: number) => ({ n, text: "x".repeat(60) })
+const rows = Array.from({ length: 200 }, (_, n) => row(n))
+const seats = Array.from({ length: 2000 }, (_, n): string => ((n * n) % 7 < 3 ? "free" : "sold"))
+
+it.each<[string, unknown, unknown]>([
+  ["a window that slides up", rows, [row(-1), ...rows.slice(0, -1)]],
+  ["a window that slides down", rows, [...rows.slice(1), row(200)]],
+  ["an entry that moves", rows, [rows[150], ...rows.toSpliced(150, 1)]],
+  ["two entries that leave", rows, rows.toSpliced(150, 1).toSpliced(20, 1)],
+  ["a list in a struct", { entries: rows, next: "a" }, { entries: rows.with(7, row(-1)), next: "b" }],
+  ["a list in a list", [[1, rows]], [[1, rows.toSpliced(100, 0, row(-1))]]],
+  ["two of many equal values", seats, seats.with(10, "mine").with(1900, "mine")],
+  ["a new one among equal values", seats, seats.toSpliced(1000, 0, "mine")]
+])("%s costs less than two entries", (_, before, after) => {
+  expect(lengthOfPatch(before, after)).toBeLessThan(150)
+})

@@ -1,0 +1,167 @@
+/** What many readers of a query cost, and that none of them gets what is meant for another. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Redacted from "effect/Redacted"
+import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
+import { expect, it } from "vitest"
+import { DMap, Tx } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
+import * as Collections from "../../src/Collections.ts"
+import { rights, User } from "../../src/Rights.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { run } from "../support/served.ts"
+import { world } from "./world.ts"
+
+const Message = Schema.Struct({ n: Schema.Int, from: Schema.String, text: Schema.String })
+const messages = DMap.make("messages", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Message })
+const messageOf = (n: number) => ({ n, from: `user ${n % 97}`, text: "x".repeat(60) })
+const say = (room: string, n: number) => messages.set([room, n], messageOf(n))
+const last = (room: string) => messages.values({ prefix: [room], reverse: true, limit: 50 })
+
+const users = { ada: Redacted.make("a"), bob: Redacted.make("b") }
+
+const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] = {}) {
+  const counts = { runs: 0, encodings: 0 }
+  const encode = SchemaGetter.transform((list: ReadonlyArray<typeof Message.Type>) => (counts.encodings++, list))
+  const List = Schema.Array(Message)
+  const success = List.pipe(Schema.decodeTo(List, { decode: SchemaGetter.passthrough(), encode }))
+  const all = {
+    latest: ServerQuery.make("latest", {
+      payload: { room: Schema.String },
+      success,
+      run: ({ room }) => (counts.runs++, last(room))
+    }),
+    /** It reads the identity only once the lobby has a message, and hides what goes wrong there. */
+    mine: ServerQuery.make("mine", {
+      payload: {},
+      success,
+      run: () =>
+        Effect.flatMap(last("lobby"), (lobby) =>
+          lobby.length === 0
+            ? last("public")
+            : Effect.catchCause(
+                Effect.flatMap(User, (user) => last(user)),
+                () => last("public")
+              )
+        )
+    })
+  }
+  const made = yield* world(all, options)
+  yield* made.local(rights.setMany(Object.keys(users).map((user) => [user, { functions: ["*"] }] as const)))
+  yield* made.local(Effect.forEach(Array.from({ length: 50 }), (_, n) => say("hall", n)))
+  const remote = Collections.remote(all)
+  return { ...made, counts, remote, hall: remote.latest.with({ room: "hall" }) }
+})
+
+it.each([false, true])(
+  "a write runs and encodes a query once for all users, and sends each what is new (audit: %s)",
+  (audit) =>
+    run(
+      Effect.gen(function* () {
+        const { client, counts, hall, local } = yield* chat({ users, audit })
+        const readers = yield* Effect.forEach(Array.from({ length: 12 }), (_, i) =>
+          client({ token: i % 2 ? users.ada : users.bob })
+        )
+        for (const { follow } of readers) yield* follow(hall)
+        expect(counts).toEqual({ runs: 1, encodings: 1 })
+        const before = readers.map(({ line }) => line.received)
+        for (let n = 50; n < 70; n++) {
+          yield* local(say("hall", n))
+          yield* until(() => readers.every(({ valueOf }) => valueOf(hall)?.[0]?.n === n))
+        }
+        expect(counts).toEqual({ runs: 21, encodings: 21 })
+        for (const [i, { line, valueOf }] of readers.entries()) {
+          expect(valueOf(hall)).toEqual(yield* local(last("hall")))
+          // A WebSocket with only the new message would take half of this.
+          expect((line.received - before[i]!) / 20).toBeLessThan(2 * (JSON.stringify([messageOf(60)]).length + 2))
+        }
+      })
+    )
+)
+
+it("a shared query that begins to read the identity runs for each reader from then on", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local, remote } = yield* chat({ users })
+      const mine = remote.mine.with({})
+      yield* local(Effect.all([say("public", 0), say("ada", 1), say("bob", 2)]))
+      const seen: Array<Set<unknown>> = []
+      const join = Effect.fnUntraced(function* (token: Redacted.Redacted) {
+        const { follow, live, valueOf } = yield* client({ token })
+        const own = new Set()
+        seen.push(own)
+        live.onSnapshot(() => void (live.snapshot().get(mine) && own.add(valueOf(mine)?.[0]?.n)))
+        yield* follow(mine)
+      })
+      yield* Effect.forEach([users.ada, users.bob], join)
+      yield* local(say("lobby", 9))
+      yield* until(() => seen.every(({ size }) => size > 1))
+      yield* Effect.forEach([users.bob, users.ada], join)
+      expect(seen.map((own) => [...own])).toEqual([[0, 1], [0, 2], [2], [1]])
+    })
+  ))
+
+it("each reader of a shared query needs the right, and gets nothing of the commit that takes it", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, hall, local } = yield* chat({ users })
+      const [ada, bob] = [yield* client({ token: users.ada }), yield* client({ token: users.bob })]
+      // So the query would go on as that of a user without the right.
+      yield* Effect.andThen(bob.follow(hall), ada.follow(hall))
+      const seen: Array<unknown> = []
+      bob.live.onSnapshot(() => seen.push(bob.valueOf(hall)?.[0]?.n))
+      yield* local(Tx.transact(Effect.andThen(say("hall", 50), rights.remove("bob"))))
+      const late = yield* client({ token: users.bob })
+      yield* late.follow(hall)
+      yield* until(() => seen.length > 0 && ada.valueOf(hall)?.[0]?.n === 50)
+      expect(seen).toEqual([undefined])
+      for (const { live } of [bob, late]) {
+        const exit = live.snapshot().get(hall)!
+        expect(Exit.isFailure(exit) && String(Cause.squash(exit.cause))).toContain('may not call "latest"')
+      }
+    })
+  ))
+
+it("a reader that reads nothing holds up no other, and then gets the newest result without a backlog", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, counts, hall, local } = yield* chat()
+      const [slow, fast] = [yield* client(), yield* client()]
+      yield* Effect.andThen(slow.follow(hall), fast.follow(hall))
+      for (const upstream of slow.line.upstreams) upstream.pause()
+      let snapshots = 0
+      slow.live.onSnapshot(() => snapshots++)
+      for (let n = 50; n < 150; n++) {
+        yield* local(say("hall", n))
+        yield* until(() => fast.valueOf(hall)?.[0]?.n === n)
+      }
+      for (const upstream of slow.line.upstreams) upstream.resume()
+      yield* until(() => slow.valueOf(hall)?.[0]?.n === 149)
+      expect(slow.valueOf(hall)).toEqual(yield* local(last("hall")))
+      expect(snapshots).toBe(2)
+      expect(counts.runs).toBe(101)
+    })
+  ))
+
+it("a query stops with its last reader, and each counts as a call of its connection", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, counts, local, remote } = yield* chat({ maxCalls: 4 })
+      const { follow, live, valueOf } = yield* client()
+      const rooms = ["a", "b", "c", "d"].map((room) => remote.latest.with({ room }))
+      const leave = live.subscribe(rooms[0]!)
+      yield* until(() => valueOf(rooms[0]!) !== undefined)
+      yield* follow(...rooms.slice(1))
+      // The stream of frames is a call, too.
+      expect(rooms.map((room) => valueOf(room))).toEqual([[], [], [], undefined])
+      leave()
+      yield* follow(remote.latest.with({ room: "e" }))
+      expect([valueOf(rooms[0]!), valueOf(remote.latest.with({ room: "e" }))]).toEqual([undefined, []])
+      const { runs } = counts
+      yield* local(Effect.andThen(say("a", 1), say("e", 1)))
+      yield* until(() => valueOf(remote.latest.with({ room: "e" }))?.length === 1)
+      expect(counts.runs).toBe(runs + 1)
+    })
+  ))

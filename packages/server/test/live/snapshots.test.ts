@@ -1,0 +1,285 @@
+/** A client's snapshot is of one version, and has the client's own writes. */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { expect, it } from "vitest"
+import { type Backend, DCounter, DMap, DQueue, Tx } from "@weft/domain"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import * as Prng from "@weft/domain/testing/Prng"
+import { until } from "@weft/domain/testing/until"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { run } from "../support/served.ts"
+import { world } from "./world.ts"
+
+class Negative extends Schema.TaggedError<Negative>()("Negative", {}) {}
+
+const accounts = DMap.make("accounts", { key: Schema.String, value: Schema.Int })
+const detour = DCounter.make("detour")
+const balanceOf = (name: string) => Effect.map(accounts.get(name), (found) => (found._tag === "Some" ? found.value : 0))
+const add = (name: string, amount: number) => Effect.flatMap(balanceOf(name), (had) => accounts.set(name, had + amount))
+const named = { payload: { name: Schema.String }, success: Schema.Int }
+
+const bank = {
+  accounts,
+  inbox: DQueue.make("inbox", { value: Schema.Int }),
+  balance: ServerQuery.make("balance", { ...named, run: ({ name }) => balanceOf(name) }),
+  /** It needs more round trips, and another stream of changes. */
+  slowBalance: ServerQuery.make("slowBalance", {
+    ...named,
+    run: ({ name }) => Effect.andThen(detour.get, balanceOf(name))
+  }),
+  whenEven: ServerQuery.make("whenEven", {
+    ...named,
+    error: Negative,
+    run: ({ name }) => Effect.tap(balanceOf(name), (n) => (n < 0 ? Effect.fail(new Negative()) : Tx.check(n % 2 === 0)))
+  }),
+  deposit: ServerFunction.make("deposit", { ...named, success: Schema.Void, run: ({ name }) => add(name, 1) }),
+  withdraw: ServerFunction.make("withdraw", {
+    ...named,
+    success: Schema.Void,
+    run: ({ name }) =>
+      Effect.andThen(
+        Effect.flatMap(balanceOf(name), (n) => Tx.check(n > 0)),
+        add(name, -1)
+      )
+  })
+}
+const remote = Collections.remote(bank)
+const ada = remote.balance.with({ name: "ada" })
+
+/** A store without history, whose calls and changes each take their own time. */
+const far =
+  (random: Prng.Prng) =>
+  (store: Backend["Service"]): Backend["Service"] => {
+    const pause = Effect.suspend(() => (random.chance(0.5) ? Effect.yieldNow : Effect.sleep(random.between(1, 3))))
+    const delayed = FarStore.remote(store, { there: pause, back: pause })
+    const changes: typeof store.changes = (request) =>
+      Stream.mapArrayEffect(store.changes(request), (all) => Effect.as(pause, all))
+    return { ...delayed, changes }
+  }
+
+const seed = Prng.chooseSeed()
+const deposits = process.env["WEFT_SCALE"] === "full" ? 1000 : 30
+
+it.each(["in memory", "far away"])(
+  `no snapshot has half a transaction, lacks an own write, or counts one twice: %s, with reconnects (WEFT_SEED=${seed})`,
+  (where) =>
+    run(
+      Effect.gen(function* () {
+        const random = Prng.make(seed)
+        const { client, local } = yield* world(bank, where === "in memory" ? {} : { viewOf: far(random.fork()) })
+        const pause = (most: number) => Effect.suspend(() => Effect.sleep(random.between(1, most)))
+        const transfer = Tx.transact(Effect.andThen(add("left", -1), add("right", 1)))
+        yield* Effect.forkScoped(Effect.forever(Effect.andThen(local(transfer), pause(2))))
+        const problems: Array<string> = []
+        const visit = Effect.fnUntraced(function* (name: string) {
+          const { failOver, follow, line, live, use, valueOf } = yield* client()
+          const [left, right] = [remote.balance.with({ name: "left" }), remote.slowBalance.with({ name: "right" })]
+          const [mine, plain] = [remote.balance.with({ name }), remote.slowBalance.with({ name: `${name} plain` })]
+          yield* follow(left, right, mine, plain)
+          const counts = { begun: 0, pending: 0, right: 0, cuts: 0, states: 0 }
+          live.onSnapshot(() => {
+            const [l, r, m] = [valueOf(left)!, valueOf(right)!, valueOf(mine)!]
+            if (l + r !== 0) problems.push(`${name} sees ${l} and ${r}`)
+            if (r < counts.right) problems.push(`${name} sees ${r} after ${counts.right}`)
+            if (m + counts.pending !== counts.begun)
+              problems.push(`${name} shows ${m} + ${counts.pending} of ${counts.begun}`)
+            if (r > counts.right) counts.states++
+            counts.right = r
+          })
+          const optimistic = Effect.suspend(() => {
+            counts.begun++
+            counts.pending++
+            return live.optimistic(use(remote.deposit({ name })), () => counts.pending--)
+          })
+          const plainly = (n: number) =>
+            Effect.map(use(remote.accounts.set(`${name} plain`, n)), () => {
+              if (valueOf(plain) !== n) problems.push(`${name} sees ${valueOf(plain)} after it has written ${n}`)
+            })
+          // Other queries come and go. The connection breaks only after some progress, however slow the machine is.
+          const trouble = Effect.gen(function* () {
+            const { begun } = counts
+            const unsubscribe = live.subscribe(remote.whenEven.with({ name: random.chance(0.5) ? "right" : "left" }))
+            yield* until(() => counts.begun > begun + 4)
+            line.losesResponses = random.chance(0.5)
+            yield* Effect.andThen(pause(5), failOver)
+            counts.cuts++
+            unsubscribe()
+          })
+          const steps = Array.from({ length: deposits }, (_, n) => n + 1)
+          const work = [
+            Effect.forEach(steps, () => Effect.andThen(pause(4), optimistic), { concurrency: 2 }),
+            Effect.forEach(steps, plainly)
+          ]
+          yield* Effect.raceFirst(Effect.all(work, { concurrency: 2 }), Effect.forever(trouble))
+          expect(valueOf(mine)).toBe(deposits)
+          expect(Math.min(counts.cuts, counts.states)).toBeGreaterThan(1)
+        })
+        yield* Effect.forEach(["ada", "bob", "cy"], visit, { concurrency: 3 })
+        expect(problems).toEqual([])
+      })
+    ),
+  deposits * 4000
+)
+
+it("queries agree although every commit changes them before they can be checked", () =>
+  run(
+    Effect.gen(function* () {
+      let commit: Effect.Effect<unknown, unknown> = Effect.void
+      const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
+        ...FarStore.remote(store),
+        capabilities: store.capabilities,
+        read: (request) =>
+          Effect.andThen(
+            Effect.promise(() => Effect.runPromise(commit)),
+            store.read(request)
+          )
+      })
+      const { client, local } = yield* world(bank, { viewOf })
+      commit = local(Tx.transact(Effect.andThen(add("left", -1), add("right", 1))))
+      const { follow, valueOf } = yield* client()
+      const [left, right] = [remote.balance.with({ name: "left" }), remote.balance.with({ name: "right" })]
+      yield* follow(left, right)
+      expect(valueOf(right)).toBeGreaterThan(0)
+      expect(valueOf(left)! + valueOf(right)!).toBe(0)
+    })
+  ))
+
+it("a stream has a write when its call returns, and the call waits for no consumer", () =>
+  run(
+    Effect.gen(function* () {
+      const { use } = yield* (yield* world(bank)).client()
+      const balances = remote.balance.live({ name: "ada" })
+      let [shown, stuck] = [-1, 0]
+      yield* Effect.forkScoped(use(Stream.runForEach(balances, (n) => Effect.sync(() => (shown = n)))))
+      yield* Effect.forkScoped(use(Stream.runForEach(balances, () => (stuck++, Effect.never))))
+      yield* until(() => shown === 0 && stuck === 1)
+      for (let n = 1; n <= 20; n++) {
+        yield* use(remote.deposit({ name: "ada" }))
+        expect(shown).toBe(n)
+      }
+    })
+  ))
+
+it("a new stream begins with what others have committed, although the snapshot has its query", () =>
+  run(
+    Effect.gen(function* () {
+      const deaf = (store: Backend["Service"]) => ({ ...FarStore.remote(store), changes: () => Stream.never })
+      const { client, local } = yield* world(bank, { viewOf: deaf })
+      const { follow, use } = yield* client()
+      yield* follow(ada)
+      yield* local(add("ada", 5))
+      expect(yield* use(Stream.runCollect(Stream.take(remote.balance.live({ name: "ada" }), 1)))).toEqual([5])
+    })
+  ))
+
+it("a query that waits or fails holds up no call, and comes back", () =>
+  run(
+    Effect.gen(function* () {
+      const { follow, live, use, valueOf } = yield* (yield* world(bank)).client()
+      const even = remote.whenEven.with({ name: "ada" })
+      yield* follow(ada, even)
+      yield* use(remote.accounts.set("ada", 1))
+      expect([valueOf(ada), live.snapshot().get(even), live.snapshot().latest(even)]).toEqual([
+        1,
+        undefined,
+        Exit.succeed(0)
+      ])
+      yield* use(remote.accounts.set("ada", -1))
+      expect(live.snapshot().get(even)).toEqual(Exit.fail(new Negative()))
+      yield* use(remote.accounts.set("ada", 2))
+      expect(valueOf(even)).toBe(2)
+    })
+  ))
+
+it("a run that hangs leaves the snapshot after its time, and returns when it ends", () =>
+  run(
+    Effect.gen(function* () {
+      const gate = yield* Deferred.make<void>()
+      const run = () => Effect.tap(balanceOf("ada"), (n) => (n > 0 ? Deferred.await(gate) : Effect.void))
+      const all = { ...bank, hanging: ServerQuery.make("hanging", { payload: {}, success: Schema.Int, run }) }
+      const { client, holdEnds } = yield* world(all)
+      const { follow, live, use, valueOf } = yield* client()
+      const hanging = Collections.remote(all).hanging.with({})
+      yield* follow(ada, hanging)
+      const first = yield* Effect.forkChild(use(remote.deposit({ name: "ada" })))
+      yield* until(Effect.map(holdEnds.release, () => first.pollUnsafe() !== undefined))
+      // No time passes for this one.
+      yield* use(remote.deposit({ name: "ada" }))
+      expect([valueOf(ada), live.snapshot().get(hanging)]).toEqual([2, undefined])
+      yield* Deferred.succeed(gate, undefined)
+      yield* until(() => valueOf(hanging) === 2)
+    })
+  ))
+
+it("an optimistic call that waits holds back no snapshot, and ends with its change", () =>
+  run(
+    Effect.gen(function* () {
+      const { follow, live, use, valueOf } = yield* (yield* world(bank)).client()
+      const bob = remote.balance.with({ name: "bob" })
+      yield* follow(ada, bob)
+      const seen: Array<unknown> = []
+      const withdrawal = live.optimistic(use(remote.withdraw({ name: "ada" })), () => seen.push(valueOf(ada)))
+      const waiting = yield* Effect.forkChild(withdrawal, { startImmediately: true })
+      yield* use(remote.deposit({ name: "bob" }))
+      expect([valueOf(bob), seen]).toEqual([1, []])
+      yield* use(remote.accounts.set("ada", 5))
+      yield* Fiber.join(waiting)
+      expect(seen).toEqual([4])
+    })
+  ))
+
+it("an optimistic call that fails, or has no queries, ends with a notification", () =>
+  run(
+    Effect.gen(function* () {
+      const { live, use } = yield* (yield* world(bank)).client()
+      yield* use(remote.accounts.size)
+      const events: Array<string> = []
+      live.onSnapshot(() => events.push("snapshot"))
+      for (const amount of [1, 0.5])
+        yield* Effect.exit(live.optimistic(use(remote.accounts.set("ada", amount)), () => events.push("end")))
+      expect(events).toEqual(["end", "snapshot", "end", "snapshot"])
+    })
+  ))
+
+it("results keep their identity through a reconnect, of which the snapshot tells", () =>
+  run(
+    Effect.gen(function* () {
+      const { disconnect, failOver, follow, live } = yield* (yield* world(bank)).client()
+      yield* follow(ada)
+      const [before, states] = [live.snapshot().get(ada), new Array<string>()]
+      live.onSnapshot(({ connection }) => void (states.at(-1) === connection || states.push(connection)))
+      yield* Effect.andThen(
+        disconnect,
+        until(() => states.length > 0)
+      )
+      expect(live.snapshot().get(ada)).toBe(before)
+      yield* Effect.andThen(
+        failOver,
+        until(() => states.length > 1)
+      )
+      expect(states).toEqual(["reconnecting", "connected"])
+      expect(live.snapshot().get(ada)).toBe(before)
+    })
+  ))
+
+it("a take that is interrupted while it waits for the snapshot has taken nothing", () =>
+  run(
+    Effect.gen(function* () {
+      const run = () => Effect.tap(bank.inbox.size, (size) => (size === 0 ? Effect.never : Effect.void))
+      const all = { ...bank, length: ServerQuery.make("length", { payload: {}, success: Schema.Int, run }) }
+      const { client, local } = yield* world(all)
+      const { follow, use } = yield* client()
+      yield* local(bank.inbox.offer(7))
+      yield* follow(Collections.remote(all).length.with({}))
+      const taker = yield* Effect.forkChild(use(remote.inbox.take))
+      yield* until(use(remote.inbox.size), (size) => size === 0)
+      yield* Fiber.interrupt(taker)
+      expect(yield* local(bank.inbox.size)).toBe(1)
+    })
+  ))

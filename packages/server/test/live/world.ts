@@ -1,0 +1,93 @@
+/** Two servers of one store, and clients that count what they receive, and whose connections can fail. */
+import * as net from "node:net"
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
+import * as Schedule from "effect/Schedule"
+import { SocketServer } from "effect/socket/SocketServer"
+import { Backend, Store } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { until } from "@weft/domain/testing/until"
+import * as Client from "../../src/Client.ts"
+import * as Live from "../../src/Live.ts"
+import { maxHoldMillis } from "../../src/protocol/liveFrames.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+
+/** On this clock, `maxHoldMillis` pass only while the latch is open. So a busy machine makes no query late. */
+const clockWith = (clock: Clock.Clock, holdEnds: Latch.Latch): Clock.Clock =>
+  Object.assign(Object.create(clock), {
+    sleep: (time: Duration.Duration) => (Duration.toMillis(time) === maxHoldMillis ? holdEnds.await : clock.sleep(time))
+  })
+
+const lineTo = Effect.fnUntraced(function* (first: number) {
+  const line = { target: first, received: 0, losesResponses: false, upstreams: new Set<net.Socket>() }
+  const server = net.createServer({ noDelay: true }, (client) => {
+    const upstream = net.connect({ port: line.target, host: "127.0.0.1", noDelay: true })
+    const end = () => void (line.upstreams.delete(upstream), client.destroy(), upstream.destroy())
+    line.upstreams.add(upstream)
+    client.on("close", end).on("error", end).pipe(upstream)
+    upstream.on("close", end).on("error", end)
+    upstream.on("data", (bytes) => void (line.losesResponses || ((line.received += bytes.length), client.write(bytes))))
+  })
+  yield* Effect.addFinalizer(() => Effect.sync(() => server.close()))
+  yield* Effect.callback<void>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.void)))
+  return Object.assign(line, { port: (server.address() as net.AddressInfo).port })
+})
+
+interface Options extends StoreServer.OptionsWithCollections {
+  /** Makes the store as one server sees it. */
+  readonly viewOf?: (store: Backend["Service"], server: number) => Backend["Service"]
+}
+
+export const world = Effect.fnUntraced(function* (collections: object, { viewOf, ...options }: Options = {}) {
+  const memory = MemoryBackend.make()
+  const holdEnds = Latch.makeUnsafe()
+  const clock = clockWith(yield* Clock.Clock, holdEnds)
+  const ports = yield* Effect.forEach([0, 1], (index) => {
+    const backend = Layer.succeed(Backend, viewOf?.(memory, index) ?? memory)
+    const server = Layer.provide(StoreServer.layerWith(collections as {}, { port: 0, ...options }), backend)
+    return Effect.map(Effect.provideService(Layer.build(Layer.fresh(server)), Clock.Clock, clock), (context) => {
+      const { address } = Context.get(context, SocketServer)
+      return "port" in address ? address.port : 0
+    })
+  })
+  const client = Effect.fnUntraced(function* (given: Client.Options = {}) {
+    const line = yield* lineTo(ports[0]!)
+    const settings = { retry: Schedule.spaced(2), failoverMillis: 120_000, ...given }
+    const use = Effect.provideContext(
+      yield* Layer.build(Client.layer(collections as {}, `ws://127.0.0.1:${line.port}`, settings))
+    )
+    const live = yield* use(Live.client)
+    /** Returns the result in the present snapshot, if that is a value. */
+    const valueOf = <A>(query: Live.LiveQuery<A, unknown>): A | undefined => {
+      const exit = live.snapshot().get(query)
+      return exit !== undefined && Exit.isSuccess(exit) ? exit.value : undefined
+    }
+    const goTo = (port: number) => {
+      line.target = port
+      line.losesResponses = false
+      for (const upstream of line.upstreams) upstream.destroy()
+    }
+    return {
+      use,
+      live,
+      line,
+      valueOf,
+      /** Subscribes, and waits for the first results. */
+      follow: (...queries: ReadonlyArray<Live.LiveQuery<unknown, unknown>>) => {
+        for (const query of queries) live.subscribe(query)
+        return until(() => queries.every((query) => live.snapshot().get(query) !== undefined))
+      },
+      /** Breaks the connection. The next one goes to the other server. */
+      failOver: Effect.sync(() => goTo(ports[line.target === ports[0] ? 1 : 0]!)),
+      /** The client reaches no server any more, until `failOver`. */
+      disconnect: Effect.sync(() => goTo(1))
+    }
+  })
+  const local = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, memory))))
+  return { client, local, holdEnds }
+})
