@@ -14,7 +14,6 @@ import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Cluster } from "./protocol/AdminRpcs.ts"
 import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
-import { protocolError } from "./protocol/protocolError.ts"
 import { connect } from "./client/connection.ts"
 
 export type { Cluster }
@@ -62,12 +61,7 @@ export interface Members {
 export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scope> = Effect.map(
   connect(MemberRpcs, { timeout: "20 seconds" }),
   ({ ask, client }) => {
-    const call = <A, E>(copy: Effect.Effect<A, E>) =>
-      Effect.catchDefect(
-        ask({ tag: "Members", unknown }, () => copy),
-        // Servers without these calls.
-        (defect) => Effect.fail(protocolError("Members", defect))
-      )
+    const call = <A, E>(copy: Effect.Effect<A, E>) => ask({ tag: "Members", unknown }, () => copy)
     const list = call(client("Members.list", undefined))
     return {
       list,

@@ -108,7 +108,7 @@ export class ClientSession extends SessionEnd {
   live(lease: Effect.Effect<number | undefined, StoreError>): Effect.Effect<void> {
     const renewals = Effect.flatMap(lease, this.#openAndRenew)
     const ended = Effect.catch(Effect.raceFirst(renewals, this.lost), (error) =>
-      Effect.sync(() => this.abandon(StoreError.is(error) ? error : unanswered(error.message)))
+      Effect.sync(() => this.abandon(StoreError.is(error) ? error : unavailable(error.message)))
     )
     const idle = Effect.suspend(() => Effect.timeoutOption(this.idle, this.leaseMillis))
     return Effect.andThen(Effect.andThen(ended, idle), this.close)
@@ -147,10 +147,7 @@ export class ClientSession extends SessionEnd {
   readonly #openAndRenew = (givenMillis: number | undefined) =>
     Effect.gen({ self: this }, function* () {
       const sentMillis = this.#now()
-      const { leaseMillis, version }: { readonly version: number; readonly leaseMillis: number } = yield* this.#call(
-        "open",
-        { leaseMillis: givenMillis }
-      )
+      const { leaseMillis, version } = yield* this.#call("open", { leaseMillis: givenMillis })
       this.#version = version
       this.leaseMillis = leaseMillis
       // The call may have waited for a connection, or for its response, and the rest of the lease may be too short for
@@ -160,7 +157,7 @@ export class ClientSession extends SessionEnd {
       const sinceMillis = isLate ? this.#now() : sentMillis
       const renewals = new Renewals({ clock: this.connection.clock, leaseMillis, sinceMillis, asksAfterPause: false })
       yield* renewals.run(this.#renew, isLate ? sinceMillis : undefined)
-      this.abandon(unanswered(`no server has answered a renewal for ${leaseMillis} ms`))
+      this.abandon(unavailable(`no server has answered a renewal for ${leaseMillis} ms`))
     })
 
   #confirm(): void {
@@ -188,8 +185,6 @@ export class ClientSession extends SessionEnd {
   }
 }
 
-const unanswered = (message: string): StoreError => unavailable(message)
-
 /** Waits for what `settle` has started, but not for long. So a program can end while its server does not answer. */
 export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
   unlessCutOff(Effect.asVoid(Effect.timeoutOption(Fiber.await(fiber), graceMillis)), Effect.void)
@@ -208,7 +203,7 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
     fork: (effect) => Fiber.runIn(run(effect), background)
   }
   const sessions = new Map<string, ClientSession>()
-  const closed = unanswered("its connection was closed")
+  const closed = unavailable("its connection was closed")
   let isClosed = false
   yield* Effect.addFinalizer(() => {
     isClosed = true

@@ -179,7 +179,7 @@ export class LiveFeed {
     const change: Change = { ...this.#news(), removed: this.#removed.splice(0) }
     if (change.added.length + change.answered.length + change.removed.length === 0) return
     this.#changing = change.name
-    const asked = Effect.exit(this.#owner.ask(`${this.#tag}.change`, change, {}))
+    const asked = Effect.exit(this.#owner.ask(`${this.#tag}.change`, change))
     this.#owner.fork(
       Effect.map(asked, (exit) => {
         if (change.name !== this.name || this.state === "closed") return

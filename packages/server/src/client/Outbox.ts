@@ -74,22 +74,29 @@ export class Outbox {
     return place
   }
 
-  /** Returns whether a new call may be sent at once. If not, wait for its `turn`. */
-  mayStart({ bytes, line }: Place): boolean {
+  /** Returns whether a call may be sent at once. If not, wait for its `turn`. */
+  mayStart(place: Place): boolean {
     if (this.#failure !== undefined || !this.#options.isConnected()) return false
-    return (bytes === 0 && line === undefined) || (this.#unsent.size === 0 && this.#window.hasRoom())
+    const isFirst = this.#unsent.size === 0 || (this.#unsent.size === 1 && this.#unsent.has(place))
+    return (place.bytes === 0 && place.line === undefined) || (isFirst && this.#window.hasRoom())
   }
 
-  /** Call this as soon as it is known that a call needs a `turn`. Later calls of its line then wait for it. */
-  hold(place: Place): void {
+  /**
+   * Call this as soon as it is known that a call needs a `turn`. Later calls of its line then wait for it. Returns whether
+   * its last copy was sent.
+   */
+  hold(place: Place): boolean {
+    const wasSent = place.state === "sent"
     place.state = "idle"
     this.#unsent.add(place)
+    return wasSent
   }
 
   /** Waits until a call may be sent. Fails if an attempt to connect has failed. */
   turn(place: Place): Effect.Effect<void, RpcClientError> {
     return Effect.callback((resume) => {
       if (this.#failure !== undefined) return resume(Effect.fail(this.#failure))
+      if (this.mayStart(place)) return resume(Effect.void)
       this.#unsent.add(place)
       place.state = "queued"
       place.resume = resume
@@ -134,12 +141,7 @@ export class Outbox {
     if (line === undefined) return
     if (outcome !== "failed") line[outcome] = Math.max(line[outcome], number)
     // The server has let this call pass those that it has not answered. So they wait, and have left the line.
-    for (
-      let earlier = previousOf(place);
-      outcome === "succeeded" && earlier?.state === "sent";
-      earlier = previousOf(place)
-    )
-      earlier.line = undefined
+    if (outcome === "succeeded") while (previousOf(place)?.state === "sent") place.previous!.line = undefined
   }
 
   readonly connected = (): void => {

@@ -22,14 +22,15 @@ import { commitUnknown, denied, undecodable } from "@weft/domain/internal/errors
 import { StoreError } from "@weft/domain/StoreError"
 import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
-import { type Client, make as makeClient, noHeaders, type Route } from "./calls.ts"
+import { type Client, make as makeClient, type Route } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
-import { datedCalls } from "./datedCalls.ts"
+import type { Headers } from "./connection.ts"
+import { type DatedCalls, datedCalls } from "./datedCalls.ts"
 import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
 import { LiveQueries } from "./LiveQueries.ts"
 import type { LiveClient, LiveQuery } from "./LiveTypes.ts"
 import { Servers } from "./Servers.ts"
-import type { Mode } from "../protocol/Mode.ts"
+import { type Mode, writes } from "../protocol/Mode.ts"
 import { type CallId, deduplicationMillis, shownId } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
 import { isUnreadableResult } from "../protocol/protocolError.ts"
@@ -58,17 +59,15 @@ export interface RemoteShape {
   /** The version of the copy of Weft that has made the connection. */
   readonly weftVersion: string
   /**
-   * Calls an operation that has one result. `mode` says whether the call may be retried. Upkeep, such as a release, does
-   * not count towards `maxCalls`, and no lock fences it.
+   * Calls an operation that has one result, or collects the elements of a stream. Upkeep, such as a release, does not
+   * count towards `maxCalls`, and no lock fences it.
    */
-  readonly call: (tag: string, mode: Mode, payload: unknown, isUpkeep?: boolean) => Effect.Effect<any, StoreError>
+  readonly call: (tag: string, payload: unknown) => Effect.Effect<any, StoreError>
   /**
    * Returns the session of this connection in a store, by the key of its service. If there is none, or it was lost, begins
    * to open one, and does not wait for that.
    */
   readonly session: (store?: string) => Effect.Effect<ClientSession>
-  /** Calls an operation that reads a list. If that is too long for one message, the stream `chunksTag` sends it. */
-  readonly list: (tag: string, chunksTag: string, payload: unknown) => Effect.Effect<any, StoreError>
   /** Calls an operation whose result is a stream. With `resume`, it goes on after a lost connection. */
   readonly feed: (tag: string, payload: unknown, resume?: Resume<any, any>) => Stream.Stream<any, StoreError>
   readonly live: LiveClient
@@ -94,65 +93,41 @@ export const make = (
 ): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
   Effect.gen(function* () {
     const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
-    const { ask, listen, retry, timeoutMillis } = client
     const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
+    const { connection, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
+    const write = writer(client, connection, yield* datedCalls, live, routes)
 
-    const { connection, session } = yield* makeSessions({
-      call: (tag, payload) => ask(tag, payload, noHeaders),
-      retry
-    })
+    const call: RemoteShape["call"] = (tag, payload) => {
+      // `ask` refuses a call without a route.
+      const { isUpkeep = false, mode = "read" } = routes.get(tag) ?? {}
+      const start = outsideTransaction(tag, (fiber) => {
+        if (writes(mode)) return write(tag, payload, mode, fiber)
+        const cutOff = mode === "wait" ? undefined : cutOffOf(fiber)
+        return withSessionHeaders(fiber, connection, {}, (headers) => client.ask(tag, payload, { headers, cutOff }))
+      })
+      return isUpkeep ? outsideRemoteLocks(Effect.withFiber(start)) : open.call(tag, start)
+    }
 
-    const write = writer({ ask, connection, retry, timeoutMillis }, yield* datedCalls, live, routes)
+    const feed: RemoteShape["feed"] = (tag, payload, resume) => {
+      const headers = Effect.withFiber(outsideTransaction(tag, (fiber) => streamHeaders(fiber, connection)))
+      return open.stream(tag, Stream.unwrap(Effect.map(headers, (own) => client.listen(tag, payload, own, resume))))
+    }
 
-    const start = (tag: string, mode: Mode, payload: unknown) => (fiber: Fiber.Fiber<unknown, unknown>) => {
-      const defect = misplaced(tag, fiber)
-      if (defect !== undefined) return Effect.die(defect)
-      if (mode !== "read" && mode !== "wait") return write(tag, payload, mode, fiber)
-      return withSessionHeaders(fiber, connection, noHeaders, (headers) =>
-        ask(tag, payload, headers, undefined, mode === "read" ? cutOffOf(fiber) : undefined)
+    const follow: RemoteShape["follow"] = (query) =>
+      Stream.unwrap(
+        Effect.withFiber(outsideTransaction(query["~request"].tag, () => Effect.succeed(live.stream(query))))
       )
-    }
 
-    const call: RemoteShape["call"] = (tag, mode, payload, isUpkeep = false) =>
-      isUpkeep
-        ? outsideRemoteLocks(Effect.withFiber(start(tag, mode, payload)))
-        : open.call(tag, start(tag, mode, payload))
-
-    return {
-      weftVersion,
-      call,
-      session,
-      live,
-      follow: (query) =>
-        Stream.unwrap(
-          Effect.withFiber((fiber) => {
-            const defect = misplaced(query["~request"].tag, fiber)
-            return defect === undefined ? Effect.succeed(live.stream(query)) : Effect.die(defect)
-          })
-        ),
-      list: (tag, chunksTag, payload) =>
-        Effect.catchIf(call(tag, "read", payload), isTooLong, () =>
-          Effect.map(call(chunksTag, "read", payload), (chunks: ReadonlyArray<ReadonlyArray<unknown>>) => chunks.flat())
-        ),
-      feed: (tag, payload, resume) =>
-        open.stream(
-          tag,
-          Stream.unwrap(
-            Effect.withFiber((fiber) => {
-              const defect = misplaced(tag, fiber)
-              if (defect !== undefined) return Effect.die(defect)
-              return Effect.map(streamHeaders(fiber, connection), (headers) => listen(tag, payload, headers, resume))
-            })
-          )
-        )
-    }
+    return { weftVersion, call, session, feed, live, follow }
   })
 
-interface WriterOptions extends Pick<Client, "ask" | "retry" | "timeoutMillis"> {
-  readonly connection: Connection
-}
+/** A remote call can't join a transaction, so there it is a defect. */
+const outsideTransaction =
+  <A>(tag: string, start: (fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A, StoreError>): typeof start =>
+  (fiber) =>
+    isInTransaction(fiber.context) ? Effect.die(new NamespaceMismatch(tag, Remote.key)) : start(fiber)
 
 /**
  * Ends a call when the caller loses a lock or a lease that it holds now. A finalizer that runs after the loss may still
@@ -166,8 +141,9 @@ const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | u
 
 /** Returns the function that sends calls with an id, so that they take effect once. */
 const writer = (
-  { ask, connection, retry, timeoutMillis }: WriterOptions,
-  dated: Effect.Success<typeof datedCalls>,
+  { ask, retry, timeoutMillis }: Client,
+  connection: Connection,
+  dated: DatedCalls,
   live: LiveQueries,
   routes: ReadonlyMap<string, Route>
 ) => {
@@ -175,13 +151,12 @@ const writer = (
 
   /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
   const requeue = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
-    const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, noHeaders, lost)
-    const requeued = Effect.andThen(
-      Effect.retry(asked, { schedule: Schedule.upTo(retry, { duration: timeoutMillis() }), while: isTemporary }).pipe(
-        Effect.mapError((error) => (error.isTemporary ? lost(error.reason.message) : error))
-      ),
-      Effect.sync(() => ids.release(id))
-    )
+    const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, { unknown: lost })
+    const schedule = Schedule.upTo(retry, { duration: timeoutMillis() })
+    const requeued = Effect.mapBoth(Effect.retry(asked, { schedule, while: (error) => error.isTemporary }), {
+      onSuccess: () => ids.release(id),
+      onFailure: (error) => (error.isTemporary ? lost(error.reason.message) : error)
+    })
     // If the caller is cut off, this goes on without it.
     return Effect.suspend(() =>
       unlessCutOff(Fiber.join(connection.fork(requeued)), Effect.fail(lost("the caller's session has ended")))
@@ -198,8 +173,10 @@ const writer = (
         ? unreadableResult(tag, loss)
         : unknownOutcome(tag, id, loss)
     }
-    const send = (own: typeof noHeaders) =>
-      withSessionHeaders(fiber, connection, own, (headers) => ask(tag, payload, headers, lost, cutOffOf(fiber)))
+    const send = (own: Headers) =>
+      withSessionHeaders(fiber, connection, own, (headers) =>
+        ask(tag, payload, { headers, unknown: lost, cutOff: cutOffOf(fiber) })
+      )
     const route = routes.get(tag)
     // A take that is interrupted while it waits for the snapshot is requeued, too.
     const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, (more) => {
@@ -211,13 +188,8 @@ const writer = (
         Exit.hasInterrupts(exit) ||
         misunderstanding !== undefined ||
         Option.exists(Exit.findErrorOption(exit), isTooLong)
-      if (mode !== "write" && isUndelivered)
-        return Effect.tap(
-          requeue(tag, id, lost),
-          Effect.sync(() => (isRequeued = true))
-        )
-      ids.release(id)
-      return undefined
+      if (mode === "write" || !isUndelivered) return void ids.release(id)
+      return Effect.map(requeue(tag, id, lost), () => void (isRequeued = true))
     })
     if (mode === "write") return asked
     // The server may have taken an item that this process can't read. That item is back in its place by now.
@@ -227,15 +199,9 @@ const writer = (
   }
 }
 
-const isTemporary = (error: StoreError): boolean => error.isTemporary
-
 /** Whether the server has read or taken too much for one response. */
-const isTooLong = (error: unknown): boolean =>
+export const isTooLong = (error: unknown): boolean =>
   StoreError.is(error) && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
-
-/** The defect of a remote call inside a transaction, which it can't join. */
-const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>
-  isInTransaction(context) ? new NamespaceMismatch(tag, Remote.key) : undefined
 
 const unreadableResult = (tag: string, why: string): StoreError =>
   undecodable(`${tag} has taken effect, but this client can't read its result. Do not repeat it. ${why}`, { key: tag })

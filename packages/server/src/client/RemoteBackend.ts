@@ -26,10 +26,10 @@ import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } fr
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type Call, connect, type Connected, notAnswered, type Sent } from "./connection.ts"
+import { type Call, connect, type Connected, type Sent } from "./connection.ts"
+import { notAnswered } from "./retry.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
-import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { protocols } from "../protocol/protocols.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
@@ -75,30 +75,27 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
   yield* checkFailover(options.failoverMillis)
   const cache = new ReadCache()
-  const { headers } = options
   let identity: string | undefined = undefined
   const connection = yield* Effect.updateService(
     connect(StoreRpcs, { ...options, waits: new Set(["Store.changes"]), identityOf: () => identity }),
     RpcClient.Protocol,
     (protocol) => clearingOnLoss(protocol, cache)
   )
-  const { client, failoverMillis, leave } = connection
-  const ask: Ask = (tag, send) =>
-    Effect.catchDefect(connection.ask({ tag, headers }, send), (defect) =>
-      // A server without these RPCs answers with a defect.
-      Effect.fail(tag === "Store.open" ? notAStore(defect) : protocolError(tag, defect))
-    )
+  const { ask, client, failoverMillis, leave } = connection
 
   const clock = yield* StoreClock.make("its server")
-  const opened = yield* ask("Store.open", (sent) => timed(clock, client("Store.open", offer, sent)))
+  const open = (sent: Sent) => timed(clock, client("Store.open", offer, sent))
+  // A server without these RPCs answers with a defect.
+  const opened = yield* ask({ tag: "Store.open", explain: notAStore }, open)
   const { limits, nowMillis: _now, protocol: _protocol, ...supported } = opened
   identity = supported.identity
   const seen = seenVersions(supported.reads === "local", leave)
   const { sendCommits, sendRead } = callsOf(client, cache, clock)
 
   const send = (request: ReadRequest, asked: CacheRequest) =>
-    ask("Store.read", (sent) => seen.refuseOlder(sendRead(request, asked, sent)))
+    ask({ tag: "Store.read" }, (sent) => seen.refuseOlder(sendRead(request, asked, sent)))
 
+  const { headers } = options
   const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis(), clock } as const
   yield* reportContended(capabilities, (transactions) => client("Store.contended", { transactions }, { headers }))
 
@@ -106,25 +103,20 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
-    commit: committer(connection, headers, (requests, sent) =>
-      Effect.tap(sendCommits(requests, sent), seen.noteCommits)
-    ),
-    changes: (request) => changesOf(connection, headers, request),
-    raiseEpoch: (above) => ask("Store.raiseEpoch", (sent) => client("Store.raiseEpoch", { above }, sent)),
-    outcome: (id) => ask("Store.outcome", (sent) => client("Store.outcome", { id }, sent))
+    commit: committer(connection, (requests, sent) => Effect.tap(sendCommits(requests, sent), seen.noteCommits)),
+    changes: (request) => changesOf(connection, request),
+    raiseEpoch: (above) => ask({ tag: "Store.raiseEpoch" }, (sent) => client("Store.raiseEpoch", { above }, sent)),
+    outcome: (id) => ask({ tag: "Store.outcome" }, (sent) => client("Store.outcome", { id }, sent))
   })
 })
 
 type Connection = Connected<RpcGroup.Rpcs<typeof StoreRpcs>>
-
-type Ask = <A, E>(tag: string, send: (sent: Sent) => Effect.Effect<A, E>) => Effect.Effect<A, StoreError>
 
 /** The engine sends a batch again for some seconds after `CommitUnknown`. Each of these calls has so many milliseconds. */
 const resendMillis = 1000
 
 const committer = <E>(
   { ask }: Connection,
-  headers: Options["headers"],
   send: (requests: ReadonlyArray<CommitRequest>, sent: Sent) => Effect.Effect<ReadonlyArray<Reply>, E>
 ) => {
   const unanswered = new WeakSet<ReadonlyArray<CommitRequest>>()
@@ -135,22 +127,13 @@ const committer = <E>(
       let wasLost = false
       const call: Call = {
         tag: "Store.commit",
-        headers,
         maxMillis: unanswered.has(requests) ? resendMillis : undefined,
+        trustsDenial: true,
         onLoss: () => void (wasLost = true),
         unknown: (loss) => (unanswered.add(requests), unknownOutcome(requests, loss))
       }
-      const asked = Effect.catchDefect(
-        ask(call, (sent) => send(requests, sent)),
-        (defect) =>
-          Effect.fail(
-            isUnknownCall(defect)
-              ? protocolError(call.tag, defect)
-              : unknownOutcome(requests, misunderstanding(call.tag, defect))
-          )
-      )
       return Effect.filterOrFail(
-        asked,
+        ask(call, (sent) => send(requests, sent)),
         // A copy without a response may have taken effect and been forgotten.
         (replies) => !wasLost || replies.every(({ _tag }) => _tag !== "TooOld"),
         () => unknownOutcome(requests, "the server has forgotten the first copy")
@@ -158,22 +141,13 @@ const committer = <E>(
     })
 }
 
-const changesOf = ({ client, listen }: Connection, headers: Options["headers"], request: ChangesRequest) => {
+const changesOf = ({ client, listen }: Connection, request: ChangesRequest) => {
   // A stream of values resumes from a `Progress`, even if its caller needs none. A gap would cost it data.
   const progress = request.values ? request.progress || undefined : request.progress
-  const changes = listen(
-    { tag: "Store.changes", headers },
-    request.from,
-    (from) => (sent) =>
-      Stream.map(client("Store.changes", { request: { ...request, from, progress } }, sent), (change) =>
-        changeCodec.decode<Change>(change)
-      ),
-    { resume: (_, last) => (last._tag === "Gap" ? last.to : last.version), isPatient: false }
-  )
-  return Stream.catchCause(changes, (cause) => {
-    const died = defectOf(cause)
-    return died === undefined ? Stream.failCause(cause) : Stream.fail(protocolError("Store.changes", died.defect))
-  })
+  const send = (from: ChangesRequest["from"], sent: Sent) =>
+    Stream.map(client("Store.changes", { request: { ...request, from, progress } }, sent), changeCodec.decode<Change>)
+  const resume = (_: unknown, last: Change) => (last._tag === "Gap" ? last.to : last.version)
+  return listen({ tag: "Store.changes" }, request.from, send, { resume, isPatient: false })
 }
 
 /** Learns the store's time from the response to a call. A string is the ticket of a long response, and has none. */

@@ -8,17 +8,13 @@ import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { invalidInput } from "@weft/domain/internal/errors"
-import { StoreError } from "@weft/domain/StoreError"
-import { speaksOfOneCopy } from "../protocol/callId.ts"
+import type { StoreError } from "@weft/domain/StoreError"
 import { type Mode, waits, writes } from "../protocol/Mode.ts"
 import { payloadBytes } from "../protocol/payloadBytes.ts"
-import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
+import { defectOf } from "../protocol/protocolError.ts"
 import { sessionsTag } from "../protocol/sessionHeaders.ts"
-import { connect, type Connected, type Headers, type Options, type Sent } from "./connection.ts"
+import { type Call, connect, type Connected, type Options, type Sent } from "./connection.ts"
 import type { Resume } from "./resume.ts"
-
-/** No headers. Only calls that write have an id there, so that a retried one takes effect once. */
-export const noHeaders: Headers = {}
 
 /** What a client knows of the operation with a tag. */
 export interface Route {
@@ -29,9 +25,6 @@ export interface Route {
   /** The same for all operations of one collection or function. */
   readonly member: string
 }
-
-/** Makes the error of a call without a response. `defect`: one side could not read the message of the other. */
-type Lost = (loss: string, defect?: unknown) => StoreError
 
 export type Client = Effect.Success<ReturnType<typeof make>>
 
@@ -52,39 +45,25 @@ const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect
   }
 }
 
-type Learn = (asked: Effect.Effect<string | null, unknown>) => Effect.Effect<unknown>
-
-/**
- * Returns the function that gives the identity of a call's store, once the client knows it. The question travels ahead of the
- * first call to the store, and costs no round trip.
- */
-const identities = (routes: ReadonlyMap<string, Route>, ask: (tag: string, learn: Learn) => unknown) => {
-  /** `undefined` while the client asks, and for a store that has none. */
-  const known = new Map<string, string | undefined>()
-  return (tag: string): string | undefined => {
-    const store = routes.get(tag)?.store
-    if (store === undefined) return undefined
-    if (known.has(store)) return known.get(store)
-    known.set(store, undefined)
-    ask(`${sessionsTag(store)}.identity`, (asked) =>
-      Effect.matchCause(asked, {
-        onSuccess: (identity) => known.set(store, identity ?? undefined),
-        onFailure: (cause) => defectOf(cause) !== undefined || known.delete(store)
-      })
-    )
-    return undefined
-  }
-}
-
 /** Makes a client for the calls of `group`. Sends them with the `RpcClient.Protocol` of the context. */
 export const make = Effect.fnUntraced(function* (
   group: RpcGroup.RpcGroup<any>,
   routes: ReadonlyMap<string, Route>,
   options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">
 ) {
-  const identityOf = identities(routes, (tag, learn) =>
-    connection.fork(learn(send(tag, {}, { headers: undefined }) as Effect.Effect<string | null, unknown>))
-  )
+  /** `undefined` while the client asks, and for a store that has none. */
+  const identities = new Map<string | undefined, string | undefined>()
+  /** The question for the identity of a store travels ahead of the first call to it, and costs no round trip. */
+  const identityOf = (tag: string): string | undefined => {
+    const store = routes.get(tag)?.store
+    if (store === undefined || identities.has(store)) return identities.get(store)
+    identities.set(store, undefined)
+    const learned = Effect.matchCause(sendCopy(send, `${sessionsTag(store)}.identity`, {}, { headers: undefined }), {
+      onSuccess: (identity) => identities.set(store, typeof identity === "string" ? identity : undefined),
+      onFailure: (cause) => defectOf(cause) !== undefined || identities.delete(store)
+    })
+    return void connection.fork(learned)
+  }
   const waiting = new Set([...routes].flatMap(([tag, { mode }]) => (waits(mode) ? [tag] : [])))
   const connection: Connected<any> = yield* connect(group, { ...options, waits: waiting, identityOf })
   // Here the group is known only by its tags. `Collections.remote` has the types.
@@ -94,59 +73,30 @@ export const make = Effect.fnUntraced(function* (
   const unencodable = (tag: string, payload: unknown): StoreError | undefined => {
     const rpc: Rpc.AnyWithProps | undefined = group.requests.get(tag)
     if (rpc === undefined) return notInLayer(tag)
-    const encoded = Schema.encodeUnknownExit(connection.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(payload)
+    const encoded = Schema.encodeUnknownExit(connection.protocol.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(
+      payload
+    )
     return Exit.isFailure(encoded) ? invalidPayload(tag, Cause.squash(encoded.cause)) : undefined
   }
 
-  /** Retries a call until there is a result or the time is over. A call that writes has `lost`. See `Call`. */
-  const ask = (
-    tag: string,
-    payload: unknown,
-    headers: Headers,
-    lost?: Lost,
-    cutOff?: Effect.Effect<void>
-  ): Effect.Effect<unknown, StoreError> => {
+  /** Retries a call until there is a result or the time is over. */
+  const ask = (tag: string, payload: unknown, how?: Partial<Call>): Effect.Effect<unknown, StoreError> => {
     const route = routes.get(tag)
     if (route === undefined) return Effect.fail(notInLayer(tag))
     const { isUpkeep, member, mode } = route
     const bytes = isUpkeep ? 0 : Math.max(minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
     const line = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
-    let wasLost = false
-    const onLoss = () => void (wasLost = writes(mode))
-    const asked = connection.ask({ tag, headers, unknown: lost, onLoss, bytes, line, cutOff }, (sent) =>
-      sendCopy(send, tag, payload, sent)
-    )
-    const errorOf = (defect: unknown): StoreError => {
-      // The call is too long, and was not sent.
-      if (StoreError.is(defect)) return defect
-      const error = unencodable(tag, payload) ?? protocolError(tag, defect)
-      const mayHaveWritten = writes(mode) && error.reason._tag === "Denied" && !isUnknownCall(defect)
-      return mayHaveWritten && lost !== undefined ? lost(misunderstanding(tag, defect), defect) : error
-    }
-    return Effect.catchCause(asked, (cause) => {
-      const died = defectOf(cause)
-      const failure = died === undefined ? cause : Cause.fail(errorOf(died.defect))
-      if (!wasLost || lost === undefined) return Effect.failCause(failure)
-      return Effect.failCause(
-        Cause.map(failure, (error) => (speaksOfOneCopy(error, waits(mode)) ? lost(error.reason.message) : error))
-      )
-    })
+    const explain = () => unencodable(tag, payload)
+    return connection.ask({ tag, bytes, line, explain, ...how }, (sent) => sendCopy(send, tag, payload, sent))
   }
 
   /** Opens a stream. With `resume`, it goes on after a lost connection. A function gives the payload of each copy. */
-  const listen = (tag: string, payload: unknown, headers?: Headers, resume?: Resume<any, any>) =>
-    Stream.catchCause(
-      connection.listen(
-        { tag, headers },
-        payload,
-        (next) => (sent) => send(tag, present(next), sent) as Stream.Stream<unknown, unknown>,
-        resume && { resume, isPatient: true }
-      ),
-      (cause) => {
-        const died = defectOf(cause)
-        if (died === undefined) return Stream.failCause(cause)
-        return Stream.fail(unencodable(tag, present(payload)) ?? protocolError(tag, died.defect))
-      }
+  const listen = (tag: string, payload: unknown, headers?: Call["headers"], resume?: Resume<any, any>) =>
+    connection.listen(
+      { tag, headers, explain: () => unencodable(tag, present(payload)) },
+      payload,
+      (next, sent) => send(tag, present(next), sent) as Stream.Stream<unknown, unknown>,
+      resume && { resume, isPatient: true }
     )
 
   return { ask, listen, fork: connection.fork, retry: connection.retry, timeoutMillis: connection.timeoutMillis }

@@ -17,14 +17,14 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type { RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { unavailable } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import { orderHeader } from "../protocol/callOrder.ts"
+import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { identityHeader } from "../protocol/storeIdentity.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
 import { Outbox, type Place } from "./Outbox.ts"
 import { type Resumption, resuming } from "./resume.ts"
-import { denialOf, isAnswer, isFinal, retryOf, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
+import * as Retry from "./retry.ts"
 import { Servers } from "./Servers.ts"
 
 export type Headers = Readonly<Record<string, string>>
@@ -36,25 +36,22 @@ export interface Options {
   readonly timeout?: Duration.Input | undefined
   readonly maxTimeoutMillis?: number | undefined
   readonly failoverMillis?: number | undefined
+  /** Those of each call that has none of its own. */
+  readonly headers?: Headers | undefined
   /** Returns the identity of the store that a call is for, if the client knows it (`protocol/storeIdentity.ts`). */
   readonly identityOf?: ((tag: string) => string | undefined) | undefined
 }
 
-export interface Call {
-  readonly tag: string
+export interface Call extends Retry.Retried {
   readonly headers?: Headers | undefined
-  /** Makes the error of a call that writes, if it was sent and not answered. Without this, it is `Unavailable`. */
-  readonly unknown?: ((loss: string) => StoreError) | undefined
-  /** Called when a copy is lost that may have taken effect. */
-  readonly onLoss?: (() => void) | undefined
+  /** Returns the error for a defect, if the caller knows its reason. Otherwise the two sides misunderstand each other. */
+  readonly explain?: ((defect: unknown) => StoreError | undefined) | undefined
   /** What the call takes of the send window. Without this, only a lost connection holds it back. */
   readonly bytes?: number | undefined
   /** Calls with the same line take effect in order. */
   readonly line?: string | undefined
   /** A shorter time limit than that of the connection, in milliseconds. */
   readonly maxMillis?: number | undefined
-  /** When this ends, the call ends as if its time were over. */
-  readonly cutOff?: Effect.Effect<void> | undefined
 }
 
 /** The options of `RpcClient` for one copy of a call. */
@@ -66,9 +63,6 @@ type Send<A> = (sent: Sent) => A
 
 /** No server has this call, so each refuses it at once. That shows that all before it has arrived (`SendWindow.ts`). */
 const Probe = Rpc.make("probe")
-
-export const notAnswered = (tag: string, loss: string): StoreError =>
-  unavailable(`${tag} was not answered: ${loss}. Nothing was changed. Check that the server runs, and try again`)
 
 type Protocol = RpcClient.Protocol["Service"]
 
@@ -82,17 +76,14 @@ const reporting = (protocol: Protocol, outbox: Outbox): Protocol => ({
   },
   run: (clientId, receive) =>
     protocol.run(clientId, (message) => {
-      if (message._tag === "ClientProtocolError" && wasNotSent(Cause.fail(message.error)))
+      if (message._tag === "ClientProtocolError" && Retry.wasNotSent(Cause.fail(message.error)))
         outbox.notConnected(message.error)
       return receive(message)
     })
 })
 
-export type Connected<R extends Rpc.Any> = Effect.Success<ReturnType<typeof connect<R>>>
-
-/** Makes a client for the calls of `group`, over the protocol in the context. */
-export const connect = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) {
-  const { identityOf, maxTimeoutMillis = Number.POSITIVE_INFINITY, waits = new Set() } = options
+const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) {
+  const { identityOf, maxTimeoutMillis = Number.POSITIVE_INFINITY, waits = new Set<string>() } = options
   const [servers, clock, given] = [yield* Servers, yield* Clock.Clock, yield* RpcClient.Protocol]
   /** A failover takes as long as the slower side needs. */
   const failoverMillis = () => Math.max(options.failoverMillis ?? 0, servers.failoverMillis() ?? 0) || undefined
@@ -110,8 +101,9 @@ export const connect = Effect.fnUntraced(function* <R extends Rpc.Any>(group: Rp
   })
   const protocol = reporting(yield* withCallTimeouts(given, timeoutMillis, waits), outbox)
   const made = RpcClient.make(group.add(Probe), { flatten: true, disableTracing: true })
-  const client: unknown = yield* Effect.provideService(made, RpcClient.Protocol, protocol)
-  const probe = (client as RpcClient.RpcClient.Flat<typeof Probe>)("probe", undefined)
+  const untyped: unknown = yield* Effect.provideService(made, RpcClient.Protocol, protocol)
+  const client = untyped as RpcClient.RpcClient.Flat<R, RpcClientError>
+  const probe = (untyped as RpcClient.RpcClient.Flat<typeof Probe>)("probe", undefined)
   // After the client has closed, no call gets a response.
   let isClosed = false
   servers.onConnect.add(outbox.connected)
@@ -122,9 +114,9 @@ export const connect = Effect.fnUntraced(function* <R extends Rpc.Any>(group: Rp
       outbox.close()
     })
   )
-  const retry = Schedule.while(options.retry ?? retryOf(timeoutsOf(failoverMillis())), () => !isClosed)
+  const retry = Schedule.while(options.retry ?? Retry.retryOf(timeoutsOf(failoverMillis())), () => !isClosed)
 
-  const start = <A>({ headers, tag }: Call, place: Place, send: Send<A>): A => {
+  const start = <A>({ headers = options.headers, tag }: Call, place: Place, send: Send<A>): A => {
     const identity = identityOf?.(tag)
     const order = outbox.start(place)
     if (identity === undefined && order === undefined) return send({ headers })
@@ -134,29 +126,16 @@ export const connect = Effect.fnUntraced(function* <R extends Rpc.Any>(group: Rp
     return send({ headers: all })
   }
 
-  return {
-    client: client as RpcClient.RpcClient.Flat<R, RpcClientError>,
-    codecFor: given.codecFor,
-    failoverMillis,
-    timeoutMillis,
-    retry,
-    leave: servers.leave,
-    fork,
-    ...sending({ clock, outbox, retry, servers, start, timeoutMillis, waits, hasOrder: given.supportsAck })
-  }
+  return { ...servers, client, clock, failoverMillis, fork, outbox, protocol, retry, start, timeoutMillis, waits }
 })
 
-interface Sender {
-  readonly clock: Clock.Clock
-  readonly outbox: Outbox
-  readonly retry: Schedule.Schedule<unknown>
-  readonly servers: Servers
-  readonly start: <A>(call: Call, place: Place, send: Send<A>) => A
-  readonly timeoutMillis: () => number
-  readonly waits: ReadonlySet<string>
-  /** `false` for HTTP, whose requests arrive in any order. */
-  readonly hasOrder: boolean
-}
+type Opened = Omit<Effect.Success<ReturnType<typeof open>>, "client">
+
+/** Makes a client for the calls of `group`, over the protocol in the context. */
+export const connect = <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) =>
+  Effect.map(open(group, options), (opened) => ({ ...opened, ask: asking(opened), listen: listening(opened) }))
+
+export type Connected<R extends Rpc.Any> = Effect.Success<ReturnType<typeof connect<R>>>
 
 /**
  * `RpcClient` installs its interruption handler one step before it forks the fiber that this handler interrupts. A caller
@@ -165,86 +144,84 @@ interface Sender {
 const withoutYields = <A, E>(copy: Effect.Effect<A, E>): Effect.Effect<A, E> =>
   Effect.provideService(copy, Scheduler.PreventSchedulerYield, true)
 
-const sending = ({ clock, hasOrder, outbox, retry, servers, start, timeoutMillis, waits }: Sender) => {
-  const { leave } = servers
+/** `effect/rpc` reports an unknown call, a wrong payload or an unreadable response as a defect. Callers get an error. */
+const withoutDefect = ({ explain, tag, unknown }: Call, cause: Cause.Cause<StoreError>): Cause.Cause<StoreError> => {
+  const died = defectOf(cause)
+  if (died === undefined) return cause
+  const { defect } = died
+  // A transport throws a `StoreError` for a message that is too long to send.
+  const known = StoreError.is(defect) ? defect : explain?.(defect)
+  if (known !== undefined || isUnknownCall(defect)) return Cause.fail(known ?? protocolError(tag, defect))
+  return Cause.fail(unknown?.(misunderstanding(tag, defect), defect) ?? protocolError(tag, defect))
+}
 
-  /** The way of a call that has to wait, or whose `first` copy has failed. */
-  const retried = <A, E>(call: Call, send: Send<Effect.Effect<A, E>>, place: Place, first?: FirstCopy<E>) => {
-    const { cutOff, maxMillis = Number.POSITIVE_INFINITY, onLoss, tag, unknown } = call
-    const limitMillis = waits.has(tag) ? maxMillis : Math.min(timeoutMillis(), maxMillis)
-    let mayStart = first === undefined && outbox.mayStart(place)
-    const startCopy = () => withoutYields(start(call, place, send))
-    const copy = Effect.suspend(() => (mayStart ? startCopy() : Effect.flatMap(outbox.turn(place), startCopy)))
-    if (first === undefined) outbox.hold(place)
-    return untilAnswered(copy, {
-      first: first?.cause,
-      retry,
-      millis: limitMillis - (first === undefined ? 0 : steadyMillis(clock) - first.sentMillis),
-      cutOff,
-      leave,
-      onLoss,
-      mayHaveWritten: unknown !== undefined && !waits.has(tag),
-      endCopy: () => {
-        const wasSent = place.state === "sent"
-        mayStart = false
-        outbox.hold(place)
-        return wasSent
-      },
-      unanswered: (loss, wasSent) => (wasSent && unknown !== undefined ? unknown(loss) : notAnswered(tag, loss))
-    })
+/** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
+const asking = ({ clock, leave, outbox, protocol, retry, start, timeoutMillis, waits }: Opened) => {
+  /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
+  const retried = <A, E>(
+    call: Call,
+    send: Send<Effect.Effect<A, E>>,
+    place: Place,
+    first?: Cause.Cause<E>,
+    spentMillis = 0
+  ) => {
+    const { maxMillis = Number.POSITIVE_INFINITY, tag } = call
+    const millis = (waits.has(tag) ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
+    const copy = Effect.flatMap(outbox.turn(place), () => withoutYields(start(call, place, send)))
+    const endCopy = () => outbox.hold(place)
+    if (first === undefined) endCopy()
+    return Effect.catchCause(
+      Retry.untilAnswered(copy, { ...call, endCopy, first, leave, millis, retry, waits: waits.has(tag) }),
+      (cause) => Effect.failCause(withoutDefect(call, cause))
+    )
   }
 
-  /**
-   * Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`.
-   * Defects pass.
-   */
-  const ask = <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
+  return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
     Effect.suspend(() => {
       let place: Place | undefined
       const asked = Effect.suspend(() => {
-        const own = (place = outbox.add(call.bytes, hasOrder ? call.line : undefined))
+        // The requests of HTTP, which has no acknowledgements, arrive in any order.
+        const own = (place = outbox.add(call.bytes, protocol.supportsAck ? call.line : undefined))
         if (call.cutOff !== undefined || call.maxMillis !== undefined || !outbox.mayStart(own))
           return retried(call, send, own)
         // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
         const sentMillis = steadyMillis(clock)
         return Effect.catchCause(withoutYields(start(call, own, send)), (cause) =>
-          isFinal(cause) ? Effect.failCause(cause) : retried(call, send, own, { cause, sentMillis })
+          Retry.isFinal(cause)
+            ? Effect.failCause(withoutDefect(call, cause))
+            : retried(call, send, own, cause, steadyMillis(clock) - sentMillis)
         )
       })
       return Effect.onExitPrimitive(asked, (exit) => void (place && outbox.remove(place, outcomeOf(exit))))
     })
+}
 
-  /**
-   * Opens a stream. It fails with `Unavailable` if the connection breaks, unless it has a `resumption`. Defects pass.
-   */
-  const listen = <P, A, E>(
+/** Opens a stream. It fails with `Unavailable` if the connection breaks, unless it has a `resumption`. */
+const listening =
+  (connection: Opened) =>
+  <P, A, E>(
     call: Call,
     payload: P,
-    open: (payload: P) => Send<Stream.Stream<A, E>>,
+    send: (payload: P, sent: Sent) => Stream.Stream<A, E>,
     resumption?: Resumption<P, A>
-  ): Stream.Stream<A, StoreError> => {
+  ) => {
+    const { outbox, start, unresumable } = connection
     const opened = (next: P) =>
-      Stream.unwrap(
-        Effect.suspend(() => {
-          const place = outbox.add()
-          const turn = outbox.mayStart(place) ? Effect.void : outbox.turn(place)
-          const started = Effect.map(turn, () => start(call, place, open(next)))
-          return Effect.onExitPrimitive(started, () => void outbox.remove(place, "failed"))
-        })
-      )
+      Effect.suspend(() => {
+        const place = outbox.add()
+        const started = Effect.map(outbox.turn(place), () => start(call, place, (sent) => send(next, sent)))
+        return Effect.onExitPrimitive(started, () => void outbox.remove(place, "failed"))
+      }).pipe(Stream.unwrap)
     const stream =
       resumption === undefined
-        ? Stream.unwrap(Effect.as(counted(servers.unresumable), opened(payload)))
-        : resuming(opened, payload, resumption, { clock, leave, retry, timeoutMillis })
-    return Stream.catchCause(stream, (cause) =>
-      isAnswer(cause)
-        ? Stream.failCause(cause)
-        : Stream.fail(denialOf(cause) ?? notAnswered(call.tag, whyUnanswered(cause)))
+        ? Stream.unwrap(Effect.as(counted(unresumable), opened(payload)))
+        : resuming(opened, payload, resumption, connection)
+    return Stream.catchCause(stream, (cause): Stream.Stream<never, StoreError> =>
+      Retry.isAnswer(cause)
+        ? Stream.failCause(withoutDefect(call, cause))
+        : Stream.fail(Retry.denialOf(cause) ?? Retry.notAnswered(call.tag, Retry.whyUnanswered(cause)))
     )
   }
-
-  return { ask, listen }
-}
 
 const counted = (open: { count: number }) =>
   Effect.acquireRelease(
@@ -252,13 +229,8 @@ const counted = (open: { count: number }) =>
     () => Effect.sync(() => open.count--)
   )
 
-interface FirstCopy<E> {
-  readonly cause: Cause.Cause<E>
-  readonly sentMillis: number
-}
-
 /** An interrupted call may still take effect, too. */
 const outcomeOf = (exit: Exit.Exit<unknown, unknown>) => {
   if (Exit.isSuccess(exit)) return "succeeded"
-  return isAnswer(exit.cause) ? "failed" : "unknown"
+  return Retry.isAnswer(exit.cause) ? "failed" : "unknown"
 }

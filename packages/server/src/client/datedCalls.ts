@@ -60,3 +60,5 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
     return held === undefined ? first : Effect.andThen(hold(position), first)
   }
 })
+
+export type DatedCalls = Effect.Success<typeof datedCalls>

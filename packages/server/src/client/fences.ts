@@ -5,6 +5,7 @@ import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type FenceName, fencesHeader, hasNoSession, lostFenceOf, sessionHeader } from "../protocol/sessionHeaders.ts"
 import { type ClientSession, type Connection, UnderSession } from "./ClientSession.ts"
+import type { Headers } from "./connection.ts"
 
 /** A lock that a client holds, as the calls under it name it. */
 export interface RemoteFence {
@@ -26,8 +27,6 @@ export const RemoteFences = Context.Reference<ReadonlyArray<RemoteFence>>("@weft
 /** Runs calls that must not depend on the caller's locks. */
 export const outsideRemoteLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.provideService(self, RemoteFences, none)
-
-type Headers = Readonly<Record<string, string>>
 
 const sessionOf = (fiber: Fiber.Fiber<unknown, unknown>, connection: Connection): ClientSession | undefined => {
   const session = fiber.getRef(UnderSession)

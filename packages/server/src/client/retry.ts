@@ -1,13 +1,15 @@
 /**
  * Retries a call to a server whose response was lost, and tells lost responses from errors that the server has sent.
  */
-import type * as Cause from "effect/Cause"
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { RpcClientError } from "effect/rpc/RpcClientError"
 import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied, make, StoreError } from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import { speaksOfOneCopy } from "../protocol/callId.ts"
 import { wasOvertaken } from "../protocol/callOrder.ts"
 import { awaitsStore, isFault } from "../protocol/protocolError.ts"
 
@@ -51,22 +53,36 @@ export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined =>
 export const isFinal = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
   isAnswer(cause) && refusalForNow(cause) === undefined
 
-export interface Retries<E> {
+export const notAnswered = (tag: string, loss: string): StoreError =>
+  unavailable(`${tag} was not answered: ${loss}. Nothing was changed. Check that the server runs, and try again`)
+
+/** What decides how a call ends if it gets no response. */
+export interface Retried {
+  readonly tag: string
+  /**
+   * Makes the error of a call that writes, if a copy may have taken effect. Without this, it is `Unavailable`. `defect`:
+   * one side could not read the message of the other.
+   */
+  readonly unknown?: ((loss: string, defect?: unknown) => StoreError) | undefined
+  /** Whether a server that denies a copy has ruled out all others, as it does for a commit. */
+  readonly trustsDenial?: boolean | undefined
+  /** Called when a copy is lost that may have taken effect. */
+  readonly onLoss?: (() => void) | undefined
+  /** When this ends, the call ends as if its time were over. */
+  readonly cutOff?: Effect.Effect<void> | undefined
+}
+
+interface Retries<E> extends Retried {
   /** How the first copy has failed, if it was sent already. */
   readonly first?: Cause.Cause<E> | undefined
   readonly retry: Schedule.Schedule<unknown>
-  /** The time that is left. It is also over when `cutOff` ends. */
+  /** The time that is left. */
   readonly millis: number
-  readonly cutOff?: Effect.Effect<void> | undefined
+  readonly waits: boolean
   /** If the server can't reach its store, the call is retried on another one (`Servers`). */
   readonly leave: Effect.Effect<void> | undefined
-  /** Whether `Denied` would hide from the caller that a lost copy may have taken effect. */
-  readonly mayHaveWritten: boolean
-  readonly onLoss?: (() => void) | undefined
   /** Called when a copy has failed, or the time is over. Returns whether that copy has left the client. */
   readonly endCopy: () => boolean
-  /** Makes the error of a call without a result. `wasSent`: a copy may have taken effect. */
-  readonly unanswered: (loss: string, wasSent: boolean) => StoreError
 }
 
 /**
@@ -74,11 +90,14 @@ export interface Retries<E> {
  * counts as a loss.
  */
 export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
-  const { cutOff, endCopy, first, leave, mayHaveWritten, millis, onLoss, retry, unanswered } = retries
+  const { cutOff, endCopy, first, leave, millis, onLoss, retry, tag, unknown, waits } = retries
   let isLost = false
   let lastLoss: string | undefined
   /** The last response, if that was a refusal. */
   let refusal: StoreError | undefined
+  /** A refusal of the last copy must not hide that a lost one may have taken effect. */
+  const refused = (error: StoreError) =>
+    isLost && unknown !== undefined && speaksOfOneCopy(error, waits) ? unknown(error.reason.message) : error
   /** Returns the end of the call, or fails if it needs another copy. */
   const judge = (cause: Cause.Cause<E>): Effect.Effect<Effect.Effect<A, StoreError>, void> => {
     const wasSent = endCopy()
@@ -86,15 +105,16 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       refusal = refusalForNow(cause)
       const leaving = hasLostStore(refusal) ? leave : undefined
       if (refusal === undefined || !(isLost || leaving !== undefined || awaitsStore(refusal)))
-        return Effect.succeed(Effect.failCause(cause))
+        return Effect.succeed(
+          Effect.failCause(retries.trustsDenial ? cause : Cause.map<StoreError, StoreError>(cause, refused))
+        )
       lastLoss = refusal.message
       return Effect.andThen(leaving ?? Effect.void, again)
     }
     refusal = undefined
     lastLoss = whyUnanswered(cause)
     const denial = denialOf(cause)
-    if (denial !== undefined)
-      return Effect.succeed(Effect.fail(isLost && mayHaveWritten ? unanswered(lastLoss, true) : denial))
+    if (denial !== undefined) return Effect.succeed(Effect.fail(refused(denial)))
     if (wasSent && !wasNotSent(cause)) {
       isLost = true
       onLoss?.()
@@ -113,9 +133,10 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
   return Effect.matchEffect(cutOff === undefined ? timed : Effect.raceFirst(timed, ended), {
     onSuccess: (result) => result,
     onFailure: () => {
-      const wasSent = endCopy() || isLost
-      const why = wasSent ? "its time was over" : "it could not be sent in time"
-      return Effect.fail(refusal !== undefined && !wasSent ? refusal : unanswered(lastLoss ?? why, wasSent))
+      if (!(endCopy() || isLost))
+        return Effect.fail(refusal ?? notAnswered(tag, lastLoss ?? "it could not be sent in time"))
+      const loss = lastLoss ?? "its time was over"
+      return Effect.fail(unknown?.(loss) ?? notAnswered(tag, loss))
     }
   })
 }

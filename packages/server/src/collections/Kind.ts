@@ -21,7 +21,7 @@ import type { Sessions } from "../locks/sessionHandlers.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Change, Frame, Opening } from "../protocol/liveFrames.ts"
 import type { Mode } from "../protocol/Mode.ts"
-import type { Done, RecentCalls } from "../serve/RecentCalls.ts"
+import type { Done } from "../serve/RecentCalls.ts"
 
 /** Requeues what a call has taken. */
 export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
@@ -45,17 +45,13 @@ export interface IdempotencyKey {
 
 /** What a server lends to an operation for one call. */
 export interface ServerCall {
-  /** The id of a call that writes, if the client has sent one. */
-  readonly id: CallId | undefined
   /** For operations that run `unguarded`, and for streams that check the right again with what they read. */
   readonly permit: Permit
   /** Streams the frames of a client's live queries in the store of the member. */
   openLive(opening: Opening): Stream.Stream<Frame, StoreError>
   /** Returns `false` if this server does not have that stream. */
   changeLive(change: Change): Effect.Effect<boolean>
-  /** Deduplicates the calls of a member that lives in the server's memory. */
-  readonly recentCalls: RecentCalls
-  /** Runs a change of such a member at most once, and not after a later call of its line. */
+  /** Runs a change of a member in the server's memory at most once, and not after a later call of its line. */
   readonly once: <A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>) => Effect.Effect<A, E | StoreError, any>
   /** The sessions of the calling user in the store of the member. */
   readonly sessions: Sessions
@@ -93,13 +89,12 @@ export interface ServerCall {
  * How a server runs an operation. Without this option, it checks the right and runs the operation in one transaction. A
  * call that writes stores its result there, so that it takes effect once. The transaction of a `wait` changes nothing.
  *
- * - `transaction`: the same, and it needs a transaction even without a user and an id, because it has several steps.
  * - `standalone`: outside of transactions, and again if the client retries. The server checks the right first, and
  *   interrupts a waiting call when the right ends.
  * - `unguarded`: like `standalone`, but the operation calls `permit` itself. So a retried call can get its result
  *   without the right.
  */
-export type Runs = "transaction" | "standalone" | "unguarded"
+export type Runs = "standalone" | "unguarded"
 
 interface Options<ES> {
   /** The errors of the operation besides `StoreError`. */

@@ -7,15 +7,16 @@ import * as Stream from "effect/Stream"
 import type { OfferOptions } from "@weft/domain/DQueue"
 import { millisOf } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { make as makeRemote, Remote, type RemoteOptions, type RemoteShape, currentRemote } from "../client/Remote.ts"
+import { currentRemote, isTooLong, make as makeRemote, Remote, type RemoteOptions } from "../client/Remote.ts"
 import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/readChunks.ts"
 import type { Caller, Member } from "./Kind.ts"
 import type { Plan } from "./plan.ts"
 
-const timesInMillis = ({ delay, timeToLive }: OfferOptions): Effect.Effect<object, StoreError> =>
+const withTimes = (payload: object, { delay, timeToLive }: OfferOptions): Effect.Effect<object, StoreError> =>
   Effect.try({
     try: () => ({
+      ...payload,
       ...(delay === undefined ? {} : { delayMillis: millisOf("A delay", delay) }),
       ...(timeToLive === undefined ? {} : { timeToLiveMillis: millisOf("A time to live", timeToLive) })
     }),
@@ -25,8 +26,10 @@ const timesInMillis = ({ delay, timeToLive }: OfferOptions): Effect.Effect<objec
 
 const isServerDefect: (error: unknown) => boolean = Schema.is(ServerDefect)
 
-const remotely = (call: (remote: RemoteShape) => Effect.Effect<any, StoreError>) =>
-  Effect.catchIf(Effect.flatMap(currentRemote, call), isServerDefect, Effect.die)
+const remotely = (tag: string, payload: unknown) => {
+  const called = Effect.flatMap(currentRemote, ({ call }) => call(tag, payload))
+  return Effect.catchIf(called, isServerDefect, Effect.die)
+}
 
 /** Returns the caller of a member whose calls are tagged `tag.operation`. */
 const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => ({
@@ -34,14 +37,12 @@ const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => (
   store: store?.key,
   send: (operation, payload: any, options) => {
     const label = `${tag}.${operation}`
-    const { isUpkeep, mode } = table[operation]!
     const twin = inChunks(operation)
-    if (twin in table) return remotely(({ list }) => list(label, `${tag}.${twin}`, payload))
-    return options === undefined
-      ? remotely(({ call }) => call(label, mode, payload, isUpkeep))
-      : Effect.flatMap(timesInMillis(options), (millis) =>
-          remotely(({ call }) => call(label, mode, { ...payload, ...millis }))
-        )
+    if (options !== undefined) return Effect.flatMap(withTimes(payload, options), (all) => remotely(label, all))
+    const call = remotely(label, payload)
+    if (!(twin in table)) return call
+    // The twin of an operation that reads a list sends it in chunks (`listChunks.ts`).
+    return Effect.catchIf(call, isTooLong, () => Effect.map(remotely(`${tag}.${twin}`, payload), (all) => all.flat()))
   },
   listen: (name, payload) => {
     const operation = table[name]!

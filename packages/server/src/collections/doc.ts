@@ -7,7 +7,7 @@ import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import type { Change } from "@weft/domain/Changes"
+import type { Change, Options } from "@weft/domain/Changes"
 import type { DDoc } from "@weft/domain/DDoc"
 import { DocNode, JsonCodec } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -15,9 +15,10 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
+import { onlyIf } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
-import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+import { retryUntilWritten } from "./retryUntilWritten.ts"
 import { decodeNoticing, wouldDrop } from "./sentFields.ts"
 
 type Path = ReadonlyArray<string>
@@ -30,6 +31,11 @@ interface PartJson {
 
 const path = { path: Schema.Array(Schema.String) }
 const part = { value: Schema.optionalKey(Schema.Json) }
+
+const misfit =
+  (keys: Path) =>
+  ({ message }: Schema.SchemaError) =>
+    invalidInput(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`)
 
 /** Converts the parts of a document to JSON and back. */
 class PartCodec {
@@ -59,11 +65,8 @@ class PartCodec {
   toJson(keys: Path, value: unknown): Effect.Effect<PartJson, StoreError, any> {
     const codec = this.#codec(keys)
     if (value === undefined || codec === undefined) return Effect.succeed({})
-    return Effect.mapBoth(Schema.encodeUnknownEffect(codec)(value), {
-      onFailure: ({ message }) =>
-        invalidInput(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`),
-      onSuccess: (json) => ({ value: json })
-    })
+    const encoded = Effect.mapError(Schema.encodeUnknownEffect(codec)(value), misfit(keys))
+    return Effect.map(encoded, (json) => ({ value: json }))
   }
 
   /** `writtenTo` is the name of the document if the value is to be stored. It must then lose no field. */
@@ -72,10 +75,7 @@ class PartCodec {
     if (codec === undefined)
       return Effect.fail(invalidInput(`The document has no part ${keys.join(".")}. Nothing was done`))
     if (value === undefined) return Effect.undefined
-    const decoded = Effect.mapError(decodeNoticing(codec, value), ({ message }) =>
-      invalidInput(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`)
-    )
-    return Effect.flatMap(decoded, ({ dropped, value }) =>
+    return Effect.flatMap(Effect.mapError(decodeNoticing(codec, value), misfit(keys)), ({ dropped, value }) =>
       dropped === undefined || writtenTo === undefined ? Effect.succeed(value) : wouldDrop(writtenTo, dropped)
     )
   }
@@ -97,59 +97,30 @@ class PartCodec {
 }
 
 const docTable = (h: AnyDoc, parts: PartCodec) => {
-  /** Runs it with the part of a path, and the value that was sent. */
+  const partAt = (keys: Path) => keys.reduce((above, key) => above.at(key), h)
+  /** Runs it with the part of a path, and the value that was sent. Fails if there is no such part. */
   const withPart = <A>(
-    { path: keys, ...json }: PartJson & { readonly path: Path },
+    sent: PartJson & { readonly path: Path },
     run: (part: AnyDoc, value: unknown) => Effect.Effect<A, StoreError, any>
-  ): Effect.Effect<A, StoreError, any> =>
-    Effect.flatMap(parts.fromJson(keys, json, h.name), (value) =>
-      run(
-        keys.reduce((above, key) => above.at(key), h),
-        value
-      )
-    )
+  ) => Effect.flatMap(parts.fromJson(sent.path, sent, h.name), (value) => run(partAt(sent.path), value))
+  const jsonOf = (doc: AnyDoc) => Effect.flatMap(doc.get, (value) => parts.toJson(doc.path, value))
+  const changesOf = (doc: AnyDoc, from: Options["from"]) =>
+    Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => parts.toJson(at, value)))
   return {
-    get: rpc("read", path, Schema.Struct(part), (p) =>
-      withPart(p, ({ get }) => Effect.flatMap(get, (value) => parts.toJson(p.path, value)))
-    ),
+    get: rpc("read", path, Schema.Struct(part), (p) => withPart(p, jsonOf)),
     set: rpc("write", { ...path, ...part }, Schema.Void, (p) => withPart(p, (doc, value) => doc.set(value))),
     // Writes only if the part is still as it was read.
-    replace: rpc(
-      "write",
-      { ...path, ...part, before: Schema.Struct(part), ...knownField },
-      Schema.Boolean,
-      ({ before, ...p }) =>
-        withPart(p, (doc, value) =>
-          Effect.flatMap(doc.get, (now) =>
-            Effect.flatMap(parts.toJson(p.path, now), (json) =>
-              Equal.equals(json, before)
-                ? Effect.as(
-                    parts.fieldsOf(p.path).guard(
-                      h.name,
-                      p,
-                      () => Effect.succeed(Option.fromUndefinedOr(now)),
-                      doc.update(() => value)
-                    ),
-                    true
-                  )
-                : Effect.succeed(false)
-            )
-          )
-        ),
-      { runs: "transaction" }
+    replace: rpc("write", { ...path, ...part, before: Schema.Struct(part), ...knownField }, Schema.Boolean, (p) =>
+      withPart(p, (doc, value) => {
+        const isSame = Effect.map(jsonOf(doc), (json) => Equal.equals(json, p.before))
+        const current = () => Effect.map(doc.get, Option.fromUndefinedOr)
+        const write = doc.update(() => value)
+        return onlyIf(isSame, parts.fieldsOf(p.path).guard(h.name, p, current, write))
+      })
     ),
     changes: changesFeed(
       changeOf(path.path, Schema.Struct(part)),
-      ({ from, path: keys }) =>
-        Stream.unwrap(
-          withPart({ path: keys }, (doc) =>
-            Effect.succeed(
-              Stream.mapEffect(doc.changes({ from }), (change) =>
-                parts.change(change, (at, value) => parts.toJson(at, value))
-              )
-            )
-          )
-        ),
+      (p) => Stream.unwrap(withPart({ path: p.path }, (doc) => Effect.succeed(changesOf(doc, p.from)))),
       path
     )
   }
@@ -170,14 +141,11 @@ const docHandle = (caller: Caller<DocTable>, local: AnyDoc, parts: PartCodec): D
     get: Effect.flatMap(get, (json) => parts.fromJson(keys, json)),
     set: (value) => Effect.flatMap(sent(value), (payload) => send("set", payload)),
     update: (f) =>
-      retryUntilWritten<void>(
-        name,
-        Effect.gen(function* () {
-          const before = yield* get
-          const next = yield* sent(f(yield* parts.fromJson(keys, before)))
-          return yield* ifWritten(send("replace", { ...next, before, known: parts.fieldsOf(keys).known }), undefined)
-        })
-      ),
+      retryUntilWritten(name, get, (before) =>
+        Effect.flatMap(parts.fromJson(keys, before), (old) => sent(f(old))).pipe(
+          Effect.flatMap((next) => send("replace", { ...next, before, known: parts.fieldsOf(keys).known }))
+        )
+      ).pipe(Effect.asVoid),
     changes: (options) =>
       Stream.mapEffect(withoutStart(listen("changes", { path: keys, ...options })), (change) =>
         parts.change(change, (at, json) => parts.fromJson(at, json))

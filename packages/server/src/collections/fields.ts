@@ -1,21 +1,17 @@
 /** Fields of payloads, and operations, that several kinds share. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import { omittable } from "../protocol/Wire.ts"
 import { type Requeuing, rpc } from "./Kind.ts"
 
 /** A `CallId`. */
-export const callIdFields = { series: Schema.String, sequence: Schema.Int }
-export const limitField = { limit: Schema.optionalKey(Schema.Int) }
+const callIdFields = { series: Schema.String, sequence: Schema.Int }
+export const limitField = { limit: omittable(Schema.Int) }
 export const Version = Schema.Int
 export const Expected = Schema.Union([Schema.Literal("empty"), Version])
 
-/** The payload of a call with an optional limit. */
-export const limitPayload = (limit: number | undefined) => (limit === undefined ? {} : { limit })
-
-export const rangePayload = <R>(range: R | undefined): { readonly range?: R } => (range === undefined ? {} : { range })
-
 /** `first` and `takeFirst` ignore the limit of their range, so the wire must not refuse it. */
-export const firstPayload = <R>(range: R | undefined) => rangePayload(range && { ...range, limit: undefined })
+export const firstPayload = <R>(range: R | undefined) => ({ range: range && { ...range, limit: undefined } })
 
 /** Converts options from the wire to `SetOptions`. */
 export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonly delayMillis?: number }) => ({
@@ -35,8 +31,5 @@ export const requeueCall = (how?: Requeuing) =>
 export const fromStart = { resume: <P>(payload: P): P => payload }
 
 /** Runs `write` if the condition holds. Returns whether it did. */
-export const onlyIf = <E, R>(
-  condition: Effect.Effect<boolean, E, R>,
-  write: () => Effect.Effect<unknown, E, R>
-): Effect.Effect<boolean, E, R> =>
-  Effect.flatMap(condition, (holds) => (holds ? Effect.as(write(), true) : Effect.succeed(false)))
+export const onlyIf = <E, R>(condition: Effect.Effect<boolean, E, R>, write: Effect.Effect<unknown, E, R>) =>
+  Effect.tap(condition, (holds) => (holds ? write : Effect.void))

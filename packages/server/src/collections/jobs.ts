@@ -5,7 +5,6 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import * as SchemaGetter from "effect/SchemaGetter"
 import * as Struct from "effect/Struct"
 import type * as Changes from "@weft/domain/Changes"
 import type {
@@ -37,24 +36,25 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../client/fences.ts"
 import type { Remote } from "../client/Remote.ts"
+import { RequestId } from "../locks/fields.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
 import { Gap, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { limitPayload } from "./fields.ts"
+import { limitField } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { addingHandle, addingTable } from "./jobs/adding.ts"
 import { bulkHandle, bulkTable, sentCriteria } from "./jobs/bulk.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type ServerCall, type Types } from "./Kind.ts"
-import { type Known, KnownFields, knownField } from "./KnownFields.ts"
-import { endIfPermitted, ending, endOf, type Lease, LeaseId, leasing, remoteHandlers } from "./leases.ts"
-
-/** A result that the queue does not keep is not sent. */
-const Dropped = Schema.Null.pipe(
-  Schema.decodeTo(Schema.Unknown, {
-    decode: SchemaGetter.succeed(undefined),
-    encode: SchemaGetter.transform(() => null)
-  })
-)
+import {
+  type Caller,
+  collectionKind,
+  type CollectionSchemas,
+  type KindTypes,
+  rpc,
+  type ServerCall,
+  type Types
+} from "./Kind.ts"
+import { KnownFields, knownField } from "./KnownFields.ts"
+import { Dropped, endCall, type Lease, leasing, remoteHandlers } from "./leases.ts"
 
 const ChildPage = Schema.Struct({
   after: Schema.optional(Schema.Struct({ index: Schema.Number })),
@@ -64,45 +64,32 @@ const ChildPage = Schema.Struct({
 /** The handle of a job queue where its store is. */
 export type LocalJobs<A, B> = DJobs<A, B, any, any> & { readonly forClients: JobsForClients<A, B> }
 
-const workerTable = <A, B>(
-  h: LocalJobs<A, B>,
-  value: Wire<A>,
-  result: Wire<B>,
-  error: Wire<any>,
-  checkpoint: Wire<any>
-) => {
-  const id = { id: LeaseId }
+/** The Schemas that a job queue need not have. */
+const optionalSchemas = <B>({ checkpoint = Dropped, error = Schema.Null, result = Dropped }: CollectionSchemas) => ({
+  checkpoint: wire<any>(checkpoint),
+  error: wire<any>(error),
+  result: wire<B>(result)
+})
+
+const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: CollectionSchemas) => {
+  const { checkpoint, error, result } = optionalSchemas<B>(schemas)
+  const id = { id: RequestId }
   const fields = new KnownFields(checkpoint)
-  const ifOurs: (...args: Parameters<typeof h.forClients.use<void>>) => Effect.Effect<boolean, StoreError, any> = (
-    id,
-    step
-  ) => Effect.map(h.forClients.use(id, step), Option.isSome)
+  const ifOurs = (...args: Parameters<typeof h.forClients.use<void>>): Effect.Effect<boolean, StoreError, any> =>
+    Effect.map(h.forClients.use(...args), Option.isSome)
+  const taken = Schema.Struct({
+    id: Schema.String,
+    value,
+    attempts: Schema.Int,
+    scheduledMillis: Schema.UndefinedOr(Schema.Number),
+    started: Schema.Number,
+    waitedMillis: Schema.Number,
+    trace: Schema.UndefinedOr(Schema.String),
+    timeoutMillis: Schema.UndefinedOr(Schema.Number)
+  })
   return {
-    lease: rpc(
-      "wait",
-      id,
-      Schema.Option(
-        Schema.Struct({
-          id: Schema.String,
-          value,
-          attempts: Schema.Int,
-          scheduledMillis: Schema.UndefinedOr(Schema.Number),
-          started: Schema.Number,
-          waitedMillis: Schema.Number,
-          trace: Schema.UndefinedOr(Schema.String),
-          timeoutMillis: Schema.UndefinedOr(Schema.Number)
-        })
-      ),
-      (p) => h.forClients.take(p.id),
-      leasing
-    ),
-    end: rpc(
-      "read",
-      { ...id, end: endOf(result, error) },
-      Schema.Boolean,
-      (p, server) => endIfPermitted(server, p.end, (exit) => h.forClients.end(p.id, exit)),
-      ending
-    ),
+    lease: rpc("wait", id, Schema.Option(taken), (p) => h.forClients.take(p.id), leasing),
+    end: endCall<B>((id, exit) => h.forClients.end(id, exit), result, error),
     complete: rpc("write", { ...id, result }, Schema.Boolean, (p) => ifOurs(p.id, (run) => completeRun(run, p.result))),
     progress: rpc("write", { ...id, progress: Schema.Json }, Schema.Boolean, (p) =>
       ifOurs(p.id, (run) => run.progress(p.progress))
@@ -146,20 +133,14 @@ const shownBy = <A, B>(server: ServerCall) =>
     parents: job.parents.filter(({ queue }) => offers(queue))
   }))
 
-/** `result` is `undefined` if the queue keeps no results. */
-export const jobsTable = <A, B>(
-  h: LocalJobs<A, B>,
-  value: Wire<A>,
-  kept: Wire<B> | undefined,
-  error: Wire<any> = wire(Schema.Null),
-  checkpoint: Wire<any> = wire(Dropped)
-) => {
-  const result = kept ?? wire<B>(Dropped)
+const jobsTable = <A, B>(h: LocalJobs<A, B>, schemas: CollectionSchemas) => {
+  const { error, result } = optionalSchemas<B>(schemas)
+  const value = wire<A>(schemas.value!)
   const job = JobSchemas.jobOf(value, result)
   const id = { id: Schema.String }
   return {
     ...controlsTable(h),
-    ...workerTable(h, value, result, error, checkpoint),
+    ...workerTable(h, value, schemas),
     ...addingTable(h, value),
     ...bulkTable(h),
     awaitResult: rpc("wait", id, result, (p) => h.awaitResult(p.id), { error: NoJobResult }),
@@ -168,11 +149,7 @@ export const jobsTable = <A, B>(
     ),
     list: rpc(
       "read",
-      {
-        filter: Schema.Union([JobSchemas.State, Criteria]),
-        after: Schema.optional(job),
-        limit: Schema.optionalKey(Schema.Int)
-      },
+      { filter: Schema.Union([JobSchemas.State, Criteria]), after: Schema.optional(job), ...limitField },
       Schema.Array(job),
       ({ filter, ...page }, server) =>
         Effect.zipWith(h.list(filter, page), shownBy<A, B>(server), (all, shown) => all.map(shown)),
@@ -198,7 +175,9 @@ export const jobsTable = <A, B>(
 type JobsTable<A, B> = ReturnType<typeof jobsTable<A, B>>
 
 /** Names a run of a job. A function of the server can complete the job by it (`ServerFunction.completeJob`). */
-export const JobLease = Schema.Struct({ job: Schema.String, session: Name, id: LeaseId }).annotate({ isJobLease: true })
+export const JobLease = Schema.Struct({ job: Schema.String, session: Name, id: RequestId }).annotate({
+  isJobLease: true
+})
 
 /** One run of a job, for a handler in a client. */
 export interface RemoteRun<in out B, out C = unknown> extends Run<B, Remote, C> {
@@ -235,12 +214,6 @@ export const jobLost = (queue: string, id: string): JobLost => {
   return new JobLost({ id, message })
 }
 
-/** What the workers of a client need of its `error` and `checkpoint` Schemas. */
-interface OwnSchemas {
-  readonly isTyped: ((error: unknown) => boolean) | undefined
-  readonly known: Known
-}
-
 type Taken<A> = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, unknown>["take"]>>> & {
   /** Set when the handler has put the job off. Its result or error is then ignored. */
   isPostponed?: boolean
@@ -258,9 +231,11 @@ const timed =
 
 const workersOf = <A, B>(
   { name, send, store }: Caller<JobsTable<A, B>>,
-  { isTyped, known }: OwnSchemas
+  { checkpoint = Dropped, error }: CollectionSchemas
 ): Pick<RemoteJobs<A, B>, "batchWorker" | "process" | "worker"> => {
   const label = `Job queue ${JSON.stringify(name)}`
+  const isTyped = error && Schema.is(error)
+  const { known } = new KnownFields(checkpoint)
   const { handle, handleNext } = remoteHandlers<Taken<A>, B>(
     { store, isTyped, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
@@ -325,9 +300,9 @@ const workersOf = <A, B>(
   }
 }
 
-export const jobsHandle = <A, B>(
+const jobsHandle = <A, B>(
   { listen, name, send, store }: Caller<JobsTable<A, B>>,
-  schemas: OwnSchemas
+  schemas: CollectionSchemas
 ): RemoteJobs<A, B> => ({
   ...workersOf({ listen, name, send, store }, schemas),
   ...controlsHandle(send),
@@ -337,7 +312,7 @@ export const jobsHandle = <A, B>(
   awaitResult: (id) => send("awaitResult", { id }),
   get: (id) => send("get", { id }),
   list: (given, { after, limit } = {}) => {
-    const list = (filter: State | Criteria) => send("list", { filter, after, ...limitPayload(limit) })
+    const list = (filter: State | Criteria) => send("list", { filter, after, limit })
     return typeof given === "string" ? list(given) : Effect.flatMap(Effect.flatMap(searchOf(given), sentCriteria), list)
   },
   failures: (id) => send("failures", { id }),
@@ -345,12 +320,7 @@ export const jobsHandle = <A, B>(
   oldestAgeMillis: send("oldestAgeMillis", {}),
   counts: send("counts", {}),
   ref: (id) => ({ queue: name, id }),
-  childrenOf: ({ id, queue }, page) =>
-    send("childrenOf", {
-      queue,
-      id,
-      page: page && { after: page.after && { index: page.after.index }, limit: page.limit }
-    }),
+  childrenOf: ({ id, queue }, page) => send("childrenOf", { queue, id, page }),
   cancel: (id) => send("cancel", { id }),
   remove: (id) => send("remove", { id }),
   retry: (id) => send("retry", { id })
@@ -362,8 +332,7 @@ export interface JobsKind extends KindTypes {
     : never
 }
 
-export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { checkpoint, error, result, value }) => ({
-  table: jobsTable(handle, wire(value!), result && wire(result), error && wire(error), checkpoint && wire(checkpoint)),
-  client: (caller: Caller<JobsTable<any, any>>) =>
-    jobsHandle(caller, { isTyped: error && Schema.is(error), known: new KnownFields(checkpoint ?? Dropped).known })
+export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, schemas) => ({
+  table: jobsTable(handle, schemas),
+  client: (caller: Caller<JobsTable<any, any>>) => jobsHandle(caller, schemas)
 }))

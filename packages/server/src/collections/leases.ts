@@ -7,9 +7,11 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import { constant } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
 import {
   describeCause,
   failIfInterruptedByItself,
@@ -24,27 +26,39 @@ import {
 import { StoreError } from "@weft/domain/StoreError"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
+import { RequestId } from "../locks/fields.ts"
 import type { CallId } from "../protocol/callId.ts"
-import { hasNoSession, Name } from "../protocol/sessionHeaders.ts"
-import { omittable } from "../protocol/Wire.ts"
-import type { ServerCall } from "./Kind.ts"
+import { hasNoSession } from "../protocol/sessionHeaders.ts"
+import { omittable, type Wire } from "../protocol/Wire.ts"
+import type { Call } from "./Kind.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
 
-export const LeaseId = Schema.Struct({ series: Name, sequence: Schema.Int })
+/** A result that the queue does not keep is not sent. */
+export const Dropped = Schema.Null.pipe(
+  Schema.decodeTo(Schema.Unknown, {
+    decode: SchemaGetter.succeed(undefined),
+    encode: SchemaGetter.transform(() => null)
+  })
+)
 
 /** The call that waits for a lease. A copy of it gets the same item. */
 export const leasing = { runs: "standalone", right: "write" } as const
 
-/** The call that ends a lease. See `endIfPermitted`. */
-export const ending = { right: "own", isUpkeep: true } as const
-
-/** Everybody may give an item back. To acknowledge it, or to count a failure, a user needs the right. */
-export const endIfPermitted = <B>(
-  { permit }: ServerCall,
-  how: End<B>,
-  end: (exit: Exit.Exit<B, unknown> | undefined) => Effect.Effect<boolean, StoreError, any>
-) => (how._tag === "Succeeded" || how._tag === "Failed" ? permit(end(toExit(how))) : end(toExit(how)))
+/** The call that ends a lease. Everybody may give an item back. To acknowledge it, or to count a failure, needs the right. */
+export const endCall = <B>(
+  end: (id: CallId, exit: Exit.Exit<B, unknown> | undefined) => Effect.Effect<boolean, StoreError, any>,
+  result: Wire<B>,
+  error?: Wire<any>
+): Call<{ readonly id: typeof RequestId.Type; readonly end: End<B> }, boolean, never> => ({
+  mode: "read",
+  payload: { id: RequestId, end: endOf(result, error) },
+  success: Schema.Boolean,
+  run: ({ end: how, id }, { permit }) =>
+    how._tag === "Succeeded" || how._tag === "Failed" ? permit(end(id, toExit(how))) : end(id, toExit(how)),
+  right: "own",
+  isUpkeep: true
+})
 
 /**
  * The error of a handler. A schedule of retries sees it as it is if it has a Schema. Otherwise it sees an `Error` with its
@@ -58,7 +72,7 @@ const failureFields = {
 }
 
 /** How a handler has ended. `Cancelled`: it never got the item. */
-export const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
+const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
   Schema.Union([
     Schema.TaggedStruct("Succeeded", { result }),
     Schema.TaggedStruct("Failed", { ...failureFields, error: omittable(error) }),
@@ -246,12 +260,7 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
   const scoped = (result: B) =>
     Effect.uninterruptibleMask((restore) =>
       Effect.tap(acquire(calls, restore), (lease) =>
-        Effect.addFinalizer((exit) =>
-          finish(
-            lease,
-            Exit.map(exit, () => result)
-          )
-        )
+        Effect.addFinalizer((exit) => finish(lease, Exit.map(exit, constant(result))))
       )
     )
 

@@ -15,12 +15,8 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const bound = omittable(Schema.Int)
   return {
     get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index)),
-    set: rpc(
-      "write",
-      { ...at, value, ...knownField },
-      Schema.Option(value),
-      (p) => fields.guard(h.name, p, () => h.get(p.index), h.set(p.index, p.value)),
-      { runs: "transaction" }
+    set: rpc("write", { ...at, value, ...knownField }, Schema.Option(value), (p) =>
+      fields.guard(h.name, p, () => h.get(p.index), h.set(p.index, p.value))
     ),
     appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values)),
     prependAll: rpc("write", many, Schema.Void, (p) => h.prependAll(p.values)),

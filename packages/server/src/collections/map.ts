@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
-import type { DMap, MapIndex } from "@weft/domain/DMap"
+import type { DMap, MapIndex, SetOptions } from "@weft/domain/DMap"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -22,7 +22,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import * as Fields from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
-import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+import { retryUntilWritten } from "./retryUntilWritten.ts"
 
 /** The Schemas of what a map or an index returns for a range. */
 const listsOf = <K, V>(k: Wire<K>, v: Wire<V>) => {
@@ -41,13 +41,13 @@ const listsOf = <K, V>(k: Wire<K>, v: Wire<V>) => {
 }
 
 const atPage = <K>(key: Wire<K>) => ({
-  range: Schema.optionalKey(rangeOf(key)),
+  range: omittable(rangeOf(key)),
   cursor: omittable(Schema.String),
   untilCursor: omittable(Schema.String)
 })
 
 /** `page` refuses a range without a limit. */
-const pageOf = <K>({ range, ...span }: { readonly range?: Range<K> } & Span) => ({
+const pageOf = <K>({ range, ...span }: { readonly range?: Range<K> | undefined } & Span) => ({
   ...range,
   limit: range?.limit ?? Number.NaN,
   ...span
@@ -59,56 +59,30 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const fields = new KnownFields(v)
   const guarded = <A>(p: { readonly key: K; readonly known?: Known }, write: Effect.Effect<A, StoreError, any>) =>
     fields.guard(h.name, p, () => h.get(p.key), write)
-  const isAt = (key: K, version: number) =>
-    Effect.map(
-      h.getVersioned(key),
-      Option.exists((found) => found.version === version)
-    )
+  const isAt = ({ key, version }: { readonly key: K; readonly version: number }) =>
+    Effect.map(h.getVersioned(key), (found) => Option.isSome(found) && found.value.version === version)
   return {
-    getAndSet: rpc(
-      "write",
-      update,
-      Schema.Option(v),
-      (p) => guarded(p, h.getAndSet(p.key, p.value, Fields.optionsOf(p))),
-      { runs: "transaction" }
+    getAndSet: rpc("write", update, Schema.Option(v), (p) =>
+      guarded(p, h.getAndSet(p.key, p.value, Fields.optionsOf(p)))
     ),
-    compareAndSet: rpc(
-      "write",
-      { ...update, expected: Fields.Expected },
-      Schema.Boolean,
-      (p) => {
-        const write = h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
-        return p.expected === "empty" ? write : guarded(p, write)
-      },
-      { runs: "transaction" }
-    ),
+    compareAndSet: rpc("write", { ...update, expected: Fields.Expected }, Schema.Boolean, (p) => {
+      const write = h.compareAndSet(p.key, p.expected, p.value, Fields.optionsOf(p))
+      return p.expected === "empty" ? write : guarded(p, write)
+    }),
     /** Replaces the value if it is at `version`. Keeps its expiry time, unless there is a time to live. */
-    replace: rpc(
-      "write",
-      { ...update, version: Fields.Version },
-      Schema.Boolean,
-      (p) =>
-        Fields.onlyIf(isAt(p.key, p.version), () =>
-          guarded(
-            p,
-            h.modify(p.key, () => p.value, Fields.optionsOf(p))
-          )
-        ),
-      { runs: "transaction" }
-    ),
-    compareAndRemove: rpc(
-      "write",
-      { key: k, version: Fields.Version },
-      Schema.Boolean,
-      (p) => Fields.onlyIf(isAt(p.key, p.version), () => h.remove(p.key)),
-      { runs: "transaction" }
+    replace: rpc("write", { ...update, version: Fields.Version }, Schema.Boolean, (p) => {
+      const write = h.modify(p.key, () => p.value, Fields.optionsOf(p))
+      return Fields.onlyIf(isAt(p), guarded(p, write))
+    }),
+    compareAndRemove: rpc("write", { key: k, version: Fields.Version }, Schema.Boolean, (p) =>
+      Fields.onlyIf(isAt(p), h.remove(p.key))
     )
   }
 }
 
 const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const { entry, page, results } = listsOf(k, v)
-  const range = { range: Schema.optionalKey(rangeOf(k)) }
+  const range = { range: omittable(rangeOf(k)) }
   const at = { key: k, value: v, ...timeToLive }
   return {
     get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key)),
@@ -148,7 +122,21 @@ const mapHandle = <K, V>(
   { known }: KnownFields
 ): DMap<K, V, Remote> => {
   const getVersioned = (key: K) => send("getVersioned", { key })
-  const entries = (range?: Range<K>) => send("entries", Fields.rangePayload(range))
+  const entries = (range?: Range<K>) => send("entries", { range })
+  /** Returns the value that `f` has replaced. */
+  const swap = (key: K, f: (old: Option.Option<V>) => Option.Option<V>, options?: SetOptions) => {
+    const valueOf = Option.map(({ value }: { readonly value: V }) => value)
+    const write = (seen: Effect.Success<ReturnType<typeof getVersioned>>) => {
+      const next = f(valueOf(seen))
+      const version = Option.getOrUndefined(seen)?.version
+      if (Option.isNone(next))
+        return version === undefined ? Effect.succeed(true) : send("compareAndRemove", { key, version })
+      return version === undefined
+        ? send("compareAndSet", { key, expected: "empty", value: next.value }, options)
+        : send("replace", { key, version, value: next.value, known }, options)
+    }
+    return Effect.map(retryUntilWritten(name, getVersioned(key), write, key), valueOf)
+  }
   return {
     name,
     get: (key) => send("get", { key }),
@@ -166,55 +154,29 @@ const mapHandle = <K, V>(
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value, known }, options),
     remove: (key) => send("remove", { key }),
     removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
-    modify: (key, f, options) =>
-      retryUntilWritten(
-        name,
-        Effect.flatMap(getVersioned(key), (seen) =>
-          Option.isNone(seen)
-            ? Effect.succeedSome(Option.none())
-            : Effect.suspend(() => {
-                const { value, version } = seen.value
-                return ifWritten(send("replace", { key, version, value: f(value), known }, options), Option.some(value))
-              })
-        ),
-        key
-      ),
-    modifyAt: (key, f, options) =>
-      retryUntilWritten<void>(
-        name,
-        Effect.flatMap(getVersioned(key), (seen) => {
-          const next = f(Option.map(seen, ({ value }) => value))
-          if (Option.isNone(seen)) {
-            if (Option.isNone(next)) return Effect.succeedSome(undefined)
-            return ifWritten(send("compareAndSet", { key, expected: "empty", value: next.value }, options), undefined)
-          }
-          const { version } = seen.value
-          if (Option.isNone(next)) return ifWritten(send("compareAndRemove", { key, version }), undefined)
-          return ifWritten(send("replace", { key, version, value: next.value, known }, options), undefined)
-        }),
-        key
-      ),
+    modify: (key, f, options) => swap(key, Option.map(f), options),
+    modifyAt: (key, f, options) => Effect.asVoid(swap(key, f, options)),
     entries,
-    results: (range) => send("results", Fields.rangePayload(range)),
+    results: (range) => send("results", { range }),
     page: ({ cursor, untilCursor, ...range }) => send("page", { range, cursor, untilCursor }),
-    keys: (range) => send("keys", Fields.rangePayload(range)),
+    keys: (range) => send("keys", { range }),
     values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
     first: (range) => send("first", Fields.firstPayload(range)),
     takeFirst: (range) => send("takeFirst", Fields.firstPayload(range)),
     size: send("size", {}),
     isEmpty: Effect.map(send("keys", { range: { limit: 1 } }), ({ length }) => length === 0),
     clear: send("clear", {}),
-    evictExpired: (limit) => send("evictExpired", Fields.limitPayload(limit)),
+    evictExpired: (limit) => send("evictExpired", { limit }),
     changes: (options = {}) => withoutStart(listen("changes", options)),
-    stream: (range) => listen("stream", Fields.rangePayload(range)),
-    follow: (range) => listen("follow", Fields.rangePayload(range))
+    stream: (range) => listen("stream", { range }),
+    follow: (range) => listen("follow", { range })
   }
 }
 
 /** The operations of the index `N` are `by.N` and so on. */
 const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => {
   const { entry, page, results } = listsOf(k, v)
-  const range = { range: Schema.optionalKey(rangeOf(i)) }
+  const range = { range: omittable(rangeOf(i)) }
   return {
     by: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
     resultsBy: rpc("read", range, results, (p) => h.results(p.range)),
@@ -226,11 +188,11 @@ const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, 
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
 
 const indexHandle = <I, K, V>({ listen, send }: Caller<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
-  entries: (range) => send("by", Fields.rangePayload(range)),
+  entries: (range) => send("by", { range }),
   get: (key) => send("by", { range: { from: key, through: key } }),
-  results: (range) => send("resultsBy", Fields.rangePayload(range)),
+  results: (range) => send("resultsBy", { range }),
   page: ({ cursor, untilCursor, ...range }) => send("pageBy", { range, cursor, untilCursor }),
-  follow: (range) => listen("followBy", Fields.rangePayload(range))
+  follow: (range) => listen("followBy", { range })
 })
 
 type IndexTables<By> = {

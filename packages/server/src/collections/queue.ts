@@ -9,16 +9,18 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import * as Struct from "effect/Struct"
 import type { DPriorityQueue, PriorityOptions } from "@weft/domain/DPriorityQueue"
 import type { Delivery, DQueue } from "@weft/domain/DQueue"
 import type { QueueForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
-import { changeOf, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
+import { RequestId } from "../locks/fields.ts"
+import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { limitField, limitPayload, optionsOf, requeueCall } from "./fields.ts"
+import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { endIfPermitted, ending, endOf, LeaseId, leasing, remoteHandlers } from "./leases.ts"
+import { Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
 const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({
@@ -28,34 +30,12 @@ const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly pr
 
 type LocalQueue<A> = DPriorityQueue<A, any> & { readonly forClients: QueueForClients<A> }
 
-/** Acknowledged takes (`leases.ts`). */
-const leaseTable = <A>(h: LocalQueue<A>, value: Wire<A>) => ({
-  lease: rpc(
-    "wait",
-    { id: LeaseId },
-    Schema.Option(Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })),
-    (p) =>
-      Effect.map(
-        h.forClients.take(p.id),
-        Option.map(({ delivery }) => delivery)
-      ),
-    leasing
-  ),
-  end: rpc(
-    "read",
-    { id: LeaseId, end: endOf(Schema.Null) },
-    Schema.Boolean,
-    (p, server) => endIfPermitted(server, p.end, (exit) => h.forClients.end(p.id, exit)),
-    ending
-  )
-})
-
 /** Also for priority queues. Others ignore the priority. */
 const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
   const values = Schema.Array(value)
   const offering = {
     delayMillis: Schema.optionalKey(Schema.Number),
-    priority: Schema.optional(Schema.Number),
+    priority: omittable(Schema.Number),
     ...timeToLive
   }
   /** `schema` is the number of the schema that the item was written under. `bytes` is the item as it is stored. */
@@ -72,35 +52,21 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     })
   )
   /** Which dead letters: the oldest, up to this number, or those with these stamps. */
-  const which = { which: Schema.optionalKey(Schema.Union([Schema.Int, Schema.Array(StampWire)])) }
+  const which = { which: omittable(Schema.Union([Schema.Int, Schema.Array(StampWire)])) }
+  const delivery = Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })
+  const lease = (id: typeof RequestId.Type) => Effect.map(h.forClients.take(id), Option.map(Struct.get("delivery")))
   const between = { min: Schema.Int, max: Schema.Int }
   return {
-    offer: rpc(
-      "write",
-      { value, ...offering },
-      Schema.Option(Schema.Boolean),
-      (p, server) => server.orNone(h.offer(p.value, toOfferOptions(p))),
-      { runs: "transaction" }
+    offer: rpc("write", { value, ...offering }, Schema.Option(Schema.Boolean), (p, server) =>
+      server.orNone(h.offer(p.value, toOfferOptions(p)))
     ),
     offerReady: rpc("wait", {}, Schema.Void, (_, server) => Effect.flatMap(h.isFull, (full) => server.check(!full))),
     offerIfRoom: rpc("write", { value, ...offering }, Schema.Boolean, (p) => h.offerIfRoom(p.value, toOfferOptions(p))),
-    offerAll: rpc(
-      "write",
-      { values, ...offering },
-      Schema.Option(values),
-      (p, server) => server.orNone(h.offerAll(p.values, toOfferOptions(p))),
-      { runs: "transaction" }
+    offerAll: rpc("write", { values, ...offering }, Schema.Option(values), (p, server) =>
+      server.orNone(h.offerAll(p.values, toOfferOptions(p)))
     ),
     offerAllReady: rpc("wait", { values }, Schema.Void, (p) => Effect.asVoid(h.offerAll(p.values))),
-    takeBetween: rpc(
-      "take",
-      between,
-      Schema.Option(values),
-      (p, server) => server.orNone(h.takeBetween(p.min, p.max)),
-      {
-        runs: "transaction"
-      }
-    ),
+    takeBetween: rpc("take", between, Schema.Option(values), (p, server) => server.orNone(h.takeBetween(p.min, p.max))),
     takeBetweenReady: rpc("wait", between, Schema.Void, (p) => Effect.asVoid(h.takeBetween(p.min, p.max))),
     pollUpTo: rpc("take", { max: Schema.Int }, values, (p) => h.pollUpTo(p.max)),
     peek: rpc("read", {}, Schema.Option(value), () => h.peek),
@@ -110,12 +76,11 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     isFull: rpc("read", {}, Schema.Boolean, () => h.isFull),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
-    deadLetters: rpc("read", { ...limitField, after: Schema.optionalKey(StampWire) }, undelivered, (p) =>
-      h.deadLetters(p)
-    ),
+    deadLetters: rpc("read", { ...limitField, after: omittable(StampWire) }, undelivered, (p) => h.deadLetters(p)),
     retryDeadLetters: rpc("write", which, Schema.Int, (p) => h.retryDeadLetters(p.which)),
     removeDeadLetters: rpc("write", which, Schema.Int, (p) => h.removeDeadLetters(p.which)),
-    ...leaseTable(h, value),
+    lease: rpc("wait", { id: RequestId }, Schema.Option(delivery), (p) => lease(p.id), leasing),
+    end: endCall((id, exit) => h.forClients.end(id, exit), wire<unknown>(Dropped)),
     requeue: requeueCall({ needsRight: false }),
     changes: changesFeed(changeOf(StampWire, value), (p) => h.changes(p))
   }
@@ -136,17 +101,9 @@ const untilDone = <A>(
     }
   })
 
-const priorityOf = (options: PriorityOptions | undefined) =>
-  options?.priority === undefined ? {} : { priority: options.priority }
-
 const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): DPriorityQueue<A, Remote> => {
   const { handle, scoped } = remoteHandlers<Delivery<A>, unknown>(
-    {
-      store,
-      take: (id) => send("lease", { id }),
-      // The result of a handler stays here.
-      end: (id, end) => send("end", { id, end: end._tag === "Succeeded" ? { ...end, result: null } : end })
-    },
+    { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
   )
   const takeBetween = (min: number, max: number) =>
@@ -155,11 +112,15 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
   return {
     name,
     offer: (value, options?: PriorityOptions) =>
-      untilDone(send("offer", { value, ...priorityOf(options) }, options), send("offerReady", {})),
-    offerIfRoom: (value, options?: PriorityOptions) => send("offerIfRoom", { value, ...priorityOf(options) }, options),
+      untilDone(send("offer", { value, priority: options?.priority }, options), send("offerReady", {})),
+    offerIfRoom: (value, options?: PriorityOptions) =>
+      send("offerIfRoom", { value, priority: options?.priority }, options),
     offerAll: (given, options) => {
       const values = Array.fromIterable(given)
-      return untilDone(send("offerAll", { values, ...priorityOf(options) }, options), send("offerAllReady", { values }))
+      return untilDone(
+        send("offerAll", { values, priority: options?.priority }, options),
+        send("offerAllReady", { values })
+      )
     },
     take,
     takeN: (count) => takeBetween(count, count),
@@ -167,7 +128,7 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
     pollUpTo: (max) => send("pollUpTo", { max }),
     peek: send("peek", {}),
-    values: (page) => send("values", limitPayload(page?.limit)),
+    values: (page) => send("values", { limit: page?.limit }),
     size: send("size", {}),
     isEmpty: send("isEmpty", {}),
     isFull: send("isFull", {}),
@@ -175,11 +136,10 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     stream: Stream.fromEffectRepeat(take),
     process: (handler) => handle(({ item }) => handler(item.value, item)),
     takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
-    delayed: (page) => send("delayed", limitPayload(page?.limit)),
-    deadLetters: ({ after, limit } = {}) =>
-      send("deadLetters", { ...limitPayload(limit), ...(after === undefined ? {} : { after }) }),
-    retryDeadLetters: (which) => send("retryDeadLetters", which === undefined ? {} : { which }),
-    removeDeadLetters: (which) => send("removeDeadLetters", which === undefined ? {} : { which }),
+    delayed: (page) => send("delayed", { limit: page?.limit }),
+    deadLetters: ({ after, limit } = {}) => send("deadLetters", { after, limit }),
+    retryDeadLetters: (which) => send("retryDeadLetters", { which }),
+    removeDeadLetters: (which) => send("removeDeadLetters", { which }),
     changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }

@@ -10,7 +10,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
-import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+import { retryUntilWritten } from "./retryUntilWritten.ts"
 
 const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
   const fields = new KnownFields(value)
@@ -21,34 +21,17 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
     get: rpc("read", {}, value, () => h.get),
     getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned),
     set: rpc("write", { value, ...timeToLive }, Schema.Void, (p) => h.set(p.value, optionsOf(p))),
-    getAndSet: rpc(
-      "write",
-      { value, ...knownField, ...timeToLive },
-      value,
-      (p) => guarded(p, h.getAndSet(p.value, optionsOf(p))),
-      { runs: "transaction" }
+    getAndSet: rpc("write", { value, ...knownField, ...timeToLive }, value, (p) =>
+      guarded(p, h.getAndSet(p.value, optionsOf(p)))
     ),
-    compareAndSet: rpc(
-      "write",
-      { value, expected: Expected, ...knownField, ...timeToLive },
-      Schema.Boolean,
-      (p) => guarded(p, h.compareAndSet(p.expected, p.value, optionsOf(p))),
-      { runs: "transaction" }
+    compareAndSet: rpc("write", { value, expected: Expected, ...knownField, ...timeToLive }, Schema.Boolean, (p) =>
+      guarded(p, h.compareAndSet(p.expected, p.value, optionsOf(p)))
     ),
     /** Replaces the value that `getVersioned` returned with `version`, including the initial value. */
-    replace: rpc(
-      "write",
-      { value, version: Version, ...knownField },
-      Schema.Boolean,
-      (p) =>
-        onlyIf(isAt(p.version), () =>
-          guarded(
-            p,
-            h.update(() => p.value)
-          )
-        ),
-      { runs: "transaction" }
-    ),
+    replace: rpc("write", { value, version: Version, ...knownField }, Schema.Boolean, (p) => {
+      const write = h.update(() => p.value)
+      return onlyIf(isAt(p.version), guarded(p, write))
+    }),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
     changes: changesFeed(changeOf(Schema.Void, value), (p) => h.changes(p))
   }
@@ -57,28 +40,25 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
 type RefTable<A> = ReturnType<typeof refTable<A>>
 
 const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>, { known }: KnownFields): DRef<A, Remote> => {
-  const update = <B>(f: (value: A) => readonly [B, A]) =>
-    retryUntilWritten<B>(
-      name,
-      Effect.flatMap(send("getVersioned", {}), ({ value, version }) => {
-        const [result, next] = f(value)
-        return ifWritten(send("replace", { version, value: next, known }), result)
-      })
-    )
+  const modify = <B>(f: (value: A) => readonly [B, A]) => {
+    const read = Effect.map(send("getVersioned", {}), ({ value, version }) => [...f(value), version] as const)
+    const written = retryUntilWritten(name, read, ([, value, version]) => send("replace", { version, value, known }))
+    return Effect.map(written, ([result]) => result)
+  }
   return {
     name,
     get: send("get", {}),
     getVersioned: send("getVersioned", {}),
     set: (value, options?: SetOptions) => send("set", { value }, options),
     getAndSet: (value, options) => send("getAndSet", { value, known }, options),
-    update: (f) => update((value) => [undefined, f(value)]),
+    update: (f) => modify((value) => [undefined, f(value)]),
     updateAndGet: (f) =>
-      update((value) => {
+      modify((value) => {
         const next = f(value)
         return [next, next]
       }),
-    getAndUpdate: (f) => update((value) => [value, f(value)]),
-    modify: update,
+    getAndUpdate: (f) => modify((value) => [value, f(value)]),
+    modify,
     compareAndSet: (expected, value, options) => send("compareAndSet", { expected, value, known }, options),
     reset: send("reset", {}),
     changes: (options = {}) => withoutStart(listen("changes", options))

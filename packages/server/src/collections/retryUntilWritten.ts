@@ -51,10 +51,14 @@ const inTurn = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote>) =
       })
   )
 
-/** Retries `attempt` until it succeeds. `key` says which part of the collection it updates. */
+/**
+ * Reads and writes until `write` finds unchanged what was read, and returns that. `key` says which part of the collection
+ * it updates.
+ */
 export const retryUntilWritten = <A>(
   name: string,
-  attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>,
+  read: Effect.Effect<A, StoreError, Remote>,
+  write: (seen: A) => Effect.Effect<boolean, StoreError, Remote>,
   key?: unknown
 ): Effect.Effect<A, StoreError, Remote> =>
   inTurn(
@@ -62,8 +66,8 @@ export const retryUntilWritten = <A>(
     Effect.gen(function* () {
       for (let i = 0; i < maxSwapAttempts; i++) {
         if (i >= attemptsWithoutBackoff) yield* Effect.sleep((yield* Random.next) * Math.min(2 ** i, maxBackoffMillis))
-        const won = yield* attempt
-        if (Option.isSome(won)) return won.value
+        const seen = yield* read
+        if (yield* write(seen)) return seen
       }
       return yield* limitExceeded(
         `${name} changed under each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
@@ -71,7 +75,3 @@ export const retryUntilWritten = <A>(
       )
     })
   )
-
-/** Converts the server's response to the result of a successful attempt. */
-export const ifWritten = <A>(replaced: Effect.Effect<boolean, StoreError, Remote>, result: A) =>
-  Effect.map(replaced, (won) => (won ? Option.some(result) : Option.none<A>()))

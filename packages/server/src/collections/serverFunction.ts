@@ -98,7 +98,7 @@ export const functionMember = ({ error, name, payload, store, success }: Declara
   const hasLease = Object.values(payload).some(({ ast }) => ast.annotations?.["isJobLease"] === true)
   const args = wire<unknown>(Schema.Struct(payload))
   // The server checks the result before the commit.
-  const common = { success, error, mode: "write", runs: "transaction" } as const
+  const common = { success, error, mode: "write" } as const
   const table: Table = {
     call: { ...common, payload, run: (p) => local!(p) },
     callWithKey: {

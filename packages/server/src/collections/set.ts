@@ -5,13 +5,13 @@ import * as Schema from "effect/Schema"
 import type { SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
 import type { Remote } from "../client/Remote.ts"
-import { changeOf, followedOf, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
+import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { firstPayload, fromStart, limitField, limitPayload, optionsOf, rangePayload, requeueCall } from "./fields.ts"
+import { firstPayload, fromStart, limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
-  const range = { range: Schema.optionalKey(rangeOf(value)) }
+  const range = { range: omittable(rangeOf(value)) }
   const many = { values: Schema.Array(value) }
   return {
     has: rpc("read", { value }, Schema.Boolean, (p) => h.has(p.value)),
@@ -40,15 +40,15 @@ const setHandle = <A>({ listen, name, send }: Caller<SetTable<A>>): DSet<A, Remo
   addMany: (values, options) => send("addMany", { values: Array.from(values) }, options),
   remove: (value) => send("remove", { value }),
   removeMany: (values) => send("removeMany", { values: Array.from(values) }),
-  values: (range) => send("values", rangePayload(range)),
+  values: (range) => send("values", { range }),
   first: (range) => send("first", firstPayload(range)),
   takeFirst: (range) => send("takeFirst", firstPayload(range)),
   size: send("size", {}),
   isEmpty: Effect.map(send("first", {}), Option.isNone),
   clear: send("clear", {}),
-  evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
+  evictExpired: (limit) => send("evictExpired", { limit }),
   changes: (options = {}) => withoutStart(listen("changes", options)),
-  follow: (range) => listen("follow", rangePayload(range))
+  follow: (range) => listen("follow", { range })
 })
 
 export interface SetKind extends KindTypes {

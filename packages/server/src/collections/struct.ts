@@ -11,7 +11,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
-import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+import { retryUntilWritten } from "./retryUntilWritten.ts"
 
 /** A part of a struct with one field. */
 const partWith = <A>(field: keyof A, value: unknown) => ({ [field]: value }) as Partial<A> // a computed key has no type
@@ -28,18 +28,8 @@ const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct
     get: rpc("read", {}, wire<A>(Schema.Struct(fields)), () => h.get),
     patch: rpc("write", { fields: some }, Schema.Void, (p) => h.patch(p.fields)),
     /** Sets `fields` if the fields of `expected` have these values. */
-    patchIf: rpc(
-      "write",
-      { expected: some, fields: some, ...knownField },
-      Schema.Boolean,
-      (p) =>
-        known.guard(
-          h.name,
-          p,
-          () => Effect.asSome(current(p.expected)),
-          onlyIf(has(p.expected), () => h.patch(p.fields))
-        ),
-      { runs: "transaction" }
+    patchIf: rpc("write", { expected: some, fields: some, ...knownField }, Schema.Boolean, (p) =>
+      known.guard(h.name, p, () => Effect.asSome(current(p.expected)), onlyIf(has(p.expected), h.patch(p.fields)))
     ),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
     /** Each value has the name of its field with it, which decides how it is decoded. */
@@ -55,28 +45,19 @@ const structHandle = <A extends object>(
   { listen, name, send }: Caller<StructTable<A>>,
   schemas: Schema.Struct.Fields
 ): DStruct<A, Remote> => {
-  const known = Object.keys(schemas)
-  const described = new KnownFields(Schema.Struct(schemas))
+  const names = Object.keys(schemas)
+  const { known } = new KnownFields(Schema.Struct(schemas))
   const get = send("get", {})
-  // The Schema of a call would drop an unknown field without an error.
-  const ifKnown = <B, E>(
-    fields: ReadonlyArray<string>,
-    call: Effect.Effect<B, E, Remote>
-  ): Effect.Effect<B, E | StoreError, Remote> => {
-    const other = fields.find((field) => !known.includes(field))
-    if (other === undefined) return call
-    return Effect.fail(
-      invalidInput(
-        `${JSON.stringify(name)} has no field ${JSON.stringify(other)}, only ${known.join(", ")}. Nothing was sent`
-      )
-    )
+  /** The Schema of a call would drop an unknown field without an error. */
+  const requireFields = (fields: ReadonlyArray<string>): Effect.Effect<void, StoreError> => {
+    const other = fields.find((field) => !names.includes(field))
+    if (other === undefined) return Effect.void
+    const message = `${JSON.stringify(name)} has no field ${JSON.stringify(other)}, only ${names.join(", ")}. Nothing was sent`
+    return Effect.fail(invalidInput(message))
   }
   const getField = <F extends keyof A & string>(field: F) =>
-    ifKnown(
-      [field],
-      Effect.map(get, (whole) => whole[field])
-    )
-  const patch = (fields: Partial<A>) => ifKnown(Object.keys(fields), send("patch", { fields }))
+    Effect.map(Effect.andThen(requireFields([field]), get), (whole) => whole[field])
+  const patch = (fields: Partial<A>) => Effect.andThen(requireFields(Object.keys(fields)), send("patch", { fields }))
   return {
     name,
     get,
@@ -86,16 +67,8 @@ const structHandle = <A extends object>(
     modifyField: (field, f) =>
       retryUntilWritten(
         name,
-        Effect.flatMap(getField(field), (value) =>
-          ifWritten(
-            send("patchIf", {
-              expected: partWith<A>(field, value),
-              fields: partWith<A>(field, f(value)),
-              known: described.known
-            }),
-            value
-          )
-        ),
+        getField(field),
+        (old) => send("patchIf", { expected: partWith<A>(field, old), fields: partWith<A>(field, f(old)), known }),
         field
       ),
     reset: send("reset", {}),

@@ -48,19 +48,13 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) => Effect.asVoid(h.subscribe(p.name, p))),
     next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
     // Moves on only if the message is still the next one.
-    done: rpc(
-      "write",
-      { ...name, position: StampWire },
-      Schema.Void,
-      (p, server) => {
-        // A branch that would wait changes nothing.
-        const taken = Effect.flatMap(h.subscription(p.name).take, ({ position }) =>
-          server.check(Equal.equals({ ...position }, { ...p.position }))
-        )
-        return Effect.asVoid(server.orNone(taken))
-      },
-      { runs: "transaction" }
-    ),
+    done: rpc("write", { ...name, position: StampWire }, Schema.Void, (p, server) => {
+      // A branch that would wait changes nothing.
+      const taken = Effect.flatMap(h.subscription(p.name).take, ({ position }) =>
+        server.check(Equal.equals({ ...position }, { ...p.position }))
+      )
+      return Effect.asVoid(server.orNone(taken))
+    }),
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
     unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),

@@ -1,4 +1,5 @@
 /** What a server lends to the tables of locks (`ServerCall`). Browsers import the tables, but not this. */
+import { memoize } from "effect/Function"
 import type { StoreKey } from "@weft/domain/extension"
 import { ClientLocks } from "@weft/domain/internal"
 import { type CoordinationDescription, lockDescriptionOf } from "@weft/domain/internal/client"
@@ -6,16 +7,7 @@ import type { CallId } from "../protocol/callId.ts"
 import { coordinationHandlers } from "./coordinationHandlers.ts"
 import { treeHandlers } from "./treeHandlers.ts"
 
-/** Calls `make` once for each description. */
-const memoized = <D extends object, A>(make: (description: D) => A): ((description: D) => A) => {
-  const made = new WeakMap<D, A>()
-  return (description) => {
-    if (!made.has(description)) made.set(description, make(description))
-    return made.get(description)!
-  }
-}
-
-const tree = memoized(treeHandlers)
+const tree = memoize(treeHandlers)
 
 /** Makes the locks of a store for a server with these members. */
 export const locksIn = (store: StoreKey<any>, handles: ReadonlyArray<unknown>) => {
@@ -27,7 +19,7 @@ export const locksIn = (store: StoreKey<any>, handles: ReadonlyArray<unknown>) =
   })
   return {
     tree,
-    tools: memoized((description: CoordinationDescription) => coordinationHandlers({ ...description, defined })),
+    tools: memoize((description: CoordinationDescription) => coordinationHandlers({ ...description, defined })),
     /** Needs no right: it reaches only the caller's own session. */
     release: (kind: ClientLocks.RecordKind, id: CallId) => ClientLocks.release(store, kind, id)
   }

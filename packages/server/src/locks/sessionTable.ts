@@ -1,6 +1,6 @@
 /** The calls that open, renew and close the session of a client (`client/ClientSession.ts`). Each store has them. */
 import * as Schema from "effect/Schema"
-import { type Member, rpc } from "../collections/Kind.ts"
+import { type Member, rpc, type ServerCall } from "../collections/Kind.ts"
 import { Name, RecordKind, sessionsTag } from "../protocol/sessionHeaders.ts"
 import { omittable } from "../protocol/Wire.ts"
 import { RequestId } from "./fields.ts"
@@ -34,6 +34,14 @@ const sessionTable = () => ({
 /** Ends a request, whether it holds, waits, or has not come yet. The client sends it after every request. */
 export const releaseCall = () =>
   rpc("read", { kind: RecordKind, id: RequestId }, Schema.Void, (p, { locks }) => locks.release(p.kind, p.id), upkeep)
+
+type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, server: ServerCall) => Result : never
+
+/** Returns a function that gives the server's handler with a name. A table can't import it, because browsers load tables. */
+export const handlersIn =
+  <H>(find: (locks: ServerCall["locks"]) => H) =>
+  <N extends keyof H>(name: N) =>
+    ((payload: unknown, { locks }: ServerCall) => (find(locks)[name] as any)(payload)) as Handler<H[N]>
 
 /** Returns a member without a handle for each store of some members. */
 export const sessionMembers = (

@@ -33,7 +33,7 @@ import {
   type Queue,
   type RemoteHold
 } from "./RemoteHold.ts"
-import { releaseCall, upkeep } from "./sessionTable.ts"
+import { handlersIn, releaseCall, upkeep } from "./sessionTable.ts"
 
 const pathFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
 type WirePaths = Schema.Struct.Type<typeof pathFields>
@@ -49,31 +49,17 @@ const Status = Schema.Struct({
   stamp: Schema.Int
 })
 
-const treeTable = (d: TreeDescription) => ({
-  acquire: rpc(
-    "wait",
-    { ...pathFields, ...requestFields },
-    Schema.Option(Grant),
-    (p, { locks }) => locks.tree(d).acquire(p),
-    requesting
-  ),
-  upgrade: rpc(
-    "wait",
-    { ...changeFields, holding: requestFields.holding },
-    Schema.Int,
-    (p, { locks }) => locks.tree(d).upgrade(p),
-    requesting
-  ),
-  downgrade: rpc(
-    "read",
-    { ...changeFields, abandoned: omittable(RequestId) },
-    Schema.Void,
-    (p, { locks }) => locks.tree(d).downgrade(p),
-    { ...upkeep, error: LockError }
-  ),
-  release: releaseCall(),
-  status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnRights)
-})
+const treeTable = (d: TreeDescription) => {
+  const by = handlersIn((locks) => locks.tree(d))
+  const downgrade = { ...changeFields, abandoned: omittable(RequestId) }
+  return {
+    acquire: rpc("wait", { ...pathFields, ...requestFields }, Schema.Option(Grant), by("acquire"), requesting),
+    upgrade: rpc("wait", { ...changeFields, holding: requestFields.holding }, Schema.Int, by("upgrade"), requesting),
+    downgrade: rpc("read", downgrade, Schema.Void, by("downgrade"), { ...upkeep, error: LockError }),
+    release: releaseCall(),
+    status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnRights)
+  }
+}
 
 type TreeTable = ReturnType<typeof treeTable>
 

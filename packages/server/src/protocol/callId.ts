@@ -86,7 +86,7 @@ export const serverMillisOf = (error: unknown): number | undefined => {
  * Whether a refusal says nothing of the other copies of a call, which may have run, or may still run. After a lost copy,
  * the outcome is then unknown. A lost session or lock stops all copies, and the take of a call that `waits` is requeued.
  */
-export const speaksOfOneCopy = (error: unknown, waits: boolean): error is StoreError =>
+export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
   serverMillisOf(error) !== undefined ||
   (!waits &&
     StoreError.is(error) &&

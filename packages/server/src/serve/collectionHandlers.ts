@@ -6,7 +6,7 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
-import { Description, IsYielding, outsideTransactions } from "@weft/domain/internal"
+import { Description, isOperation, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -62,6 +62,7 @@ class MemberCall implements ServerCall {
   took: { readonly taken: string; readonly undo: Undo } | undefined
   key: IdempotencyKey | undefined
   place: Place | undefined
+  isOneStep = false
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, request: Request) {
     this.#member = member
@@ -145,7 +146,9 @@ class MemberCall implements ServerCall {
   }
 
   requeue(id: CallId, how?: Requeuing) {
-    return idempotency.requeue({ name: this.#member.name, store: this.#member.store! }, id, this.permit, how)
+    const { name, store } = this.#member
+    if (store === undefined) return this.recentCalls.requeue(id, this.permit)
+    return idempotency.requeue({ name, store }, id, this.permit, how)
   }
 
   undoBy(taken: string, undo: Undo) {
@@ -179,14 +182,11 @@ const wrapperOf = (
   label: string,
   { name }: Member,
   store: StoreKey<any> | undefined,
-  { error, mode, runs, success }: Call<any, any, any>
+  { error, mode, success }: Call<any, any, any>
 ): ((run: Effect.Effect<any, any, any>, call: MemberCall) => Effect.Effect<any, any, any>) => {
   if (store === undefined) return identity
-  const transact = runs === "transaction"
-  if (writes(mode))
-    return idempotency.deduplicate({ label, name, store, success, error, takes: mode === "take", transact })
-  if (mode === "wait") return (run) => dryRun(run, label, store)
-  return (run) => (transact ? Tx.transactWith(run, { label, store }) : run)
+  if (writes(mode)) return idempotency.deduplicate({ label, name, store, success, error, takes: mode === "take" })
+  return mode === "wait" ? (run) => dryRun(run, label, store) : identity
 }
 
 const handlerOf = (guard: Guards, others: Others, label: string, member: Member, operation: Operation) => {
@@ -231,7 +231,9 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     call.place = place
     call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
-    const run = refusal === undefined ? conform(operation.run(payload, call)) : Effect.fail(refusal)
+    const unchecked = refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal)
+    call.isOneStep = isOperation(unchecked)
+    const run = conform(unchecked)
     const work = runs === "unguarded" || right === "own" ? run : permit(run)
     const handled = others.live.reporting(request, (onAttempt) =>
       inOrder(place, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) => around(checked, call))

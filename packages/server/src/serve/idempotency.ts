@@ -163,14 +163,14 @@ interface Options {
   readonly error: Schema.Constraint | undefined
   /** Whether what the call took must be requeued if its caller was interrupted. */
   readonly takes: boolean
-  /** Whether a call without an id needs a transaction, too. */
-  readonly transact: boolean
 }
 
 interface Call extends Taker {
   readonly id: CallId | undefined
   readonly permit: Permit
   readonly key?: IdempotencyKey | undefined
+  /** Whether the call is a single operation. That is atomic by itself, and faster outside of a transaction. */
+  readonly isOneStep: boolean
 }
 
 type Run<A> = Effect.Effect<A, unknown, any>
@@ -261,17 +261,15 @@ const noId: CallId = { series: "", sequence: 0 }
  * it runs joins the transaction.
  */
 export const deduplicate = <A>(given: Options) => {
-  const { label, store, takes, transact } = given
+  const { label, store, takes } = given
   const options = { label, store }
   const inside = inStore<A>(given)
+  const atomic = (run: Run<A>, { isOneStep }: Call) => (isOneStep ? run : Tx.transactWith(run, options))
   /** Runs a call on a store in memory. No interruption comes between its commit and `done`. */
   const outside =
-    (run: Run<A>, call: Taker) =>
+    (run: Run<A>, call: Call) =>
     (done: Done<A>): Run<A> => {
-      if (!takes)
-        return Effect.uninterruptible(
-          Effect.map(transact ? Tx.transactWith(run, options) : run, (value) => done(value))
-        )
+      if (!takes) return Effect.uninterruptible(Effect.map(atomic(run, call), (value) => done(value)))
       const taking = Effect.flatMap(run, (value) =>
         Effect.withFiber((fiber) => {
           const { bytes, undo } = takenNow(fiber, store, call)
@@ -283,7 +281,7 @@ export const deduplicate = <A>(given: Options) => {
     }
   return (run: Run<A>, call: Call): Run<A> => {
     const { id, key } = call
-    if (id === undefined && key === undefined) return transact ? Tx.transactWith(run, options) : run
+    if (id === undefined && key === undefined) return atomic(run, call)
     return Effect.withFiber((fiber) => {
       const recent = key === undefined ? recentOf(fiber, store, id) : undefined
       if (recent === undefined) return inside(fiber, run, call)

@@ -19,9 +19,10 @@ const retries = (retry: Schedule.Schedule<unknown>, leave = Effect.void) => ({
   retry,
   millis: 1_000,
   leave,
-  mayHaveWritten: true,
+  tag: "write",
+  waits: false,
   endCopy: () => true,
-  unanswered: (message: string) => StoreError.make(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))
+  unknown: (message: string) => StoreError.make(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))
 })
 
 /** Sends a call whose copies have these results, for a second. */
@@ -67,7 +68,7 @@ it("a fault of the server is its response, because the others have it, too", asy
 })
 
 it("a response is missing: it may have been written", async () => {
-  const unknown = Exit.fail(retries(Schedule.forever).unanswered(refusal.message))
+  const unknown = Exit.fail(retries(Schedule.forever).unknown(refusal.message))
   expect(await ask([Effect.fail(refusal), Effect.never])).toEqual(unknown)
   expect(await ask([Effect.interrupt])).toEqual(unknown)
 })

@@ -106,10 +106,10 @@ describe("a tuple space in a store", () => {
         const { call, session: sessionOf } = yield* use(Effect.service(Remote))
         const session = yield* sessionOf()
         const id = { series: "a", sequence: 1 }
-        yield* session.run(call("space.lease", "wait", { template: '[{"a":1},{"a":1}]', id }))
-        const error = yield* Effect.flip(session.run(call("other.release", "read", { id, how: "released" })))
+        yield* session.run(call("space.lease", { template: '[{"a":1},{"a":1}]', id }))
+        const error = yield* Effect.flip(session.run(call("other.release", { id, how: "released" })))
         expect(error).toMatchObject({ reason: { _tag: "InvalidInput" } })
-        const refusal = yield* Effect.flip(session.run(call("other.done", "write", { id })))
+        const refusal = yield* Effect.flip(session.run(call("other.done", { id })))
         expect(refusal).toMatchObject({ reason: { _tag: "Denied" } })
         expect(yield* Effect.flip(local(all.other.out(["n", 2])))).toMatchObject({ reason: { limit: "maxTuples" } })
       })

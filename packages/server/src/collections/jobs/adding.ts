@@ -13,7 +13,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import type { Remote } from "../../client/Remote.ts"
 import type { Wire } from "../../protocol/Wire.ts"
-import { limitPayload } from "../fields.ts"
+import { limitField } from "../fields.ts"
 import { SentRate, sentRate } from "../jobControls.ts"
 import { type Caller, rpc, type ServerCall } from "../Kind.ts"
 
@@ -107,7 +107,7 @@ export const addingTable = <A, B>(
       // A look may run twice, and most looks only read. So its result need not be stored.
       { runs: "standalone" }
     ),
-    schedules: rpc("read", { after: maybeString, limit: Schema.optionalKey(Schema.Int) }, Schema.Array(schedule), (p) =>
+    schedules: rpc("read", { after: maybeString, ...limitField }, Schema.Array(schedule), (p) =>
       Effect.map(h.schedules(p), (all) => all.map((each) => ({ ...each, times: toTimes(each.times) })))
     )
   }
@@ -191,7 +191,7 @@ export const addingHandle = <A, B>(
         (schedules) => keepDeclared(queue, (last) => send("declare", { set, schedules, last }), outsideRemoteLocks)
       ),
     schedules: ({ after, limit } = {}) =>
-      Effect.map(send("schedules", { after, ...limitPayload(limit) }), (all) =>
+      Effect.map(send("schedules", { after, limit }), (all) =>
         all.map((each) => ({ ...each, times: fromTimes(each.times) }))
       )
   }

@@ -3,74 +3,43 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import type { StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/internal/client"
 import { isLocal } from "@weft/tuplespace/LocalTupleSpace"
 import type { LocalTupleSpace, TupleSpace } from "@weft/tuplespace/TupleSpace"
 import type { Remote } from "../../client/Remote.ts"
 import { timeToLive, wire } from "../../protocol/Wire.ts"
-import { callIdFields, optionsOf } from "../fields.ts"
-import { type Caller, feed, kind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import type { Done } from "../../serve/RecentCalls.ts"
+import { optionsOf, requeueCall } from "../fields.ts"
+import { type Caller, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { noticeOf, templateField, type Templates, templatesOf } from "./templates.ts"
 
 const unguarded = { runs: "unguarded" } as const
 
-const tupleTable = <T extends ReadonlyArray<unknown>>(
-  space: LocalTupleSpace<T, any>,
-  { decode: templateOf }: Templates
-) => {
+/** A retried call gets its result even without the right. */
+const once = <A>(server: ServerCall, run: (done: Done<A>) => Effect.Effect<A, StoreError>) =>
+  server.once<A, StoreError>((done) => server.permit(run(done)))
+
+const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, any>, templates: Templates) => {
   const tuple = wire<T>(byLength(space.definition.tuple))
-  const template = templateField
+  const tuples = Schema.Array(tuple)
+  const out = (p: Parameters<typeof optionsOf>[0] & { readonly tuple: T }, server: ServerCall) =>
+    once<void>(server, (done) => Effect.uninterruptible(Effect.map(space.out(p.tuple, optionsOf(p)), () => done())))
+  /** Without `max`, it waits for one tuple. */
+  const take = (template: any, { max }: { readonly max?: number }, server: ServerCall) =>
+    once<ReadonlyArray<T>>(server, (done) => space.takeFor(template, max, (all, back) => done(all, Effect.sync(back))))
   return {
-    out: rpc(
-      "write",
-      { tuple, ...timeToLive },
-      Schema.Void,
-      (p, server) =>
-        server.once((done) =>
-          server.permit(Effect.uninterruptible(Effect.map(space.out(p.tuple, optionsOf(p)), () => done(undefined))))
-        ),
-      unguarded
+    out: rpc("write", { tuple, ...timeToLive }, Schema.Void, out, unguarded),
+    take: templates.rpc("await", {}, tuples, take, unguarded),
+    takeUpTo: templates.rpc("take", { max: Schema.Number }, tuples, take, unguarded),
+    read: templates.rpc("wait", {}, tuple, (template) => space.read(template)),
+    readIfPresent: templates.rpc("read", {}, Schema.Option(tuple), (template) => space.readIfPresent(template)),
+    readAll: templates.rpc("read", {}, tuples, (template) => space.readAll(template)),
+    count: templates.rpc("read", {}, Schema.Int, (template) => space.count(template)),
+    notify: feed(templateField, noticeOf(tuple), (p, server) =>
+      Stream.unwrap(Effect.map(templates.decode(p, server), space.notify))
     ),
-    take: rpc(
-      "await",
-      template,
-      tuple,
-      (p, server) =>
-        server.once((done) =>
-          server.permit(
-            Effect.flatMap(templateOf(p), (fields) =>
-              space.takeFor(fields, undefined, ([first], requeue) => done(first!, Effect.sync(requeue)))
-            )
-          )
-        ),
-      unguarded
-    ),
-    takeUpTo: rpc(
-      "take",
-      { ...template, max: Schema.Number },
-      Schema.Array(tuple),
-      (p, server) =>
-        server.once((done) =>
-          server.permit(
-            Effect.flatMap(templateOf(p), (fields) =>
-              space.takeFor(fields, p.max, (all, requeue) => done(all, Effect.sync(requeue)))
-            )
-          )
-        ),
-      unguarded
-    ),
-    read: rpc("wait", template, tuple, (p) => Effect.flatMap(templateOf(p), space.read)),
-    readIfPresent: rpc("read", template, Schema.Option(tuple), (p) =>
-      Effect.flatMap(templateOf(p), space.readIfPresent)
-    ),
-    readAll: rpc("read", template, Schema.Array(tuple), (p) => Effect.flatMap(templateOf(p), space.readAll)),
-    count: rpc("read", template, Schema.Int, (p) => Effect.flatMap(templateOf(p), space.count)),
-    notify: feed(template, noticeOf(tuple), (p) => Stream.unwrap(Effect.map(templateOf(p), space.notify))),
-    requeue: rpc("read", callIdFields, Schema.Void, (p, { permit, recentCalls }) => recentCalls.requeue(p, permit), {
-      ...unguarded,
-      right: "write",
-      isUpkeep: true
-    })
+    requeue: requeueCall()
   }
 }
 
@@ -90,7 +59,7 @@ const tupleHandle = (
   return {
     name,
     out: (tuple: any, options?: object) => send("out", { tuple }, options),
-    take: ask((p) => send("take", p)),
+    take: ask((p) => Effect.map(send("take", p), ([first]) => first)),
     read: ask((p) => send("read", p)),
     takeIfPresent: (template) => Effect.map(takeIfPresent(template), ([first]) => Option.fromUndefinedOr(first)),
     readIfPresent: ask((p) => send("readIfPresent", p)),

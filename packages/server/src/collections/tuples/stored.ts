@@ -17,13 +17,14 @@ import { forClients, type Removed, type SpaceForClients } from "@weft/tuplespace
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { UnderSession } from "../../client/ClientSession.ts"
 import type { Remote } from "../../client/Remote.ts"
+import { RequestId } from "../../locks/fields.ts"
 import { upkeep } from "../../locks/sessionTable.ts"
 import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
 import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
-import { acquire, type LeaseCalls, LeaseId, leasing } from "../leases.ts"
+import { acquire, type LeaseCalls, leasing } from "../leases.ts"
 import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
 
 type Tuple = ReadonlyArray<unknown>
@@ -36,54 +37,25 @@ const shown = (template: Tuple): ReadonlyArray<Schema.Json> =>
     JSON.stringify(template, (_, field) => (typeof field === "bigint" || field === undefined ? String(field) : field))
   )
 
-/**
- * Calls run in transactions, where the space would not index its tuples for a new template. A space has few indexes, and
- * each slows its writers. So a user who may only read adds none.
- */
-const preparedTemplate = (h: SpaceForClients<any>, { decode }: Templates, p: WithTemplate, server: ServerCall) =>
-  Effect.tap(decode(p), (fields) => server.ifWriter(h.prepare(fields)))
-
-const usingTemplate =
-  (h: SpaceForClients<any>, templates: Templates) =>
-  <P extends WithTemplate, A>(run: (template: any, p: P, server: ServerCall) => Effect.Effect<A, StoreError, any>) =>
-  (p: P, server: ServerCall) =>
-    Effect.flatMap(preparedTemplate(h, templates, p, server), (fields) => run(fields, p, server))
-
 const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
-  const template = templateField
-  const tuples = Schema.Array(tuple)
-  const id = { id: LeaseId }
-  const using = usingTemplate(h, templates)
+  const id = { id: RequestId }
+  const which = Schema.Literals(["oldest", "first", "all"])
+  const leased = Schema.Option(Schema.Struct({ tuple, returns: Schema.Int }))
+  const how = Schema.Literals(["cancelled", "released"])
   const undoable = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
     Effect.map(taking, ({ tuples, undo }) => (server.undoBy(undo, h.requeue), tuples))
   return {
     /** `oldest` takes nothing if a taker waits for the oldest match. `first` and `all` pass over such tuples. */
-    take: rpc(
-      "take",
-      { ...template, which: Schema.Literals(["oldest", "first", "all"]) },
-      tuples,
-      using((fields, p, server) => undoable(server, h.take(fields, p.which))),
-      { runs: "transaction" }
+    take: templates.rpc("take", { which }, Schema.Array(tuple), (template, p, server) =>
+      undoable(server, h.take(template, p.which))
     ),
-    lease: rpc(
-      "wait",
-      { ...template, ...id },
-      Schema.Option(Schema.Struct({ tuple, returns: Schema.Int })),
-      using((fields, p) => h.lease(fields, p.id)),
-      leasing
-    ),
+    lease: templates.rpc("wait", id, leased, (template, p) => h.lease(template, p.id), leasing),
     /** Ends a take that has waited. */
     receive: rpc("take", id, Schema.Boolean, (p, server) =>
       Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
     ),
     done: rpc("write", id, Schema.Boolean, (p) => Effect.map(h.receive(p.id), ({ tuples }) => tuples.length > 0)),
-    release: rpc(
-      "read",
-      { ...id, how: Schema.Literals(["cancelled", "released"]) },
-      Schema.Void,
-      (p) => h.end(p.id, p.how),
-      upkeep
-    ),
+    release: rpc("read", { ...id, how }, Schema.Void, (p) => h.end(p.id, p.how), upkeep),
     requeue: requeueCall({ undo: (taken) => h.requeue(taken), needsRight: false })
   }
 }
@@ -92,6 +64,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
 const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
   const payload = { ...templateField, ...positionField }
   const resume = <P>(p: P, { position }: { readonly position: typeof Position.Type }) => ({ ...p, from: position })
+  const at = (position: typeof Position.Type) => ({ position })
   const following = <A>(
     p: WithTemplate & { readonly from?: typeof Position.Type | undefined },
     server: ServerCall,
@@ -99,14 +72,8 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, tem
     hasPositions = true
   ) =>
     Stream.unwrap(
-      Effect.map(preparedTemplate(h, templates, p, server), (fields) =>
-        afterStart(
-          p.from,
-          server,
-          (position) => ({ position }),
-          (from) => rest(fields, from),
-          hasPositions
-        )
+      Effect.map(templates.decode(p, server), (fields) =>
+        afterStart(p.from, server, at, (from) => rest(fields, from), hasPositions)
       )
     )
   /** Tuples that came while the client had no connection. They may have been taken since. */
@@ -155,48 +122,24 @@ const target = (name: string, server: ServerCall) =>
     return found === undefined ? Effect.fail(invalidInput(message)) : Effect.succeed(found.space)
   })
 
+/** What a read returns depends on the type of its template, which a server does not know. */
+type Read = Effect.Effect<any, StoreError, any>
+
 const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templates: Templates) => {
-  const template = templateField
   const tuples = Schema.Array(tuple)
-  const using = usingTemplate(h, templates)
-  const into = { ...template, into: Schema.String }
+  const into = { into: Schema.String }
+  const moving =
+    (how: "collect" | "copyCollect") => (template: any, p: { readonly into: string }, server: ServerCall) =>
+      Effect.flatMap(target(p.into, server), (other) => h.space[how](template, other))
   return {
     out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p))),
     ...takeTable(h, tuple, templates),
     ...streamTable(h, tuple, templates),
-    readIfPresent: rpc(
-      "read",
-      template,
-      Schema.Option(tuple),
-      using((fields): Effect.Effect<any, StoreError, any> => h.space.readIfPresent(fields))
-    ),
-    readAll: rpc(
-      "read",
-      template,
-      tuples,
-      using((fields): Effect.Effect<any, StoreError, any> => h.space.readAll(fields))
-    ),
-    count: rpc(
-      "read",
-      template,
-      Schema.Int,
-      using((fields) => h.space.count(fields))
-    ),
-    collect: rpc(
-      "write",
-      into,
-      Schema.Int,
-      using((fields, p, server) => Effect.flatMap(target(p.into, server), (other) => h.space.collect(fields, other)))
-    ),
-    copyCollect: rpc(
-      "write",
-      into,
-      Schema.Int,
-      using((fields, p, server) =>
-        Effect.flatMap(target(p.into, server), (other) => h.space.copyCollect(fields, other))
-      ),
-      { right: "read" }
-    ),
+    readIfPresent: templates.rpc("read", {}, Schema.Option(tuple), (template): Read => h.space.readIfPresent(template)),
+    readAll: templates.rpc("read", {}, tuples, (template): Read => h.space.readAll(template)),
+    count: templates.rpc("read", {}, Schema.Int, (template) => h.space.count(template)),
+    collect: templates.rpc("write", into, Schema.Int, moving("collect")),
+    copyCollect: templates.rpc("write", into, Schema.Int, moving("copyCollect"), { right: "read" }),
     interests: rpc("read", {}, Schema.Array(Interest), () =>
       Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: shown(each.template) })))
     ),
@@ -261,6 +204,7 @@ const storedTuplesHandle = (
 ): TupleSpace<any, any, Remote> => {
   const { listen, name, send } = caller
   const { takeLeased, waitAndTake } = waitingTakes(caller)
+  const notices = (p: WithTemplate) => Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice))
   return {
     name,
     out: (tuple: any, options?: object) => send("out", { tuple }, options),
@@ -283,14 +227,7 @@ const storedTuplesHandle = (
     takeLeased: method(takeLeased),
     collect: (template, into) => method((p) => send("collect", { ...p, into: into.name }))(template),
     copyCollect: (template, into) => method((p) => send("copyCollect", { ...p, into: into.name }))(template),
-    notify: (template) =>
-      Stream.unwrap(
-        method((p) =>
-          Effect.succeed(
-            Stream.flattenIterable(Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice)))
-          )
-        )(template)
-      ),
+    notify: (template) => Stream.unwrap(method((p) => Effect.succeed(Stream.flattenIterable(notices(p))))(template)),
     interests: send("interests", {}),
     takeDeadLetters: send("takeDeadLetters", {})
   }
@@ -308,7 +245,9 @@ export const storedTuplesMember = (
   { store, tuple }: Pick<SpaceForClients<any>, "store" | "tuple">,
   local?: SpaceForClients<any>
 ): Member => {
-  const templates = templatesOf(name, tuple)
+  // Calls run in transactions, where the space would not index its tuples for a new template. A space has few indexes,
+  // and each slows its writers. So a user who may only read adds none.
+  const templates = templatesOf(name, tuple, (template, _, server) => server.ifWriter(local!.prepare(template)))
   const table = storedTuplesTable(local!, wire(byLength(tuple)), templates)
   return { name, store, table, client: (caller) => storedTuplesHandle(caller, templates) }
 }

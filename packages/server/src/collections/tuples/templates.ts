@@ -9,6 +9,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/internal/client"
 import { wire, type Wire } from "../../protocol/Wire.ts"
+import type { Call, ServerCall } from "../Kind.ts"
 
 export const templateField = { template: Schema.String }
 
@@ -31,8 +32,17 @@ const fieldsAt = (tuple: SchemaAST.AST, index: number): ReadonlyArray<SchemaAST.
     ast._tag !== "Arrays" ? [Schema.Unknown.ast] : index < ast.elements.length ? [ast.elements[index]!] : ast.rest
   )
 
-/** Converts the templates of a space. A value that JSON would change, such as a `Date`, is encoded by the space's Schema. */
-export const templatesOf = (name: string, tuple: Schema.Constraint) => {
+type Run<P, A> = (template: any, p: P, server: ServerCall) => Effect.Effect<A, StoreError, any>
+
+/**
+ * Converts the templates of a space. A value that JSON would change, such as a `Date`, is encoded by the space's Schema.
+ * A server calls `prepare` with each template before it uses it.
+ */
+export const templatesOf = (
+  name: string,
+  tuple: Schema.Constraint,
+  prepare: Run<WithTemplate, unknown> = () => Effect.void
+) => {
   const codecs = new Map<number, Schema.Codec<unknown, Schema.Json>>()
   const longest = Math.max(0, ...membersOf(tuple.ast).map((ast) => (ast._tag === "Arrays" ? ast.elements.length : 0)))
   const codecAt = (given: number) => {
@@ -52,13 +62,28 @@ export const templatesOf = (name: string, tuple: Schema.Constraint) => {
     toData([field])?.[0] ?? Option.getOrUndefined(Option.map(encodeValue(field, i), (encoded) => ({ encoded })))
   const fieldFromData = (field: any, i: number) =>
     "encoded" in field ? Schema.decodeSync(codecAt(i))(field.encoded) : fromData([field])[0]
+  const parse = (template: string) => JSON.parse(template).map(fieldFromData)
+  /** For the server. The space checks the template. */
+  const decode = (p: WithTemplate, server: ServerCall): Effect.Effect<any, StoreError, any> =>
+    Effect.tap(Effect.try({ try: () => parse(p.template), catch: (error) => invalid(name, String(error)) }), (fields) =>
+      prepare(fields, p, server)
+    )
   return {
-    /** For the server. The space checks the template. */
-    decode: ({ template }: WithTemplate): Effect.Effect<any, StoreError> =>
-      Effect.try({
-        try: () => JSON.parse(template).map(fieldFromData),
-        catch: (error) => invalid(name, String(error))
-      }),
+    decode,
+    /** As `rpc`, for an operation whose payload has a template beside `fields`. */
+    rpc: <const F extends Schema.Struct.Fields, S extends Schema.Constraint>(
+      mode: Call<any, any, any>["mode"],
+      fields: F,
+      success: S,
+      run: NoInfer<Run<Schema.Struct.Type<F>, S["Type"]>>,
+      options?: Pick<Call<any, any, any>, "right" | "runs">
+    ): NoInfer<Call<Schema.Struct.Type<F> & WithTemplate, S["Type"], never>> => ({
+      mode,
+      payload: { ...templateField, ...fields },
+      success,
+      run: (p, server) => Effect.flatMap(decode(p, server), (template) => run(template, p, server)),
+      ...options
+    }),
     /** Makes a method of a client from a call. The types of the method are those of the space. */
     method:
       <R>(call: (payload: WithTemplate) => Effect.Effect<unknown, StoreError, R>) =>
