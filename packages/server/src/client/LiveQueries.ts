@@ -8,9 +8,10 @@ import * as Stream from "effect/Stream"
 import type { StoreError } from "@weft/domain/StoreError"
 import { headerOf, liveHeader } from "../protocol/liveFrames.ts"
 import type { Client } from "./calls.ts"
-import { type Headers, notAnswered } from "./connection.ts"
+import type { Headers } from "./connection.ts"
 import { LiveFeed, type OwnCall, type Shown } from "./LiveFeed.ts"
 import type { LiveClient, LiveQuery, Snapshot } from "./LiveTypes.ts"
+import { notAnswered } from "./retry.ts"
 import type { Servers } from "./Servers.ts"
 
 /** Ends the optimistic update of the present call. Idempotent. */
