@@ -170,7 +170,7 @@ interface Call extends Taker {
   readonly permit: Permit
   readonly key?: IdempotencyKey | undefined
   /** Whether the call is a single operation. That is atomic by itself, and faster outside of a transaction. */
-  readonly isOneStep: boolean
+  readonly isOneStep?: boolean
 }
 
 type Run<A> = Effect.Effect<A, unknown, any>
