@@ -136,6 +136,7 @@ const mostCalled = {
     "follow"
   ],
   MapIndex: ["get", "entries", "page"],
+  MapTotal: ["get"],
   DCounter: ["make", "get", "add", "addAndGet"],
   DRef: ["make"],
   DSet: ["make"],

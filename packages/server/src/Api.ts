@@ -18,7 +18,7 @@ import type { DBytes } from "@weft/domain/DBytes"
 import type { DCounter } from "@weft/domain/DCounter"
 import type { DJobs } from "@weft/domain/DJobs"
 import type { DList } from "@weft/domain/DList"
-import type { DMap, MapIndex } from "@weft/domain/DMap"
+import type { DMap, MapIndex, MapTotal } from "@weft/domain/DMap"
 import type { DPriorityQueue } from "@weft/domain/DPriorityQueue"
 import type { DQueue } from "@weft/domain/DQueue"
 import type { DRef } from "@weft/domain/DRef"
@@ -87,6 +87,7 @@ export interface OfValues extends InStore {
 export interface OfMap extends OfValues {
   readonly key: Schema.Constraint
   readonly indexes?: Readonly<Record<string, { readonly key: Schema.Constraint }>> | undefined
+  readonly totals?: Readonly<Record<string, { readonly key: Schema.Constraint }>> | undefined
 }
 
 export interface OfCalls extends InStore {
@@ -103,6 +104,10 @@ type Value<O> = TypeAt<O, "value">
 
 type Indexes<O> = O extends { readonly indexes: infer I }
   ? { readonly by: { readonly [N in keyof I]: MapIndex<TypeAt<I[N], "key">, TypeAt<O, "key">, Value<O>, any> } }
+  : unknown
+
+type Totals<O> = O extends { readonly totals: infer T }
+  ? { readonly totals: { readonly [N in keyof T]: MapTotal<TypeAt<T[N], "key">, any> } }
   : unknown
 
 const declaration = <H, O>(member: Member, options: O): Declaration<H, O> => ({
@@ -122,14 +127,15 @@ const collection = <H, O extends InStore>(
   schemas: CollectionSchemas
 ): Declaration<H, O> => declaration(kind.declare(name, storeOf(options), schemas), options)
 
-/** Declares a `DMap`. Of an index, it needs only the `key`. */
+/** Declares a `DMap`. Of an index or a total, it needs only the `key`. */
 export const map = <const O extends OfMap>(
   name: string,
   options: O
-): Declaration<DMap<TypeAt<O, "key">, Value<O>, any> & Indexes<O>, O> => {
-  const { indexes, key, value } = options
-  const keys = indexes && Object.fromEntries(Object.entries(indexes).map(([index, { key }]) => [index, key]))
-  return collection(mapKind, name, options, { key, value, indexes: keys })
+): Declaration<DMap<TypeAt<O, "key">, Value<O>, any> & Indexes<O> & Totals<O>, O> => {
+  const [indexes, totals] = [options.indexes, options.totals].map(
+    (declared) => declared && Object.fromEntries(Object.entries(declared).map(([each, { key }]) => [each, key]))
+  )
+  return collection(mapKind, name, options, { key: options.key, value: options.value, indexes, totals })
 }
 
 /** Declares a `DSet`. */

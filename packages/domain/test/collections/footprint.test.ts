@@ -48,7 +48,8 @@ const byte = new Uint8Array([1])
 const ages = DMap.indexed("ages", {
   key: Schema.String,
   value: Schema.Number,
-  indexes: { age: { key: Schema.Number, of: (age) => [age], unique: true } }
+  indexes: { age: { key: Schema.Number, of: (age) => [age], unique: true } },
+  totals: { adults: { key: Schema.Boolean, of: (age) => [age >= 18], sum: (age) => age } }
 })
 /** Takes the next message of a subscription. */
 const takeOf = (name: string) => Effect.flatMap(topic.subscribe(name), ({ take }) => Tx.transact(take))
@@ -90,7 +91,8 @@ const apart: ReadonlyArray<readonly [string, Op, Op]> = [
   ["list set and set of another", list.set(0, 8), list.set(1, 9)],
   ["bytes in two blocks", bytes.write(0, byte), bytes.write(block, byte)],
   ["bytes read and write of another block", bytes.read({ until: 5 }), bytes.write(block, byte)],
-  ["indexed map set and set of another", ages.set("x", 8), ages.set("y", 9)],
+  ["indexed map set and set of another, with the same key in a total", ages.set("x", 8), ages.set("y", 9)],
+  ["total get and set with another key", ages.totals.adults.get(true), ages.set("y", 9)],
   ["index get and set with another index key", ages.by.age.get(1), ages.set("y", 9)],
   ["document leaves", theme.at("dark").update((dark) => !dark), theme.at("size").set(2)],
   ["priority queue take and offer behind it", byPriority.take, byPriority.offer(9, { priority: 1 })],
@@ -125,6 +127,7 @@ const meeting: ReadonlyArray<readonly [string, Op, Op]> = [
   ["bytes read and write of the block", bytes.read({ until: 5 }), bytes.write(9, byte)],
   ["bytes read and resize", bytes.read({ until: 5 }), bytes.resize(5)],
   ["indexed map sets with one unique index key", Effect.ignore(ages.set("x", 9)), ages.set("y", 9)],
+  ["total get and set with that key", ages.totals.adults.get(false), ages.set("y", 9)],
   ["index get and set with that index key", ages.by.age.get(9), ages.set("y", 9)],
   ["document branch and a leaf in it", theme.get, theme.at("size").set(2)],
   ["priority queue take and offer before it", byPriority.take, byPriority.offer(9, { priority: -1 })],

@@ -72,6 +72,27 @@ describe("items of a caller that was interrupted before its result arrived", () 
       }
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
+  it("count in totals again, whichever process took them, and whatever happened while they were gone", () =>
+    Effect.gen(function* () {
+      const options = { key: Schema.Int, value: Schema.Int }
+      const plain = DMap.make("counted", options)
+      const totals = { all: { key: Schema.Null, of: () => [null], sum: (n: number) => n } }
+      const map = DMap.indexed("counted", { ...options, totals })
+      const total = map.totals.all.get(null)
+      let n = 0
+      for (const writer of [map, plain]) {
+        for (const taker of [map, plain]) {
+          for (const between of [Effect.void, total, Effect.andThen(DMap.dropUnusedIndexes(plain), total)]) {
+            yield* writer.set(1, ++n)
+            const untold = (yield* Tx.transact(Effect.andThen(taker.remove(1), taken)))!
+            yield* between
+            yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+            assert.deepStrictEqual(yield* total, { count: 1, sum: n })
+          }
+        }
+      }
+    }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
   it("return to the indexes that were built, or have caught up, while they were gone", () =>
     Effect.gen(function* () {
       const options = { key: Schema.Int, value: Schema.Int }

@@ -30,11 +30,11 @@ const lowerCase = (user: User) => [user.email.toLowerCase()]
 const keysOf = <K, R>(read: Effect.Effect<ReadonlyArray<readonly [K, unknown]>, StoreError, R>) =>
   Effect.map(read, (entries) => entries.map(([key]) => key))
 
-const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
+export const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
   Effect.match(self, { onFailure: ({ reason }) => reason._tag, onSuccess: () => "none" })
 
 /** The keys and versions of all cells that begin with these parts. */
-const cellsOf = (...parts: ReadonlyArray<Part>) => {
+export const cellsOf = (...parts: ReadonlyArray<Part>) => {
   const start = encode(parts)
   return Operation.make(Store, "cells", (tx) =>
     tx.range({ start, end: prefixEnd(start) }).map(({ key }) => [key, tx.versionOf(key)])
@@ -48,7 +48,7 @@ const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
     return Effect.map(Effect.provide(self, logger), () => lines.join("\n"))
   })
 
-const problemsOf = (map: object): Effect.Effect<ReadonlyArray<string>, StoreError, Store> =>
+export const problemsOf = (map: object): Effect.Effect<ReadonlyArray<string>, StoreError, Store> =>
   Effect.map(Description.of(map)!.indexUpkeep!.problems({ maxEntries: Infinity, pace: (step) => step }), (all) =>
     all.map(({ kind }) => kind)
   )

@@ -20,6 +20,7 @@ import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { indexChangeLaws } from "./indexChangeLaws.ts"
 import { pageLaws } from "./pageLaws.ts"
+import { totalLaws } from "./totalLaws.ts"
 
 const User = Schema.Struct({ email: Schema.String, tags: Schema.Array(Schema.Int) })
 type User = typeof User.Type
@@ -58,6 +59,7 @@ const steps = process.env["WEFT_SCALE"] === "full" ? 4_000 : 150
 const laws: ReadonlyArray<Law> = [
   ...indexChangeLaws,
   ...pageLaws,
+  ...totalLaws,
   {
     name: "an index contains exactly the entries of its map, also after writes of programs that do not declare it",
     run: Effect.gen(function* () {

@@ -60,6 +60,8 @@ export interface Handle {
   readonly follow?: Stream.Stream<Changes.Followed<unknown, unknown>, StoreError, Store>
   readonly map?: DMap.DMap<string, unknown>
   readonly index?: DMap.MapIndex<unknown, string, unknown>
+  /** Has the keys of `index`, and the sums of the field `id`. */
+  readonly total?: DMap.MapTotal<unknown>
 }
 
 export interface Kind {
@@ -127,8 +129,9 @@ export const mapKind: Kind = {
     const of = (value: unknown) => indexFields[field](value as Ranks).map((rank): any => indexKeys[key].of(rank))
     // Every key Schema of the table is valid, which the compiler can't see in their union.
     const rank = { key: indexKeys[key].schema as Schema.Codec<any, string>, of, unique, version }
-    const map = DMap.indexed(name, { ...options, indexes: { rank } })
-    return { ...mapHandle(map), index: map.by.rank }
+    const ids = { key: rank.key, of, sum: (value: unknown) => (value as Ranks).id, version }
+    const map = DMap.indexed(name, { ...options, indexes: { rank }, totals: { ids } })
+    return { ...mapHandle(map), index: map.by.rank, total: map.totals.ids }
   }
 }
 

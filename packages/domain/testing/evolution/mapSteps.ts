@@ -1,4 +1,5 @@
-/** The steps of a history that read a map in pages and by its index. Other kinds read all their values instead. */
+/** The steps of a history that read a map in pages and by its index and its total. Other kinds read all their values instead. */
+import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { Page, PageOptions } from "../../src/collections/map/DMap.ts"
@@ -92,6 +93,21 @@ const indexRead = Effect.fnUntraced(function* (world: World, process: Process) {
     .sort((a, b) => a.rank - b.rank)
   verifyPairs(world, process, reverse ? expected.toReversed() : expected, result.success)
   if (expected.length > 0) world.count(`index: ${how}`)
+  const totals = yield* world.attempt(
+    process,
+    "totals of these ranks",
+    handle.total!.entries({ ...range, reverse: false }),
+    isPromised
+  )
+  if (Result.isFailure(totals)) return
+  const sums = Array.from(
+    Map.groupBy(expected, ({ rank }) => rank),
+    ([rank, own]) => {
+      const sum = own.reduce((all, { ranks }) => all + ranks.id + release.version.era * eraOffset, 0)
+      return [keyOf(rank), { count: own.length, sum }]
+    }
+  )
+  assert.deepEqual(totals.success, sums)
 })
 
 export const mapSteps = { pages, results, indexRead }

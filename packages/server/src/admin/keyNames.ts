@@ -53,6 +53,7 @@ const inOthers = (kind: string, [section, ...rest]: ReadonlyArray<string>): stri
   if (section === "true") return first === undefined ? "a range of keys" : rest.join(", ")
   if (section === "false") return "expiry times"
   if (second !== undefined && ["by", "todo", "flaw", "build"].includes(first!)) return `index ${second}`
+  if (second !== undefined && first!.startsWith("total")) return `total ${second}`
   return first === "indexes" ? "its indexes" : "its size"
 }
 

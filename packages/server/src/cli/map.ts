@@ -154,16 +154,17 @@ export const indexes = Command.make(
     const found = yield* id === undefined ? DMap.storedIndexes(handle) : DMap.dropUnusedIndexes(handle, { id })
     if (id !== undefined && found.length === 0)
       return yield* new NothingThere({ message: `${name} has no index ${id}.` })
-    const rows = found.map(({ isUnique, state, ...index }): Row => ({
+    const rows = found.map(({ isTotal, isUnique, state, ...index }): Row => ({
       id: index.id,
       name: index.name,
       version: index.version,
       unique: isUnique,
+      total: isTotal,
       state: id === undefined ? state : "dropped"
     }))
     yield* printRows(json, rows)
   }, inStore)
-).pipe(Command.withDescription("Lists the indexes of a map, or removes one"))
+).pipe(Command.withDescription("Lists the indexes and totals of a map, or removes one"))
 
 export const find = Command.make(
   "find",

@@ -249,7 +249,7 @@ export const kind = <T extends KindTypes>(memberOf: Kind<T>["memberOf"]): Kind<T
 
 export type CollectionSchemas = Pick<
   Description.Description,
-  "checkpoint" | "error" | "fields" | "indexes" | "key" | "result" | "value"
+  "checkpoint" | "error" | "fields" | "indexes" | "key" | "result" | "totals" | "value"
 >
 
 export interface CollectionKind<out T extends KindTypes> extends Kind<T> {

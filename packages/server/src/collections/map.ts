@@ -1,9 +1,9 @@
-/** Maps (`DMap`) and their indexes over RPC. */
+/** Maps (`DMap`) with their indexes and totals over RPC. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
-import type { DMap, MapIndex, SetOptions } from "@weft/domain/DMap"
+import type { DMap, MapIndex, MapTotal, SetOptions } from "@weft/domain/DMap"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -20,7 +20,16 @@ import {
 } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import * as Fields from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import {
+  type Caller,
+  collectionKind,
+  type CollectionSchemas,
+  feed,
+  type KindTypes,
+  rpc,
+  type Table,
+  type Types
+} from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
@@ -207,33 +216,81 @@ type RemoteIndexes<By> = {
   readonly [N in keyof By]: By[N] extends MapIndex<infer I, infer K, infer V, any> ? MapIndex<I, K, V, Remote> : never
 }
 
-export interface MapKind extends KindTypes {
-  readonly types: this["handle"] extends DMap<infer K, infer V, infer R>
-    ? this["handle"] extends { readonly by: infer By }
-      ? Types<MapTable<K, V> & IndexTables<By>, DMap<K, V, Remote> & { readonly by: RemoteIndexes<By> }, R>
-      : Types<MapTable<K, V>, DMap<K, V, Remote>, R>
+/** The operations of the total `N` are `totals.N` and `totalsAt.N`. */
+const totalTable = <I>(h: MapTotal<I, any>, i: Wire<I>) => {
+  const total = Schema.Struct({ count: Schema.Int, sum: Schema.Int })
+  const entries = Schema.Array(Schema.Tuple([i, total]))
+  return {
+    totals: rpc("read", { range: omittable(rangeOf(i)) }, entries, (p) => h.entries(p.range)),
+    totalsAt: rpc("read", { keys: Schema.Array(i) }, Schema.Array(total), (p) => h.getMany(p.keys))
+  }
+}
+
+type TotalTable<I> = ReturnType<typeof totalTable<I>>
+
+const totalHandle = <I>({ send }: Caller<TotalTable<I>>): MapTotal<I, Remote> => ({
+  get: (key) => Effect.map(send("totalsAt", { keys: [key] }), ([total]) => total!),
+  getMany: (keys) => send("totalsAt", { keys: Array.from(keys) }),
+  entries: (range) => send("totals", { range })
+})
+
+type TotalTables<Totals> = {
+  readonly [T in `${keyof TotalTable<never>}.${keyof Totals & string}`]: T extends `${infer O}.${infer N}`
+    ? Totals[N & keyof Totals] extends MapTotal<infer I, any>
+      ? TotalTable<I>[O & keyof TotalTable<I>]
+      : never
     : never
 }
 
-export const mapKind = collectionKind<MapKind>(["DMap"], (handle, { indexes, key, value }) => {
-  const [k, v] = [wire(key!), wire(value!)]
-  const table = mapTable(handle, k, v)
-  const fields = new KnownFields(v)
-  if (indexes === undefined) return { table, client: (caller) => mapHandle(caller, fields) }
-  const ofIndexes = Object.entries(indexes).flatMap(([index, schema]) =>
-    Object.entries(indexTable(handle?.by[index], wire(schema), k, v)).map(([name, call]) => [`${name}.${index}`, call])
+type RemoteTotals<Totals> = {
+  readonly [N in keyof Totals]: Totals[N] extends MapTotal<infer I, any> ? MapTotal<I, Remote> : never
+}
+
+/** The types of a map with the fields `by` and `totals`. A declaration of `Api` may lack either. */
+type MapTypes<H, K, V, R> = Types<
+  MapTable<K, V> &
+    (H extends { readonly by: infer By } ? IndexTables<By> : unknown) &
+    (H extends { readonly totals: infer Totals } ? TotalTables<Totals> : unknown),
+  DMap<K, V, Remote> &
+    (H extends { readonly by: infer By } ? { readonly by: RemoteIndexes<By> } : unknown) &
+    (H extends { readonly totals: infer Totals } ? { readonly totals: RemoteTotals<Totals> } : unknown),
+  R
+>
+
+export interface MapKind extends KindTypes {
+  readonly types: this["handle"] extends DMap<infer K, infer V, infer R> ? MapTypes<this["handle"], K, V, R> : never
+}
+
+/** Joins the tables of all indexes, or of all totals. Each operation gets the name of its index or total as a suffix. */
+const partsOf = (
+  keys: CollectionSchemas["indexes"] = {},
+  tableOf: (name: string, key: Wire<unknown>) => Table,
+  handleOf: (caller: Caller<any>) => unknown
+) => {
+  const calls = Object.entries(keys).flatMap(([name, key]) =>
+    Object.entries(tableOf(name, wire(key))).map(([operation, call]) => [`${operation}.${name}`, call] as const)
   )
-  const by = (caller: Caller<any>, index: string) =>
-    indexHandle({
+  const handle = (caller: Caller<any>, name: string) =>
+    handleOf({
       ...caller,
-      send: (operation, payload): Effect.Effect<any, any, Remote> => caller.send(`${operation}.${index}`, payload),
-      listen: (operation, payload): Stream.Stream<any, any, Remote> => caller.listen(`${operation}.${index}`, payload)
+      send: (operation, payload): Effect.Effect<any, any, Remote> => caller.send(`${operation}.${name}`, payload),
+      listen: (operation, payload): Stream.Stream<any, any, Remote> => caller.listen(`${operation}.${name}`, payload)
     })
   return {
-    table: { ...table, ...Object.fromEntries(ofIndexes) },
-    client: (caller) => ({
-      ...mapHandle(caller, fields),
-      by: Object.fromEntries(Object.keys(indexes).map((index) => [index, by(caller, index)]))
-    })
+    table: Object.fromEntries(calls),
+    client: (caller: Caller<any>) => Object.fromEntries(Object.keys(keys).map((name) => [name, handle(caller, name)]))
+  }
+}
+
+export const mapKind = collectionKind<MapKind>(["DMap"], (handle, schemas) => {
+  const [k, v] = [wire(schemas.key!), wire(schemas.value!)]
+  const table = mapTable(handle, k, v)
+  const fields = new KnownFields(v)
+  if ((schemas.indexes ?? schemas.totals) === undefined) return { table, client: (caller) => mapHandle(caller, fields) }
+  const by = partsOf(schemas.indexes, (name, i) => indexTable(handle?.by[name], i, k, v), indexHandle)
+  const totals = partsOf(schemas.totals, (name, i) => totalTable(handle?.totals[name], i), totalHandle)
+  return {
+    table: { ...table, ...by.table, ...totals.table },
+    client: (caller) => ({ ...mapHandle(caller, fields), by: by.client(caller), totals: totals.client(caller) })
   }
 })

@@ -82,6 +82,24 @@ describe("a user", () => {
       })
     ))
 
+  it("who may only read can use a total once it is built, also after writes of programs without it", () =>
+    run(
+      Effect.gen(function* () {
+        const { as } = yield* served()
+        const totals = { all: { key: Schema.Null, of: () => [null], sum: (price: number) => price } }
+        const { all } = DMap.indexed("prices", { key: Schema.String, value: Schema.Int, totals }).totals
+        yield* as("admin", rights.set("ada", { read: ["prices"], write: [] }))
+        yield* as("admin", prices.set("tea", 3))
+        yield* denied(as("ada", all.get(null)))
+        yield* as("admin", Effect.andThen(all.get(null), prices.set("coffee", 4)))
+        expect(yield* as("ada", all.get(null))).toEqual({ count: 2, sum: 7 })
+        yield* as("admin", prices.removeMany(["coffee", "tea"]))
+        expect(yield* as("ada", all.entries())).toEqual([])
+        yield* as("admin", rights.remove("ada"))
+        yield* denied(as("ada", all.get(null)))
+      })
+    ))
+
   it("may do nothing at first, and later what an administrator has allowed", () =>
     run(
       Effect.gen(function* () {

@@ -10,6 +10,7 @@ import { DCounter, DMap, DPriorityQueue, DQueue, type Tx } from "@weft/domain"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Caller, feed, rpc } from "../../src/collections/Kind.ts"
+import * as Api from "../../src/Api.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
@@ -46,7 +47,8 @@ it("derives the RPCs, the handles and the services of a record", () => {
     users: DMap.indexed("users", {
       key: Schema.BigInt,
       value: Schema.String,
-      indexes: { length: { key: Schema.Int, of: (name) => [name.length] } }
+      indexes: { length: { key: Schema.Int, of: (name) => [name.length] } },
+      totals: { names: { key: Schema.String, of: (name) => [name] } }
     }),
     inbox: DQueue.make("inbox", { value: Schema.Date }),
     alarms: DPriorityQueue.make("alarms", { value: Schema.Date })
@@ -55,6 +57,15 @@ it("derives the RPCs, the handles and the services of a record", () => {
   expectTypeOf<Rpc.Payload<Of<"users.get">>>().toEqualTypeOf<{ readonly key: bigint }>()
   expectTypeOf<Rpc.Success<Of<"users.get">>>().toEqualTypeOf<Option.Option<string>>()
   expectTypeOf<Rpc.Success<Of<"users.by.length">>>().toEqualTypeOf<ReadonlyArray<readonly [bigint, string]>>()
+  expectTypeOf<Rpc.Payload<Of<"users.totalsAt.names">>>().toEqualTypeOf<{ readonly keys: ReadonlyArray<string> }>()
+  const declared = Api.map("users", {
+    key: Schema.BigInt,
+    value: Schema.String,
+    totals: { names: { key: Schema.String } }
+  })
+  const { get } = Api.remote({ users: declared }).users.totals.names
+  expectTypeOf(get("ada")).toEqualTypeOf<Effect.Effect<DMap.Total, StoreError, Collections.Remote>>()
+  Api.implement({ users: declared }, { users: collections.users })
   expectTypeOf<Rpc.Error<Of<"inbox.peek">>>().toEqualTypeOf<StoreError | Collections.ServerDefect>()
   expectTypeOf<Collections.Services<typeof collections>>().toEqualTypeOf<Store>()
   const { alarms, inbox } = Collections.remote(collections)

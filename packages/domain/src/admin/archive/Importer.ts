@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { IndexRecords } from "../../collections/map/IndexRecords.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
@@ -217,15 +218,17 @@ export class Importer {
     const { end, start } = keysOf(base.name)
     const step = operation(collection, (tx) => {
       const kept = generationsKey(base.meta)
-      for (const span of [
+      const spans = [
         { start: prefixEnd(kept), end },
         { start, end: kept }
-      ]) {
+      ]
+      const hasMore = spans.some((span) => {
         const cells = tx.range({ ...span, limit, reverse: true })
         if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
-        if (cells.length === limit) return true
-      }
-      return false
+        return cells.length === limit
+      })
+      if (base.registration.description.kind === "DMap") new IndexRecords(base).abandonTotals(tx, !hasMore)
+      return hasMore
     })
     return Effect.matchEffect(step, {
       onFailure: (error) =>

@@ -53,7 +53,7 @@ export const indexesOf = (map: object): Effect.Effect<ReadonlyArray<Index>, Stor
       .flatMap((generation): ReadonlyArray<Index> => {
         const { id, isUnique, name, state } = generation
         const definition = records.definitionOf(tx, id)
-        if (state === "dropping" || definition === undefined) return []
+        if (state === "dropping" || generation.isTotal === true || definition === undefined) return []
         const label = `index ${JSON.stringify(name)} of map ${JSON.stringify(base.name)}`
         const { schema: key } = restoreSchema(definition.key, "bounded")
         const indexKey = new KeyOf<unknown>(key, label)

@@ -81,6 +81,10 @@ export interface Hooks {
   readonly beforeChange?:
     | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy) => void)
     | undefined
+  /** Called before many items of a map are removed, to fetch in one round trip what `beforeChange` will read. */
+  readonly beforeRemovals?: ((tx: TxView, keys: ReadonlyArray<Key>) => void) | undefined
+  /** Makes the error for an item with an expiry time, if the collection refuses such items. */
+  readonly refuseExpiry?: ((at: Key) => StoreError) | undefined
   /** For a map that declares indexes. `open` runs once per store, and `catchUp` after `outdatedIndex` was thrown. */
   readonly indexes?: Readonly<Record<"open" | "catchUp", () => Effect.Effect<void, StoreError, any>>> | undefined
   /** Replaces `Collection.prepareRewrite`, for a kind whose other cells must change with its values. */
@@ -140,6 +144,7 @@ export class Collection<A> {
   /** What runs once per store, before the first operation. */
   readonly opening: Opening<any>
   readonly beforeChange: Hooks["beforeChange"]
+  readonly beforeRemovals: Hooks["beforeRemovals"]
   readonly removal: Hooks["removal"]
   readonly #hooks: Hooks
 
@@ -184,6 +189,7 @@ export class Collection<A> {
             openedIn: undefined
           }
     this.beforeChange = hooks.beforeChange
+    this.beforeRemovals = hooks.beforeRemovals
     this.removal = hooks.removal
     this.#hooks = hooks
   }
@@ -270,6 +276,8 @@ export class Collection<A> {
     expiry: number | undefined,
     by?: ChangedBy
   ): void {
+    if (expiry !== undefined && by === undefined && this.#hooks.refuseExpiry !== undefined)
+      throw this.#hooks.refuseExpiry(key)
     this.beforeChange?.(tx, key, stored, value, by)
     if (stored === undefined) tx.add(this.sizeKey, 1)
     tx.set(key, expiry === undefined ? value : withExpiry(value, expiry))

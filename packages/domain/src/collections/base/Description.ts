@@ -36,6 +36,8 @@ export interface Description {
   readonly fields?: Readonly<Record<string, Schema.Constraint>> | undefined
   /** `DMap.indexed`: Schemas of the index keys. */
   readonly indexes?: Readonly<Record<string, Schema.Constraint>> | undefined
+  /** `DMap.indexed`: Schemas of the keys of the totals. */
+  readonly totals?: Readonly<Record<string, Schema.Constraint>> | undefined
   /** `DMap`: checks, completes and drops its indexes. */
   readonly indexUpkeep?: IndexUpkeep | undefined
   /** `DQueue` and `DPriorityQueue`: where the items are. */

@@ -27,11 +27,20 @@ export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boole
   return !isExpiredNow(tx, stored)
 }
 
+/** Removes items of a map or set that the transaction has read. */
+const removeAll = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): void => {
+  base.beforeRemovals?.(
+    tx,
+    items.map(({ key }) => key)
+  )
+  for (const { key, value } of items) base.remove(tx, key, value)
+}
+
 /** `Hooks.removal` of a map or set. */
 export const removalOf = (base: Collection<any>, keys: KeyOf<any>): Removal => ({
   prefixes: [base.items],
   checkKey: (key) => keys.decode(key, base.items.length),
-  remove: (tx, items) => items.forEach(({ key, value }) => base.remove(tx, key, value))
+  remove: (tx, items) => removeAll(base, tx, items)
 })
 
 /**
@@ -42,16 +51,22 @@ export const prepareRewrite = (base: Collection<any>, tx: TxView, items: Readonl
   const upgraded = base.values.convertAll(items, ({ key, value }) =>
     isExpiredNow(tx, value) ? undefined : base.values.reencode(tx, value, key)
   )
-  return () =>
+  return () => {
+    removeAll(
+      base,
+      tx,
+      items.filter((_, i) => upgraded[i] === undefined)
+    )
     items.forEach(({ key, value }, i) => {
       const next = upgraded[i]
-      if (next === undefined) return base.remove(tx, key, value)
+      if (next === undefined) return
       // A value that needs no migration only gets another schema number. Its index keys stay the same, so the indexes
       // are not told.
       if (base.values.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined)
         base.beforeChange?.(tx, key, value, next, "migrate")
       tx.set(key, next)
     })
+  }
 }
 
 /** The items of a range that have not expired, up to its limit. */
@@ -150,6 +165,10 @@ export const clearInSteps = (
     Effect.matchEffect(
       base.operation("clear", (tx) => {
         const items = tx.range({ start, end, limit })
+        base.beforeRemovals?.(
+          tx,
+          items.map(({ key }) => key)
+        )
         for (const item of items) remove(tx, item)
         return items.length < limit ? undefined : successor(items[items.length - 1]!.key)
       }),
@@ -205,17 +224,14 @@ export const evictionOf = (base: Collection<any>): ExpiringCollection["evict"] =
 
 /** Removes expired items. Checks the expiry time of each, so an item that was set again stays. */
 export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): number => {
-  let count = 0
+  const items: Array<Item> = []
   const max = wholeNumber("The limit of evictExpired", limit)
   for (const { cellKey, key, stored } of expiredItems(base, tx, max)) {
-    if (stored === undefined) {
-      tx.delete(key)
-      continue
-    }
-    base.remove(tx, cellKey, stored)
-    count++
+    if (stored === undefined) tx.delete(key)
+    else items.push({ key: cellKey, value: stored })
   }
-  return count
+  removeAll(base, tx, items)
+  return items.length
 }
 
 /** The size of an item of a `DBytes`, in bytes. */

@@ -41,6 +41,7 @@ export class KeyedCollection<K, V> {
     return this.base.operation("removeMany", (tx) => {
       const list = given.map((key) => this.cellKey(key))
       tx.prefetch(list, [])
+      if (list.some((itemKey) => tx.get(itemKey) !== undefined)) this.base.beforeRemovals?.(tx, list)
       let count = 0
       for (const itemKey of list) if (Items.removeAt(this.base, tx, itemKey)) count++
       return count

@@ -43,15 +43,37 @@ import { type Bounds, type Range, rangeOf } from "../../schema/KeyRange.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
 import { indexHandle } from "./indexReads.ts"
 import { IndexUpkeep } from "./indexUpkeep.ts"
-import { MapIndexes } from "./MapIndexes.ts"
-import type { DMap, IndexOptions, MapIndex, PageOptions, StoredIndex, Versioned } from "./MapTypes.ts"
+import { formatEntry } from "./IndexCells.ts"
+import { type Declarations, MapIndexes } from "./MapIndexes.ts"
+import type {
+  DMap,
+  IndexOptions,
+  MapIndex,
+  MapTotal,
+  PageOptions,
+  StoredIndex,
+  TotalOptions,
+  Versioned
+} from "./MapTypes.ts"
 import { planPage } from "./pages.ts"
+import { totalHandle } from "./totalReads.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 
-export type { DMap, IndexOptions, MapIndex, Page, PageOptions, StoredIndex, Versioned } from "./MapTypes.ts"
+export type {
+  DMap,
+  IndexOptions,
+  MapIndex,
+  MapTotal,
+  Page,
+  PageOptions,
+  StoredIndex,
+  Total,
+  TotalOptions,
+  Versioned
+} from "./MapTypes.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
 export type { SetOptions } from "../base/Collection.ts"
@@ -102,15 +124,22 @@ export interface IndexedOptions<
   KS extends Schema.Constraint,
   VS extends Schema.Constraint,
   Id,
-  IS extends Readonly<Record<string, Schema.Constraint>>
+  IS extends Readonly<Record<string, Schema.Constraint>>,
+  TS extends Readonly<Record<string, Schema.Constraint>> = Record<never, never>
 > extends MakeOptions<KS, VS, Id> {
   readonly value: VS & CheckIndexed<VS>
-  readonly indexes: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> }
+  readonly indexes?: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> }
+  /** Counts and sums by key. Their names must differ from those of the indexes. */
+  readonly totals?: { readonly [N in keyof TS]: TotalOptions<TS[N], KS["Type"], VS["Type"]> }
 }
 
 /**
  * Makes a map with indexes, which `by` contains: `users.by.email.get("ada@example.org")`. They are always up to date,
  * in any transaction. An operation that changes an entry also changes one cell per index key.
+ *
+ * **Totals** count the entries of each key, and add up an amount: `orders.totals.sales.get("ada")`. What follows holds
+ * for them, too. A map with totals refuses a time to live: this function throws `RangeError` for the map's, and a write
+ * with its own fails with `InvalidInput`.
  *
  * **Changes.** The store records how each index was built. It is built anew if you change its `key`, `unique` or
  * `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
@@ -149,19 +178,31 @@ export interface IndexedOptions<
 export const indexed = <
   KS extends Schema.Constraint,
   VS extends Schema.Constraint,
-  const IS extends Readonly<Record<string, Schema.Constraint>>,
-  Id = Store
+  const IS extends Readonly<Record<string, Schema.Constraint>> = Record<never, never>,
+  Id = Store,
+  const TS extends Readonly<Record<string, Schema.Constraint>> = Record<never, never>
 >(
   name: string,
-  options: IndexedOptions<KS, VS, Id, IS>
+  options: IndexedOptions<KS, VS, Id, IS, TS>
 ): DMap<KS["Type"], VS["Type"], Id> & {
   readonly by: { readonly [N in keyof IS]: MapIndex<IS[N]["Type"], KS["Type"], VS["Type"], Id> }
+  readonly totals: { readonly [N in keyof TS]: MapTotal<TS[N]["Type"], Id> }
 } => {
-  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, options.indexes)
-  const by = Object.fromEntries(Object.keys(options.indexes).map((name) => [name, indexHandle(indexes, name)]))
-  // The cast is right: `by` has a handle for each index of the options, under the same name.
-  return Object.assign(map, { by: by as Record<keyof IS, MapIndex<any, any, any, any>> })
+  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, options)
+  const by = mapValues<unknown, unknown>(options.indexes ?? {}, (_, name) => indexHandle(indexes, name))
+  const totals = mapValues<unknown, unknown>(options.totals ?? {}, (_, name) => totalHandle(indexes, name))
+  // The casts are right: there is a handle for each index and total of the options, under the same name.
+  return Object.assign(map, {
+    by: by as Record<keyof IS, MapIndex<any, any, any, any>>,
+    totals: totals as Record<keyof TS, MapTotal<any, any>>
+  })
 }
+
+const mapValues = <A, B>(record: Readonly<Record<string, A>>, f: (value: A, name: string) => B): Record<string, B> =>
+  Object.fromEntries(Object.entries(record).map(([name, value]) => [name, f(value, name)]))
+
+const keySchemasOf = (declared: Readonly<Record<string, { readonly key: Schema.Constraint }>> = {}) =>
+  mapValues(declared, ({ key }) => key)
 
 const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, StoreError> => {
   const upkeep = Description.of(map)?.indexUpkeep
@@ -171,7 +212,7 @@ const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, St
 }
 
 /**
- * Lists the indexes that the store has for a map, also those that only other processes declare. It only reads, and joins
+ * Lists the indexes and totals that the store has for a map, also those that only other processes declare. It only reads, and joins
  * no transaction. Fails with `InvalidInput` for a map that you use over RPC.
  *
  * - Conflicts: none.
@@ -181,7 +222,7 @@ export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<Readon
   Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.list)
 
 /**
- * Removes the stored indexes that `map` does not use, or only the one with this `id`, and returns them. Until then, each
+ * Removes the stored indexes and totals that `map` does not use, or only the one with this `id`, and returns them. Until then, each
  * of them keeps its cells and costs every write one more cell.
  *
  * It removes 1,024 cells per transaction, and joins none. If it is interrupted, call it again. A process that still
@@ -196,23 +237,26 @@ export const dropUnusedIndexes = <K, V, R>(
 ): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, R> =>
   Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.dropUnused(options?.id))
 
-/** Makes a map, and its indexes if any are declared. */
-const build = <K, V>(
-  name: string,
-  options: MakeOptions<any, any, any>,
-  declared: Readonly<Record<string, IndexOptions<any, K, V>>> | undefined
-) => {
+/** Makes a map, and its indexes and totals if any are declared. */
+const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared: Declarations<K, V> | undefined) => {
   const key = new KeyOf<K>(options.key, `map ${JSON.stringify(name)}`)
   // A write computes the index keys of the old and the new value in the middle of an operation, where it can't wait for
   // an effect. So the codec of an indexed map must be synchronous.
   const codec = codecOf(options.value, declared !== undefined)
+  const [total] = Object.keys(declared?.totals ?? {})
+  const refuseExpiry = (cellKey: Key) =>
+    invalidInput(
+      `Entry ${formatEntry(cellKey.slice(base.items.length))} of map ${JSON.stringify(name)} would expire, but the total ${JSON.stringify(total)} can't count such an entry. Nothing was written. Set it without a time to live`
+    )
   const hooks: Hooks = {
     evict: () => evict,
     beforeChange: (tx, cellKey, before, after, by) => indexes.update(tx, cellKey, before, after, by),
+    beforeRemovals: (tx, cellKeys) => indexes.prefetchRemovals(tx, cellKeys),
+    refuseExpiry: total === undefined ? undefined : refuseExpiry,
     indexes:
-      Object.keys(declared ?? {}).length === 0
+      total === undefined && Object.keys(declared?.indexes ?? {}).length === 0
         ? undefined
-        : { open: () => indexes.open, catchUp: () => indexes.catchUp },
+        : { open: () => indexes.open, catchUp: () => indexes.catchUp() },
     prepareRewrite: (tx, items) => Items.prepareRewrite(base, tx, items),
     removal: () => Items.removalOf(base, key)
   }
@@ -221,9 +265,6 @@ const build = <K, V>(
   const indexes = new MapIndexes(base, key, declared)
   const { store, value } = options
   const map = new Impl<K, V>(base, key, indexes)
-  const indexKeys =
-    declared &&
-    Object.fromEntries(Object.entries(declared).map(([name, index]) => [name, index.key as Schema.Constraint]))
   return {
     map: Description.withDescription(map, {
       kind: "DMap",
@@ -231,7 +272,8 @@ const build = <K, V>(
       store,
       key: options.key,
       value,
-      indexes: indexKeys,
+      indexes: declared && keySchemasOf(declared.indexes),
+      totals: declared && keySchemasOf(declared.totals),
       indexUpkeep: new IndexUpkeep(indexes)
     }),
     indexes

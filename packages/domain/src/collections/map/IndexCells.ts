@@ -16,7 +16,7 @@ import { type Key, type Part, prefixEnd, successor } from "../../core/keys/Key.t
 import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
-import { hasSameContent } from "../../core/values/ValueMetadata.ts"
+import { expiryOf, hasSameContent } from "../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker } from "../base/Collection.ts"
@@ -41,6 +41,12 @@ export type EntryCells = ReadonlySet<Key>
 
 const noCells: EntryCells = new Set()
 
+/** A stored entry with its index cells, or the reason why this process can't compute them. */
+export interface IndexedEntry {
+  readonly entrySuffix: Key
+  readonly found: Result.Result<EntryCells, StoreError>
+}
+
 /** An index cell that fits its entry. `item` is the entry. */
 export interface Match {
   readonly key: Key
@@ -60,11 +66,15 @@ interface Row {
 /** The key of an entry, for messages. */
 export const formatEntry = (entrySuffix: Key): string => formatPart(decodePart(entrySuffix, 0).part)
 
-/** One generation of an index. An entry is named by its suffix: its key in the store, without the prefix of the map. */
+/**
+ * One generation of an index. An entry is named by its suffix: its key in the store, without the prefix of the map.
+ * `TotalCells` extends this class, and stores the cells of an entry in another way.
+ */
 export class IndexCells<K, V> {
   readonly id: number
   readonly name: string
   readonly isUnique: boolean
+  readonly kind: "index" | "total"
   readonly label: string
   readonly key: KeyOf<any>
   readonly base: Collection<V>
@@ -100,10 +110,11 @@ export class IndexCells<K, V> {
     this.id = generation.id
     this.name = generation.name
     this.isUnique = generation.isUnique
-    this.label = `index ${JSON.stringify(this.name)} of map ${JSON.stringify(base.name)}`
+    this.kind = generation.isTotal === true ? "total" : "index"
+    this.label = `${this.kind} ${JSON.stringify(this.name)} of map ${JSON.stringify(base.name)}`
     this.key = new KeyOf(options.key, this.label)
     this.base = base
-    this.cells = cellPrefix(base.meta, "by", generation)
+    this.cells = cellPrefix(base.meta, generation.isTotal === true ? "totalCount" : "by", generation)
     this.changedEntries = cellPrefix(base.meta, "todo", generation)
     this.flawedEntries = cellPrefix(base.meta, "flaw", generation)
     this.buildProgress = cellPrefix(base.meta, "build", generation)
@@ -122,20 +133,45 @@ export class IndexCells<K, V> {
    */
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
-    const { items } = this.base
     const entry = this.#decodeEntry(tx, cellKey, value)
     if (Result.isFailure(entry)) return Result.fail(entry.failure)
     // The key of an index cell also contains the entry's key, and both together may exceed `keyBytes`. For a stored
     // entry that is a flaw. A new entry needs no check here, because `TxView.set` refuses its cell.
-    const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes - cellKey.length + items.length
+    const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes
     try {
-      const found = this.#options.of(...entry.success).map((each) => this.key.encode(this.cells, each))
-      if (found.every(({ length }) => length <= maxLength)) return Result.succeed(new Set(found))
+      const found = this.encode(...entry.success)
+      if (found.every((cell) => this.keyLengthOf(cell, cellKey) <= maxLength)) return Result.succeed(new Set(found))
       return Result.fail(cannotIndex(cellKey, "its key and its index key are too long together (the limit keyBytes)"))
     } catch (error) {
       if (isNew) throw error
-      return Result.fail(cannotIndex(cellKey, `\`of\` throws, or returns an invalid key: ${String(error)}`))
+      const why = this.kind === "total" ? "`of` or `sum` fails for it" : "`of` throws, or returns an invalid key"
+      return Result.fail(cannotIndex(cellKey, `${why}: ${String(error)}`))
     }
+  }
+
+  /** Calls `of`, and encodes its keys. Throws if one is not valid. */
+  protected encode(value: V, key: K): ReadonlyArray<Key> {
+    return this.#options.of(value, key).map((each) => this.key.encode(this.cells, each))
+  }
+
+  /** Returns the length of the key under which a cell of an entry is stored. */
+  protected keyLengthOf(cell: Key, cellKey: Key): number {
+    return cell.length + cellKey.length - this.base.items.length
+  }
+
+  /** Whether `encode` may use the key of an entry. */
+  protected get needsEntryKey(): boolean {
+    return this.#options.of.length !== 1
+  }
+
+  /** Returns the keys in the store that record the cells of an entry. */
+  storedKeysOf(entrySuffix: Key, cells: EntryCells): ReadonlyArray<Key> {
+    return Array.from(cells, (cell) => cell + entrySuffix)
+  }
+
+  /** Whether one of the `storedKeysOf` of an entry holds what the entry's cells ask for. */
+  isStored(tx: TxView, key: Key, _cells: EntryCells): boolean {
+    return tx.get(key) !== undefined
   }
 
   /**
@@ -148,7 +184,9 @@ export class IndexCells<K, V> {
     const computed = this.#computed.get(tx)!
     const known = computed.get(cellKey)
     const isSame = (other: Value) =>
-      schemaNumberOf(other.bytes) === schemaNumberOf(value.bytes) && hasSameContent(other, value)
+      schemaNumberOf(other.bytes) === schemaNumberOf(value.bytes) &&
+      expiryOf(other) === expiryOf(value) &&
+      hasSameContent(other, value)
     if (known !== undefined && isSame(known.value)) return known.found
     const found = this.cellsOf(tx, cellKey, value)
     computed.set(cellKey, { value, found })
@@ -162,7 +200,7 @@ export class IndexCells<K, V> {
     const key = tryRead(() => this.#entryKey.decode(cellKey, this.base.items.length))
     // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
     // can be indexed all the same.
-    if (Result.isFailure(key) && this.#options.of.length !== 1) return Result.fail(key.failure)
+    if (Result.isFailure(key) && this.needsEntryKey) return Result.fail(key.failure)
     return Result.succeed([read.success, Result.getOrUndefined(key) as K])
   }
 
@@ -220,6 +258,13 @@ export class IndexCells<K, V> {
     const held = this.isUnique ? uniqueMarker : presenceMarker
     for (const cell of before) if (!after.has(cell)) tx.delete(cell + entrySuffix, held)
     for (const cell of added) tx.set(cell + entrySuffix, presenceMarker)
+  }
+
+  /** Writes the cells of entries that are stored already, as far as this process can compute them. */
+  store(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
+    for (const { entrySuffix, found } of entries) {
+      if (Result.isSuccess(found)) for (const cell of found.success) tx.set(cell + entrySuffix, presenceMarker)
+    }
   }
 
   /**
@@ -287,15 +332,18 @@ export class IndexCells<K, V> {
     )
     const expected = entrySuffixes.flatMap((entrySuffix) => {
       const cellKey = this.base.items + entrySuffix
-      const cells = Result.getOrElse(this.cellsToRead(tx, cellKey, tx.get(cellKey)), () => noCells)
-      return [...cells].slice(-maxComparedCells).map((cell) => ({ entrySuffix, key: cell + entrySuffix }))
+      const found = this.cellsToRead(tx, cellKey, tx.get(cellKey))
+      if (Result.isFailure(found)) return []
+      const keys = this.storedKeysOf(entrySuffix, found.success).slice(-maxComparedCells)
+      return keys.map((key) => ({ entrySuffix, key, cells: found.success }))
     })
     tx.prefetch(
       expected.flatMap(({ entrySuffix, key }) => [key, this.changedEntries + entrySuffix]),
       []
     )
     const missing = expected.find(
-      ({ entrySuffix, key }) => tx.get(key) === undefined && tx.get(this.changedEntries + entrySuffix) === undefined
+      ({ cells, entrySuffix, key }) =>
+        !this.isStored(tx, key, cells) && tx.get(this.changedEntries + entrySuffix) === undefined
     )
     return missing && this.differsAt(missing.entrySuffix)
   }
@@ -303,9 +351,10 @@ export class IndexCells<K, V> {
   /** Returns the error for an entry whose stored index keys are not those of this process. */
   differsAt(entrySuffix: Key): StoreError {
     const next = (this.#options.version ?? 1) + 1
+    const [what, code] = this.kind === "total" ? ["keys or another amount", "`of`, its `sum`"] : ["keys", "`of`"]
     return schemaMismatch(
-      `The ${this.label} has other keys for entry ${formatEntry(entrySuffix)} than this process computes, so its \`of\` or a migration has changed. Nothing was read or written. ` +
-        `Give the index \`version: ${next}\`, and it is built anew. If no process with the other code runs, Migrations.migrate mends it, too`,
+      `The ${this.label} has other ${what} for entry ${formatEntry(entrySuffix)} than this process computes, so its ${code} or a migration has changed. Nothing was read or written. ` +
+        `Give the ${this.kind} \`version: ${next}\`, and it is built anew. If no process with the other code runs, Migrations.migrate mends it, too`,
       { collection: this.base.name }
     )
   }
@@ -354,7 +403,8 @@ export class IndexCells<K, V> {
   }
 }
 
-const cannotIndex = (cellKey: Key, why: string): StoreError =>
+/** The error for a stored entry that has no valid index cells. */
+export const cannotIndex = (cellKey: Key, why: string): StoreError =>
   undecodable(
     `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``,
     { key: format(cellKey) }

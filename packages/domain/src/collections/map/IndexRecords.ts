@@ -6,7 +6,7 @@
  */
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import {
-  cellKinds,
+  cellKindsOf,
   cellPrefix,
   type Generation,
   generationsKey,
@@ -22,10 +22,10 @@ import { Value } from "../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import type { IndexOptions } from "./MapTypes.ts"
+import type { TotalOptions } from "./MapTypes.ts"
 
 /** Everything that decides which index cells a stored entry has, except the code of `of` and of migrations. */
-export interface Definition extends Pick<Generation, "name" | "version" | "isUnique"> {
+export interface Definition extends Pick<Generation, "name" | "version" | "isUnique" | "isTotal"> {
   readonly key: Shape.Shape
   readonly value: Shape.Shape
   /** The Schemas that migrations convert from, also those that have left the application. */
@@ -65,6 +65,7 @@ const includesAll = (all: ReadonlyArray<Shape.Shape>, some: ReadonlyArray<Shape.
 const fits = (stored: Definition, own: Definition): boolean =>
   stored.version === own.version &&
   stored.isUnique === own.isUnique &&
+  stored.isTotal === own.isTotal &&
   Shape.equal(stored.key, own.key) &&
   includesAll(stored.migrations, own.migrations) &&
   includesAll(own.migrations, stored.migrations) &&
@@ -73,11 +74,11 @@ const fits = (stored: Definition, own: Definition): boolean =>
 /** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
 type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "provedCode" | "mends">
 
-/** An index that this process declares. */
+/** An index or a total that this process declares. */
 export interface Declared<K, V> {
   readonly definition: DeclaredDefinition
-  readonly options: IndexOptions<any, K, V>
-  /** The fingerprint of `of` and of the migrations. */
+  readonly options: TotalOptions<any, K, V>
+  /** The fingerprint of `of`, of `sum` and of the migrations. */
   readonly code: number
 }
 
@@ -174,7 +175,8 @@ export class IndexRecords {
     // definition. Running processes and cursors that still have the id would then use the wrong index.
     let id = murmur3(JSON.stringify([this.#base.name, own]))
     while (this.stateOf(tx, id) !== undefined) id++
-    const added: Generation = { id, name: own.name, version: own.version, isUnique: own.isUnique, state: "building" }
+    const { isTotal, isUnique, name, version } = own
+    const added: Generation = { id, name, version, isUnique, isTotal, state: "building" }
     tx.set(this.listKey, jsonValue([...list, added]))
     tx.set(this.#definitionKey(id), jsonValue(own))
     tx.delete(cellPrefix(this.#base.meta, "build", added))
@@ -197,18 +199,31 @@ export class IndexRecords {
     tx.set(this.listKey, jsonValue(this.list(tx).map((each) => (each.id === id ? { ...each, state } : each))))
   }
 
+  /**
+   * For an import that empties the map in steps. Between two steps, the counters of a total no longer fit the entries, and
+   * a reader can't tell. So each step gives up the totals, and the last one removes their records. Readers build them anew.
+   */
+  abandonTotals(tx: TxView, isMapEmpty: boolean): void {
+    for (const { id, isTotal, state } of this.list(tx)) {
+      if (isTotal !== true) continue
+      if (!isMapEmpty && state !== "dropping") this.setState(tx, id, "dropping")
+      if (isMapEmpty) this.dropStep(tx, id, 1)
+    }
+  }
+
   /** Removes up to `limit` cells of a generation that is `dropping`, and at last its record. Returns whether it is gone. */
-  dropStep(tx: TxView, generation: Generation, limit: number): boolean {
-    if (this.stateOf(tx, generation.id) !== "dropping") return true
-    for (const kind of cellKinds) {
+  dropStep(tx: TxView, id: number, limit: number): boolean {
+    const generation = this.list(tx).find((each) => each.id === id)
+    if (generation?.state !== "dropping") return true
+    for (const kind of cellKindsOf(generation)) {
       const cells = tx.range({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
       for (const { key } of cells) tx.delete(key)
       if (cells.length > 0) return false
     }
-    const rest = this.list(tx).filter(({ id }) => id !== generation.id)
+    const rest = this.list(tx).filter((each) => each.id !== id)
     if (rest.length === 0) tx.delete(this.listKey)
     else tx.set(this.listKey, jsonValue(rest))
-    tx.delete(this.#definitionKey(generation.id))
+    tx.delete(this.#definitionKey(id))
     tx.delete(cellPrefix(this.#base.meta, "build", generation))
     return true
   }

@@ -4,12 +4,14 @@
  * Processes of different releases may declare different indexes. So every writer reads the list of generations
  * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
  * only leaves a *note* that the entry has changed, and the next reader of that generation indexes the entry.
+ *
+ * A total counts as an index here. Only its cells are different (`TotalCells.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Semaphore from "effect/Semaphore"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { cellKinds, cellPrefix, type Generation } from "../../core/commits/Generations.ts"
+import { cellKindsOf, cellPrefix, type Generation } from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -21,11 +23,12 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { inSmallSteps, isTooLarge } from "../../transaction/scan.ts"
-import { holdersOf, IndexCells } from "./IndexCells.ts"
+import { holdersOf, type IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
 import { codeOf, proveIfNewCode } from "./indexProof.ts"
-import type { IndexOptions } from "./MapTypes.ts"
+import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
+import { openCells, TotalCounters } from "./TotalCells.ts"
 
 /**
  * The text of `of` does not show the functions that it calls. So each process checks so many entries at each end of the
@@ -37,6 +40,12 @@ const sampleItems = 16
 const entriesPerReport = 50_000
 
 export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "Denied"
+
+/** The indexes and totals in the options of a map. */
+export interface Declarations<K, V> {
+  readonly indexes?: Readonly<Record<string, IndexOptions<any, K, V>>> | undefined
+  readonly totals?: Readonly<Record<string, TotalOptions<any, K, V>>> | undefined
+}
 
 /** What this process uses in one store. */
 interface InStore<K, V> {
@@ -51,35 +60,73 @@ export class MapIndexes<K, V> {
   readonly key: KeyOf<K>
   readonly records: IndexRecords
   readonly declared: ReadonlyArray<Declared<K, V>>
+  /** The names of the declared totals. */
+  readonly #totals: ReadonlyArray<string>
   readonly #byStore = new WeakMap<object, InStore<K, V>>()
 
-  constructor(base: Collection<V>, key: KeyOf<K>, indexes: Readonly<Record<string, IndexOptions<any, K, V>>> = {}) {
+  constructor(base: Collection<V>, key: KeyOf<K>, { indexes = {}, totals = {} }: Declarations<K, V> = {}) {
     this.base = base
     this.key = key
     this.records = new IndexRecords(base)
-    this.declared = Object.entries(indexes).map(([name, options]) => ({
+    const declare = (
+      name: string,
+      options: TotalOptions<any, K, V>,
+      kind: Pick<Generation, "isTotal" | "isUnique">
+    ): Declared<K, V> => ({
       options,
-      code: codeOf([options.of, ...base.registration.migrations.map(({ up }) => up)]),
+      code: codeOf([
+        options.of,
+        ...(options.sum ? [options.sum] : []),
+        ...base.registration.migrations.map(({ up }) => up)
+      ]),
       definition: {
         name,
-        version: wholeOption(`The version of index ${JSON.stringify(name)}`, options.version ?? 1),
-        isUnique: options.unique === true,
+        version: wholeOption(
+          `The version of ${kind.isTotal ? "total" : "index"} ${JSON.stringify(name)}`,
+          options.version ?? 1
+        ),
+        ...kind,
         key: Shape.of(options.key)
       }
-    }))
+    })
+    this.declared = [
+      ...Object.entries(indexes).map(([name, options]) =>
+        declare(name, options, { isUnique: options.unique === true })
+      ),
+      ...Object.entries(totals).map(([name, options]) => declare(name, options, { isUnique: false, isTotal: true }))
+    ]
+    this.#totals = Object.keys(totals)
+    for (const name of this.#totals) {
+      const total = `The total ${JSON.stringify(name)} of map ${JSON.stringify(base.name)}`
+      if (Object.hasOwn(indexes, name)) throw new RangeError(`${total} has the name of an index. Rename one of them`)
+      if (base.timeToLiveMillis !== Infinity)
+        throw new RangeError(`${total} can't count entries that expire. Remove the total, or the map's timeToLive`)
+    }
     if (this.declared.length === 0) base.registration.usuallyAbsent = this.records.listKey
   }
 
-  /** Proves and completes the indexes outside the caller's transaction. That transaction then restarts, to see them. */
-  readonly catchUp: Effect.Effect<void, StoreError, any> = Effect.withFiber((fiber) => {
-    const complete = outsideTransactions(this.#complete(true))
-    return attemptOf(fiber) === undefined
-      ? complete
-      : Effect.andThen(
-          complete,
-          this.operation((tx) => tx.restart())
-        )
-  })
+  /**
+   * Proves and completes all indexes, or one total, outside the caller's transaction. That transaction then restarts, to
+   * see them. The build of a total fails if a sum overflows. That must not stop other reads, so each total is on its own.
+   */
+  catchUp(total?: string): Effect.Effect<void, StoreError, any> {
+    const wanted = this.declared.filter(({ definition: { isTotal, name } }) => (isTotal ? name : undefined) === total)
+    const complete = outsideTransactions(this.#complete(wanted, true))
+    const restart = this.operation((tx) => tx.restart())
+    return Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? complete : Effect.andThen(complete, restart)))
+  }
+
+  /** Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up. */
+  reading<A>(name: string, label: string, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+    const { base } = this
+    if (!this.#totals.includes(name)) return base.operation(label, run)
+    const again = () => Effect.andThen(this.catchUp(name), this.reading(name, label, run))
+    return Effect.catchIf(
+      Operation.make(base.store, label, run, base.opening),
+      (error) => error === outdatedIndex,
+      again
+    )
+  }
 
   #inStore(store: object): InStore<K, V> {
     const known = this.#byStore.get(store) ?? { indexes: new Map(), builder: Semaphore.makeUnsafe(1) }
@@ -121,7 +168,7 @@ export class MapIndexes<K, V> {
    *   are. It only leaves notes for the others.
    */
   update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
-    const generations = this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
+    const generations = this.#listToWrite(tx)
     if (after !== undefined && by === undefined) {
       for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
     }
@@ -146,23 +193,50 @@ export class MapIndexes<K, V> {
     }
   }
 
+  #listToWrite(tx: TxView): ReadonlyArray<Generation> {
+    return this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
+  }
+
+  /** Returns the keys of the shares that entries have in some totals. */
+  #sharesOf(totals: ReadonlyArray<Pick<Generation, "id" | "name">>, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    const { items, meta } = this.base
+    return totals.flatMap((total) => {
+      const shares = cellPrefix(meta, "totalShare", total)
+      return cellKeys.map((cellKey) => shares + cellKey.slice(items.length))
+    })
+  }
+
+  /** Returns the keys that a change of entries reads: the entries, the list of generations, and the entries' shares. */
+  #keysToWrite(tx: TxView, cellKeys: ReadonlyArray<Key>): ReadonlyArray<Key> {
+    if (this.declared.length === 0) return cellKeys
+    const totals = this.#totals.flatMap((name) => this.usedIn(tx, name) ?? [])
+    return [...cellKeys, this.records.listKey, ...this.#sharesOf(totals, cellKeys)]
+  }
+
+  /** Fetches the shares of entries that are about to be removed. Each would otherwise cost a round trip. */
+  prefetchRemovals(tx: TxView, cellKeys: ReadonlyArray<Key>): void {
+    if (cellKeys.length === 0) return
+    const totals = this.#listToWrite(tx).filter(({ isTotal, state }) => isTotal === true && state !== "dropping")
+    if (totals.length > 0) tx.prefetch(this.#sharesOf(totals, cellKeys), [])
+  }
+
   /** Whether the map has no index at all, neither in this process nor in the store. */
   areNone(tx: TxView): boolean {
     return this.declared.length === 0 && this.records.listToWrite(tx).length === 0
   }
 
   /**
-   * Reads an entry that is about to change. Fetches the list of generations in the same round trip, because the write
-   * will need it.
+   * Reads an entry that is about to change. Fetches the list of generations and the entry's shares in the same round
+   * trip, because the write will need them.
    */
   readToWrite(tx: TxView, cellKey: Key): Value | undefined {
-    if (this.declared.length > 0) tx.prefetch([cellKey, this.records.listKey], [])
+    if (this.declared.length > 0) tx.prefetch(this.#keysToWrite(tx, [cellKey]), [])
     return tx.get(cellKey)
   }
 
   /**
-   * Fetches in one round trip all that writing these values will read: the old values, the list of generations, and the
-   * holders of their unique keys.
+   * Fetches in one round trip all that writing these values will read: the old values, their shares, the list of
+   * generations, and the holders of their unique keys.
    */
   prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
     const ranges = this.declared.flatMap(({ definition: { isUnique, name } }) => {
@@ -173,7 +247,7 @@ export class MapIndexes<K, V> {
       return [Entries.firstNotes(index), ...cells.map(holdersOf)]
     })
     const keys = writes.map(([cellKey]) => cellKey)
-    tx.prefetch(this.declared.length === 0 ? keys : [...keys, this.records.listKey], ranges)
+    tx.prefetch(this.#keysToWrite(tx, keys), ranges)
   }
 
   /**
@@ -188,7 +262,10 @@ export class MapIndexes<K, V> {
   }
 
   #noteChange(tx: TxView, generation: Generation, cellKey: Key, isRemoved: boolean): void {
-    const note = cellPrefix(this.base.meta, "todo", generation) + cellKey.slice(this.base.items.length)
+    const { items, meta } = this.base
+    const entrySuffix = cellKey.slice(items.length)
+    const note = cellPrefix(meta, "todo", generation) + entrySuffix
+    if (isRemoved && generation.isTotal === true) new TotalCounters(meta, generation).setShare(tx, entrySuffix, "")
     // A removed entry needs no note, because readers of an index skip cells whose entry is gone. An earlier note is
     // deleted here. If no process uses the generation any more, that note would otherwise stay for ever.
     if (isRemoved) return tx.delete(note, presenceMarker)
@@ -207,7 +284,7 @@ export class MapIndexes<K, V> {
   /** Removes all index cells, in one step. */
   clear(tx: TxView): void {
     for (const generation of this.records.list(tx)) {
-      for (const kind of cellKinds) {
+      for (const kind of cellKindsOf(generation)) {
         const start = cellPrefix(this.base.meta, kind, generation)
         tx.deleteRange(start, prefixEnd(start))
       }
@@ -225,7 +302,7 @@ export class MapIndexes<K, V> {
       this.operation((tx) => {
         const generation = this.records.find(tx, definition)
         if (generation === undefined) return undefined
-        const index = new IndexCells(this.base, this.key, generation, options)
+        const index = openCells(this.base, this.key, generation, options)
         index.isProved = this.records.isProvedFor(tx, generation.id, code)
         if (generation.state !== "ready") return index
         const witnesses = this.records.definitionOf(tx, generation.id)!.mends?.witnesses.slice(0, limit()) ?? []
@@ -263,7 +340,14 @@ export class MapIndexes<K, V> {
       const begin = Effect.flatMap(this.#choose(declared, indexes), (index) =>
         Effect.andThen(proveIfNewCode(this, declared, index, 1), this.#buildStep(index))
       )
-      yield* Effect.catchIf(begin, mayNotWrite, () => Effect.void)
+      // If the stored entries overflow a sum, the map must still open, so that the user can correct them.
+      const isOverflow = ({ reason }: StoreError) =>
+        declared.definition.isTotal === true && reason._tag === "InvalidInput"
+      yield* Effect.catchIf(
+        begin,
+        (error) => mayNotWrite(error) || isOverflow(error),
+        () => Effect.void
+      )
     }
   })
 
@@ -316,14 +400,14 @@ export class MapIndexes<K, V> {
 
   /** Builds all declared indexes, and brings them up to date. It must not run in a transaction. */
   get complete(): Effect.Effect<void, StoreError, any> {
-    return this.#complete(false)
+    return this.#complete(this.declared, false)
   }
 
   /** `migrate` passes `false` for `proves`, because it has a proof of its own, which can be resumed. */
-  #complete(proves: boolean): Effect.Effect<void, StoreError, any> {
+  #complete(wanted: ReadonlyArray<Declared<K, V>>, proves: boolean): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const { builder, indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
-      for (const declared of this.declared) {
+      for (const declared of wanted) {
         const inUse = this.operation((tx) => {
           const index = indexes.get(declared.definition.name)
           const state = index && this.records.stateOf(tx, index.id)

@@ -59,7 +59,8 @@ export interface Page<out A> {
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
  *
- * With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes.
+ * With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes. Each total
+ * adds 1 read, and up to 1 write and 2 additions for each key.
  *
  * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
  *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise. A write fails with
@@ -622,13 +623,91 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   readonly follow: (range?: Range<I>) => Stream.Stream<Changes.Snapshot<K, V> | Changes.Difference<K, V>, StoreError, R>
 }
 
-/** An index as the store has it. After a change, there are several with one name until you drop the unused ones. */
+/** Declares a total: how many entries have each key, and the sum of their amounts. */
+export interface TotalOptions<S extends Schema.Constraint, K, V> {
+  /** Schema of the keys. If you change it, the total is built anew. For one total of the whole map, use `Schema.Null`. */
+  readonly key: S & Check<S>
+  /**
+   * Returns the keys under which an entry counts: usually one, several for a list of tags, none to leave it out. The
+   * rules of an index's `of` apply.
+   */
+  readonly of: (value: V, key: K) => ReadonlyArray<S["Type"]>
+  /**
+   * Returns the amount that an entry adds to the sum of each of its keys. It must depend on nothing but the entry. A
+   * write fails with `InvalidInput` if the amount or a sum would not be a safe integer. Without it, all sums are 0.
+   */
+  readonly sum?: ((value: V, key: K) => number) | undefined
+  /** A whole number, 1 by default. Raise it when `of` or `sum` returns something else for a stored entry, as for an index. */
+  readonly version?: number | undefined
+}
+
+/** The number of the entries with one key, and the sum of their amounts. */
+export interface Total {
+  readonly count: number
+  readonly sum: number
+}
+
+/**
+ * Counts and sums of a map by key. They change in the same transaction as the entries, and writers don't conflict on them.
+ *
+ * A read is exact, or it fails. As with an index, it builds a new total first, and counts the entries that processes
+ * without this total have changed. It fails with `Undecodable` while the map has an entry that this process can't count,
+ * such as one with a time to live. It fails with `InvalidInput` if the stored entries overflow a sum.
+ *
+ * - Errors: those of `MapIndex`, and the ones above.
+ */
+export interface MapTotal<in out I, out R = Store> {
+  /**
+   * Returns the count and the sum of a key. Both are 0 if no entry has the key.
+   *
+   * - Conflicts: writers that change this count or this sum.
+   * - Cost: 3 reads and 1 empty range in one round trip, however many entries there are.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const orders = DMap.indexed("orders", {
+   *   key: Schema.Int,
+   *   value: Schema.Struct({ customer: Schema.String, cents: Schema.Int }),
+   *   totals: { sales: { key: Schema.String, of: (order) => [order.customer], sum: (order) => order.cents } }
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* orders.setMany([[1, { customer: "ada", cents: 250 }], [2, { customer: "ada", cents: 100 }]])
+   *   console.log(yield* orders.totals.sales.get("ada")) // => { count: 2, sum: 350 }
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly get: (key: I) => Effect.Effect<Total, StoreError, R>
+  /**
+   * Like `get` for each of the keys, in their order, at one version and in one round trip.
+   *
+   * - Conflicts: writers that change these counts or sums.
+   * - Cost: 2 reads per key.
+   */
+  readonly getMany: (keys: Iterable<I>) => Effect.Effect<ReadonlyArray<Total>, StoreError, R>
+  /**
+   * Returns the keys that have entries, in their order, each with its count and its sum.
+   *
+   * - Conflicts: writers that change a count in the range, or a sum that it returns.
+   * - Cost: 1 range, and 1 read per key. The range also has keys whose entries are gone, until a call outside a
+   *   transaction or `Migrations.migrate` removes them.
+   */
+  readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [I, Total]>, StoreError, R>
+}
+
+/** An index or a total as the store has it. After a change, there are several with one name until you drop the unused ones. */
 export interface StoredIndex {
   /** Tells apart indexes with one name. */
   readonly id: number
   readonly name: string
   readonly version: number
   readonly isUnique: boolean
+  readonly isTotal: boolean
   /** `dropping`: a drop has begun, and has not finished. */
   readonly state: "building" | "ready" | "dropping"
   /** Whether the given map uses this index. Other processes may use the other indexes of the same name. */

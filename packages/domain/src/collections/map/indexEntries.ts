@@ -19,7 +19,7 @@ import { murmur3 } from "../../core/keys/murmur3.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { isExpiredNow, outdatedIndex, presenceMarker } from "../base/Collection.ts"
-import { type EntryCells, formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
+import { formatEntry, holdersOf, type IndexCells, type IndexedEntry } from "./IndexCells.ts"
 import { jsonOf, jsonValue, rangeWithin, type Witness } from "./IndexRecords.ts"
 
 type Index = IndexCells<any, any>
@@ -57,10 +57,8 @@ export const mayBelongTo = (index: Index, { entrySuffix, error: { reason } }: Un
     }
   )
 
-interface ReadEntry {
-  readonly entrySuffix: Key
+interface ReadEntry extends IndexedEntry {
   readonly isLive: boolean
-  readonly found: Result.Result<EntryCells, StoreError>
 }
 
 const warned = new WeakMap<object, Set<string>>()
@@ -174,11 +172,10 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): R
 /** Writes the index cells of the entries that this process can read, and records their flaws. */
 const addEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
   const flaws = flawsOf(index, tx, entries)
+  index.store(tx, entries)
   for (const flaw of flaws.values()) warnOnce(tx, index, "flaw", () => `${flaw}. There may be more such entries`)
   for (const { entrySuffix, found } of entries) {
-    if (Result.isFailure(found)) continue
-    if (flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
-    for (const cell of found.success) tx.set(cell + entrySuffix, presenceMarker)
+    if (Result.isSuccess(found) && flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
   }
 }
 
@@ -286,7 +283,7 @@ export const compareStep = (index: Index, tx: TxView, after: Key | undefined, li
   const entrySuffixes = suffixesIn(tx, index.base.items, after, limit)
   const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
   const cellsOf = ({ entrySuffix, found }: ReadEntry) =>
-    Result.isSuccess(found) ? [...found.success].map((cell) => cell + entrySuffix) : []
+    Result.isSuccess(found) ? index.storedKeysOf(entrySuffix, found.success) : []
   const live = entries.filter(({ isLive }) => isLive).map((entry) => ({ ...entry, keys: cellsOf(entry) }))
   tx.prefetch(
     live.flatMap(({ keys }) => keys),
@@ -296,7 +293,7 @@ export const compareStep = (index: Index, tx: TxView, after: Key | undefined, li
     const cellKey = index.base.items + entrySuffix
     // If this process can't decode the entry, it trusts the process that could.
     if (Result.isFailure(found)) return index.canDecode(tx, cellKey, tx.get(cellKey)!)
-    return keys.some((key) => tx.get(key) === undefined)
+    return keys.some((key) => !index.isStored(tx, key, found.success))
   }
   const suspects = live.filter(lacksCells).map(({ entrySuffix }) => entrySuffix)
   tx.prefetch(

@@ -16,9 +16,10 @@ import type { KeyOf } from "../../schema/Key.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
 import type { Collection } from "../base/Collection.ts"
-import { IndexCells } from "./IndexCells.ts"
+import type { IndexCells } from "./IndexCells.ts"
 import { compareStep, maxBuildItems, witnessOf } from "./indexEntries.ts"
 import type { Declared, IndexRecords } from "./IndexRecords.ts"
+import { openCells } from "./TotalCells.ts"
 
 /** The part of `MapIndexes` that a proof uses. */
 interface Indexes {
@@ -162,7 +163,7 @@ export const replace = Effect.fnUntraced(function* (
     return records.replacementOf(tx, old.id) ?? records.add(tx, definition, code, { id: old.id, witnesses })
   })
   if (generation === undefined) return
-  const index = new IndexCells(base, key, generation, options)
+  const index = openCells(base, key, generation, options)
   index.isProved = yield* indexes.operation((tx) => records.isProvedFor(tx, index.id, code))
   yield* indexes.build(index)
   yield* indexes.operation((tx) => {

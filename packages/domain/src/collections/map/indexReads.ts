@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
@@ -22,13 +23,11 @@ import { tryRead } from "../../schema/CollectionValues.ts"
  */
 const maxUndoneWrites = 500
 
-/** The index cells that a read wants. */
-interface Plan {
-  readonly cells: CellRange
-}
+/** What a read wants: a range of cells, or single counters of a total. */
+type Plan = { readonly cells: CellRange } | { readonly keys: ReadonlyArray<Key> }
 
 /** What a read works with. */
-interface Reading<K, V, P extends Plan = Plan> {
+interface Reading<K, V, P extends Plan = { readonly cells: CellRange }> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
   readonly plan: P
@@ -40,28 +39,29 @@ interface Reading<K, V, P extends Plan = Plan> {
 }
 
 /**
- * Makes a read of an index. Processes without this index may have changed entries, so the read first indexes those. If
+ * Makes a read of an index or a total. Processes without this index may have changed entries, so the read first indexes those. If
  * the read is a transaction of its own, it commits these writes.
  *
  * A read inside the caller's transaction must not add writes to it, and a user who may only read can't commit any. In
  * these cases the read undoes its writes once it has its result.
  */
-const read = <K, V, P extends Plan, A>(
+export const read = <K, V, P extends Plan, A>(
   indexes: MapIndexes<K, V>,
   name: string,
-  label: keyof MapIndex<any, K, V>,
+  label: string,
   planOf: (index: IndexCells<K, V>) => P,
   run: (reading: Reading<K, V, P>) => A
 ): Effect.Effect<A, StoreError, any> => {
   // The operation runs again after each fetch, and needs the same plan each time.
   let planned: { readonly index: IndexCells<K, V>; readonly plan: P } | undefined
   const operation = (maxWrites: number, keepsWrites: boolean) =>
-    indexes.base.operation(`${name}.${label}`, (tx) => {
+    indexes.reading(name, `${name}.${label}`, (tx) => {
       const used = indexes.usedIn(tx, name)
       if (used === undefined) throw outdatedIndex
       if (planned?.index !== used) planned = { index: used, plan: planOf(used) }
       const { plan } = planned
-      tx.prefetch([indexes.records.listKey], [firstNotes(used), plan.cells])
+      if ("cells" in plan) tx.prefetch([indexes.records.listKey], [firstNotes(used), plan.cells])
+      else tx.prefetch([indexes.records.listKey, ...plan.keys], [firstNotes(used)])
       const index = indexes.ready(tx, name)
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {

@@ -12,6 +12,7 @@ import { findMissing, markProved, type Proof, replace } from "./indexProof.ts"
 import type { Declared } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
+import { removeEmptyKeys } from "./totalReads.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
@@ -48,7 +49,11 @@ export class IndexUpkeep {
   #list(tx: TxView): ReadonlyArray<StoredIndex> {
     const { declared, records } = this.#indexes
     const used = declared.map(({ definition }) => records.find(tx, definition)?.id)
-    return records.list(tx).map((generation) => ({ ...generation, isUsed: used.includes(generation.id) }))
+    return records.list(tx).map((generation) => ({
+      ...generation,
+      isTotal: generation.isTotal === true,
+      isUsed: used.includes(generation.id)
+    }))
   }
 
   /** Lists the indexes that the store has. Only reads. */
@@ -83,7 +88,7 @@ export class IndexUpkeep {
       })
       for (const each of unused) {
         const step = inSmallSteps(maxDroppedCells, (limit) =>
-          indexes.operation((tx) => indexes.records.dropStep(tx, each, limit()))
+          indexes.operation((tx) => indexes.records.dropStep(tx, each.id, limit()))
         )
         while (!(yield* step)) yield* Effect.yieldNow
       }
@@ -122,7 +127,7 @@ export class IndexUpkeep {
     return Effect.gen({ self: this }, function* () {
       const problems: Array<IndexProblem> = []
       for (const declared of indexes.declared) {
-        const { name } = declared.definition
+        const { isTotal, name } = declared.definition
         const add = (kind: IndexProblem["kind"], message: string) => problems.push({ index: name, kind, message })
         const index = yield* indexes.find(declared)
         const { size, state } = yield* indexes.operation((tx) => ({
@@ -132,7 +137,7 @@ export class IndexUpkeep {
         if (state !== "ready" && size > 0) {
           add(
             "unbuilt",
-            `The index ${JSON.stringify(name)} of map ${JSON.stringify(indexes.base.name)} is new or has changed. Its first use must index ${size} entries. To do that ahead, read the index once from a script with this release. Migrations.migrate does it, too, but fences off the processes whose values it converts`
+            `The ${isTotal === true ? "total" : "index"} ${JSON.stringify(name)} of map ${JSON.stringify(indexes.base.name)} is new or has changed. Its first use must index ${size} entries. To do that ahead, read the index once from a script with this release. Migrations.migrate does it, too, but fences off the processes whose values it converts`
           )
         }
         if (index === undefined) continue
@@ -150,7 +155,7 @@ export class IndexUpkeep {
     return outsideTransactions(this.#indexes.complete)
   }
 
-  /** Proves the declared indexes, and builds those anew that lack entries. Removes the records of mended flaws. */
+  /** Proves the declared indexes, and builds those anew that lack entries. Removes the records of mended flaws, and the empty keys of totals. */
   mend<E, R>(proof: Proof<E, R>): Effect.Effect<void, StoreError | E, any> {
     const mendAll = Effect.forEach(this.#indexes.declared, (declared) => this.#mend(declared, proof), { discard: true })
     return outsideTransactions(mendAll)
@@ -172,6 +177,7 @@ export class IndexUpkeep {
             yield* markProved(indexes, declared, index)
             yield* indexes.complete
           }
+          if (index.kind === "total") yield* removeEmptyKeys(indexes, index)
           return yield* Effect.asVoid(this.#flaws(index, true))
         }
         if (replaced === maxReplacements) return yield* neverAgrees(index)

@@ -5,7 +5,7 @@
  *
  * Operations that remove a cell and return its value must pass that value to `TxView.delete`.
  */
-import { cellPrefix, generationsKey, generationsOf } from "./Generations.ts"
+import { cellPrefix, generationsKey, generationsOf, isOfTotal } from "./Generations.ts"
 import type { Journal } from "./Journal.ts"
 import { WriteKind } from "./JournalEntry.ts"
 import type { Range } from "./Commit.ts"
@@ -47,7 +47,9 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
   const cells: Array<{ readonly key: Key; readonly value: Value }> = []
   const counts: Array<{ readonly key: Key; readonly delta: number }> = []
   for (const { delta, key, kind, value } of journal.entries) {
-    if (kind === WriteKind.none) continue
+    // A share and its counters must change together, but a large take is requeued in parts. So the requeue leaves totals
+    // alone, and writes a note for their next reader.
+    if (kind === WriteKind.none || isOfTotal(key)) continue
     if (kind === WriteKind.add) counts.push({ key, delta })
     else if (kind === WriteKind.delete && value !== undefined) cells.push({ key, value })
     else return undefined
@@ -110,7 +112,7 @@ const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: 
 
 /**
  * An index that was built after the take at `version` has not seen the item, and would miss it after the requeue. So
- * this writes a `todo` cell into each such generation. The next reader of that index then adds the item.
+ * this writes a `todo` cell into each such generation, and into each total. The next reader of that index then adds the item.
  */
 const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): void => {
   const listKey = generationsKey(meta)
@@ -118,7 +120,8 @@ const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): v
   if (list === undefined) return
   const hasChanged = tx.versionOf(listKey) > version
   for (const generation of generationsOf(list)) {
-    const mayLack = generation.state === "building" || (generation.state === "ready" && hasChanged)
+    const mayLack =
+      generation.state === "building" || (generation.state === "ready" && (hasChanged || generation.isTotal))
     if (mayLack) tx.set(cellPrefix(meta, "todo", generation) + suffix, note)
   }
 }

@@ -61,7 +61,7 @@ const drawRange = (random: Prng.Prng): DMap.Range<string> => ({
 })
 
 /** A time to live. If it is 0 or less, the item expires at once. */
-const drawTimeToLive = (random: Prng.Prng): number | undefined =>
+const sometimesTimeToLive = (random: Prng.Prng): number | undefined =>
   random.chance(0.3) ? random.between(-5, 60) : undefined
 const expiryOf = (now: number, timeToLive: number | undefined) =>
   timeToLive === undefined ? undefined : now + Math.max(0, timeToLive)
@@ -74,7 +74,7 @@ const show = JSON.stringify
 
 const clear = <V>(map: Handle<V>): Step<Model<V>> => ({ text: "clear", effect: map.clear, model: (m) => m.clear() })
 
-const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
+const writes = <V>(drawTimeToLive: typeof sometimesTimeToLive): ReadonlyArray<DrawStep<V>> => [
   (map, random, makeValue) => {
     const [key, newValue] = [randomKey(random), makeValue(random.below(100))]
     const timeToLive = drawTimeToLive(random)
@@ -269,13 +269,14 @@ const reads = <V>(): ReadonlyArray<DrawStep<V>> => [
 const subject = <V>(
   name: string,
   value: Schema.Codec<V, any>,
-  makeValue: (n: number) => V
+  makeValue: (n: number) => V,
+  drawTimeToLive = sometimesTimeToLive
 ): Subject<Handle<V>, Model<V>> => ({
   name: `DMap ${name}`,
   make: () => DMap.make(`map-${name}`, { key: Schema.String, value }),
   model: () => new Map(),
   step: (map, _model, random, now) => {
-    const draws = random.chance(0.55) ? writes<V>() : reads<V>()
+    const draws = random.chance(0.55) ? writes<V>(drawTimeToLive) : reads<V>()
     // If the map were cleared often, it would be almost empty.
     return random.chance(0.05) ? clear(map) : random.pick(draws)(map, random, makeValue, now)
   },
@@ -306,15 +307,12 @@ const structSubject = subject("with indexes", Struct, (n): Struct => ({
   tags: n % 2 === 0 ? ["a", "b"] : []
 }))
 
-const indexed = () =>
-  DMap.indexed("map-indexed", {
-    key: Schema.String,
-    value: Struct,
-    indexes: {
-      id: { key: Schema.Int, of: ({ id }) => [id] },
-      tag: { key: Schema.String, of: ({ tags }) => tags }
-    }
-  })
+const indexes = {
+  id: { key: Schema.Int, of: ({ id }: Struct) => [id] },
+  tag: { key: Schema.String, of: ({ tags }: Struct) => tags }
+}
+
+const indexed = () => DMap.indexed("map-indexed", { key: Schema.String, value: Struct, indexes })
 
 /** Each index has the entries in the order of their index keys. */
 export const indexedSubject: Subject<ReturnType<typeof indexed>, Model<Struct>> = {
@@ -337,6 +335,53 @@ export const indexedSubject: Subject<ReturnType<typeof indexed>, Model<Struct>> 
         const results = withB.slice(-2).map(([key, value]) => [key, Result.succeed(value)] as const)
         return [withoutIndexes.model(m, now), byId, withB, results.reverse()]
       }
+    }
+  }
+}
+
+const withTotals = () =>
+  DMap.indexed("map-totals", {
+    key: Schema.String,
+    value: Struct,
+    indexes,
+    totals: { byTag: { key: Schema.String, of: ({ tags }) => tags, sum: ({ id }, key) => id * key.length } }
+  })
+
+const tags = ["a", "b", "c"]
+
+const totalsOf = (m: Model<Struct>) =>
+  tags.map((tag) => {
+    const own = [...m].filter(([, { value }]) => value.tags.includes(tag))
+    return { count: own.length, sum: own.reduce((sum, [key, { value }]) => sum + value.id * key.length, 0) }
+  })
+
+// A tag that occurs twice in an entry counts once.
+const taggedStruct = (n: number): Struct => ({ id: n - 30, tags: n % 7 === 0 ? [] : [tags[n % 3]!, tags[n % 2]!] })
+const withoutTotals = subject("with totals", Struct, taggedStruct, () => undefined)
+
+/** The total has the count and the sum of the entries with each tag. */
+export const totalsSubject: Subject<ReturnType<typeof withTotals>, Model<Struct>> = {
+  ...withoutTotals,
+  make: withTotals,
+  step: (map, model, random, now) => {
+    if (random.chance(0.8)) return withoutTotals.step(map, model, random, now)
+    const { entries, get } = map.totals.byTag
+    const [i, limit, reverse] = [random.below(3), random.below(4), random.chance(0.5)]
+    return {
+      text: `totals: get(${tags[i]}), entries(${show({ limit, reverse })})`,
+      effect: Effect.all([get(tags[i]!), entries({ limit, reverse })]),
+      model: (m) => {
+        const all = totalsOf(m).flatMap((total, j) => (total.count === 0 ? [] : [[tags[j], total]]))
+        return [totalsOf(m)[i], (reverse ? all.reverse() : all).slice(0, limit)]
+      }
+    }
+  },
+  readEverything: (map) => {
+    const { effect, model } = withoutTotals.readEverything(map)
+    return {
+      text: "everything, and totals",
+      effect: Effect.all([effect, map.totals.byTag.getMany(tags)]),
+      model: (m, now) => [model(m, now), totalsOf(m)]
     }
   }
 }

@@ -3,7 +3,7 @@ import { bytesSubject } from "./bytesSubject.ts"
 import { docSubject } from "./docSubject.ts"
 import { jobsSubject } from "./jobsSubject.ts"
 import { listSubject } from "./listSubject.ts"
-import { indexedSubject, mapSubject } from "./mapSubject.ts"
+import { indexedSubject, mapSubject, totalsSubject } from "./mapSubject.ts"
 import { queueSubject } from "./queueSubject.ts"
 import { counterSubject, refSubject, setSubject, structSubject } from "./smallSubjects.ts"
 import type { Subject } from "./Subject.ts"
@@ -17,6 +17,7 @@ export const subjects: ReadonlyArray<Subject<any, any>> = [
   mapSubject("numbers"),
   mapSubject("structs"),
   indexedSubject,
+  totalsSubject,
   setSubject,
   listSubject,
   docSubject,

@@ -1,0 +1,179 @@
+/**
+ * The cells of one generation of a *total*: a count and a sum for each key. A total is an index whose cells are added up.
+ * So it is built, caught up, proved and dropped by the same code.
+ *
+ * Writers add to the counters without reading them, so they don't conflict. But a reader can't compare a counter with
+ * its entries, as it does with an index cell. So each entry has a *share*, a cell that says what the entry has added.
+ *
+ * The invariants: the counters are always the sum of all shares, each entry has its right share or a note, and no share
+ * outlives its entry. Replacing a share is idempotent, so a build can run beside writers.
+ */
+import * as Result from "effect/Result"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { cellPrefix, type Generation } from "../../core/commits/Generations.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { Value } from "../../core/values/Value.ts"
+import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
+import { expiryOf } from "../../core/values/ValueMetadata.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Collection } from "../base/Collection.ts"
+import { cannotIndex, type EntryCells, IndexCells, type IndexedEntry } from "./IndexCells.ts"
+import type { Total, TotalOptions } from "./MapTypes.ts"
+
+/** The encoded keys of an entry in their order, each followed by the entry's encoded amount. */
+type Share = string
+
+/** The length of an encoded amount. All numbers have the same. */
+const amountLength = encodePart(0).length
+
+/** The counters and shares of a total. They need no `of`, so a process without the total can remove an entry from it. */
+export class TotalCounters {
+  /** Prefix of the counts. The key of the total follows it. */
+  readonly counts: Key
+  /** Prefix of the sums. The key of the total follows it. */
+  readonly sums: Key
+  /** Prefix of the shares. The suffix of an entry follows it. */
+  readonly shares: Key
+
+  constructor(meta: Key, generation: Pick<Generation, "id" | "name">) {
+    this.counts = cellPrefix(meta, "totalCount", generation)
+    this.sums = cellPrefix(meta, "totalSum", generation)
+    this.shares = cellPrefix(meta, "totalShare", generation)
+  }
+
+  /** Returns the key of the sum that belongs to a count. */
+  sumKeyOf(countKey: Key): Key {
+    return this.sums + countKey.slice(this.counts.length)
+  }
+
+  read(tx: TxView, countKey: Key): Total {
+    return { count: tx.counter(countKey), sum: tx.counter(this.sumKeyOf(countKey)) }
+  }
+
+  /** Removes the counters of keys that no entry has. Writers can't do that, because they don't read the counters. */
+  removeEmpty(tx: TxView, countKeys: ReadonlyArray<Key>): void {
+    tx.prefetch(countKeys, [])
+    for (const countKey of countKeys) {
+      if (tx.counter(countKey) !== 0) continue
+      tx.delete(countKey)
+      tx.delete(this.sumKeyOf(countKey))
+    }
+  }
+
+  /** Replaces the share of an entry, and adds the difference to the counters. The empty share has no cell. */
+  setShare(tx: TxView, entrySuffix: Key, share: Share): void {
+    const shareKey = this.shares + entrySuffix
+    const old = shareAt(tx, shareKey)
+    if (old === share) return
+    const [before, after] = [amountsOf(old), amountsOf(share)]
+    for (const key of new Set([...before.keys(), ...after.keys()])) {
+      const count = Number(after.has(key)) - Number(before.has(key))
+      const sum = (after.get(key) ?? 0) - (before.get(key) ?? 0)
+      if (count !== 0) tx.add(this.counts + key, count)
+      if (sum !== 0) tx.add(this.sums + key, sum)
+    }
+    if (share === "") tx.delete(shareKey)
+    else tx.set(shareKey, new Value(encodeString(share, 0)))
+  }
+}
+
+const shareAt = (tx: TxView, shareKey: Key): Share => {
+  const stored = tx.get(shareKey)
+  return stored === undefined ? "" : decodeString(stored.bytes)
+}
+
+const amountsOf = (share: Share): ReadonlyMap<Key, number> => {
+  const amounts = new Map<Key, number>()
+  for (let start = 0; start < share.length;) {
+    const { next } = decodePart(share, start)
+    amounts.set(share.slice(start, next), decodePart(share, next).part as number)
+    start = next + amountLength
+  }
+  return amounts
+}
+
+/** One generation of a total. Each of the `EntryCells` is the key of a count, followed by the entry's encoded amount. */
+class TotalCells<K, V> extends IndexCells<K, V> {
+  readonly #counters: TotalCounters
+  readonly #sum: TotalOptions<any, K, V>["sum"]
+
+  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: TotalOptions<any, K, V>) {
+    super(base, entryKey, generation, options)
+    this.#counters = new TotalCounters(base.meta, generation)
+    this.#sum = options.sum
+  }
+
+  override cellsOf(
+    tx: TxView,
+    cellKey: Key,
+    value: Value | undefined,
+    isNew = false
+  ): Result.Result<EntryCells, StoreError> {
+    // An entry expires without a commit, so the counters would be wrong from then on. A process without the total may
+    // have written it.
+    if (value === undefined || expiryOf(value) === undefined) return super.cellsOf(tx, cellKey, value, isNew)
+    return Result.fail(cannotIndex(cellKey, "it has a time to live, and a total can't count such an entry"))
+  }
+
+  protected override encode(value: V, key: K): ReadonlyArray<Key> {
+    const countKeys = super.encode(value, key)
+    const amount = this.#sum === undefined || countKeys.length === 0 ? 0 : this.#sum(value, key)
+    if (!Number.isSafeInteger(amount)) {
+      throw invalidInput(
+        `\`sum\` of the ${this.label} returns ${String(amount)}, which is not a safe integer. Nothing was written. Use a whole unit, such as cents`
+      )
+    }
+    // Adding 0 turns -0 into 0.
+    return countKeys.map((countKey) => countKey + encodePart(amount + 0))
+  }
+
+  protected override get needsEntryKey(): boolean {
+    return super.needsEntryKey || (this.#sum !== undefined && this.#sum.length !== 1)
+  }
+
+  protected override keyLengthOf(cell: Key): number {
+    return cell.length - amountLength
+  }
+
+  #shareOf(cells: EntryCells): Share {
+    return Array.from(cells, (cell) => cell.slice(this.cells.length))
+      .sort()
+      .join("")
+  }
+
+  override update(tx: TxView, cellKey: Key, _: Value | undefined, next: Value | undefined): void {
+    const cells = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
+    this.#counters.setShare(tx, this.suffixOf(cellKey), this.#shareOf(cells))
+  }
+
+  override store(tx: TxView, entries: ReadonlyArray<IndexedEntry>): void {
+    tx.prefetch(
+      entries.map(({ entrySuffix }) => this.#counters.shares + entrySuffix),
+      []
+    )
+    // Reads go on once an entry that can't be counted has expired. So its old share must not stay.
+    for (const { entrySuffix, found } of entries) {
+      this.#counters.setShare(tx, entrySuffix, Result.isSuccess(found) ? this.#shareOf(found.success) : "")
+    }
+  }
+
+  override storedKeysOf(entrySuffix: Key): ReadonlyArray<Key> {
+    return [this.#counters.shares + entrySuffix]
+  }
+
+  override isStored(tx: TxView, shareKey: Key, cells: EntryCells): boolean {
+    return shareAt(tx, shareKey) === this.#shareOf(cells)
+  }
+}
+
+/** Makes the cells of a generation of an index or a total. */
+export const openCells = <K, V>(
+  base: Collection<V>,
+  entryKey: KeyOf<K>,
+  generation: Generation,
+  options: TotalOptions<any, K, V>
+): IndexCells<K, V> => new (generation.isTotal === true ? TotalCells : IndexCells)(base, entryKey, generation, options)
