@@ -140,13 +140,19 @@ export class Place {
     })
   }
 
-  /** Runs the transaction of a call, and again each time that `checked` finds it too early. */
+  /**
+   * Runs the transaction of a call, and again each time that `checked` finds it too early.
+   *
+   * A copy that finds its stored outcome is not checked. If it were answered at once, its client would conclude that the
+   * calls before it wait, and would retry them outside the line. So a result waits until those have ended or left.
+   */
   repeated<A>(transaction: AnyEffect<A>): AnyEffect<A> {
     return Effect.suspend(() => {
       const first = this.#before
       if (first === undefined) return transaction
       const writes = first.#writes
-      return Effect.catchCause(transaction, (cause) => {
+      const answered = Effect.flatMap(transaction, (value) => this.afterEarlier(Effect.succeed(value)))
+      return Effect.catchCause(answered, (cause) => {
         if (!this.#isEarly) return Effect.failCause(cause)
         this.#isEarly = false
         const again = this.repeated(transaction)

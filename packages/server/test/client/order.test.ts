@@ -9,7 +9,7 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DList, DMap, DRef, Store, Tx } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
-import { unavailable } from "@weft/domain/internal/errors"
+import { overloaded, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -25,11 +25,16 @@ const log = DList.make("log", { value: Schema.Int })
 const cells = DMap.make("cells", { key: Schema.Int, value: Schema.Int })
 const draft = DRef.make("draft", { value: Schema.Int, initial: 0 })
 
+/** While `draft` has this value, a step that takes time is refused. */
+const busy = 99
+
 /** Takes `millis`, waits until `draft` is `needs`, and logs `n`. A negative `n` sets `draft`. */
 const step = ServerFunction.make("step", {
   payload: { n: Schema.Int, millis: Schema.optional(Schema.Int), needs: Schema.optional(Schema.Int) },
   success: Schema.Void,
   run: Effect.fnUntraced(function* ({ millis, n, needs }) {
+    if (millis !== undefined && (yield* draft.get) === busy)
+      return yield* overloaded("The function is busy", { limit: "steps", max: 0 })
     if (millis !== undefined) yield* Effect.sleep(millis)
     if (needs !== undefined) yield* Tx.check((yield* draft.get) === needs)
     if (n < 0) yield* draft.set(n)
@@ -190,5 +195,26 @@ it("in the server's memory, a late copy does nothing, and a copy of a call that 
       }
       expect(yield* current["log.values"]({})).toEqual([1, 3])
       expect(yield* space.readAll([any])).toEqual([[1], [3]])
+    })
+  ))
+
+it("the stored result of a later call does not take an earlier one out of the order", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { line, local, start, use } = yield* setUp()
+      yield* use(remote.step({ n: 0 }))
+      // The server refuses the first call and commits the second, and the client hears of neither.
+      line.losesResponses = true
+      yield* local(draft.set(busy))
+      const refused = yield* start(remote.step({ n: 1, millis: 300 }))
+      const committed = yield* start(remote.step({ n: 2 }))
+      while (!(yield* local(log.values())).includes(2)) yield* Effect.sleep(10)
+      yield* local(draft.set(0))
+      line.cut()
+      // If the second result came before the end of the first call, this would lose that call's second copy.
+      yield* Fiber.join(committed)
+      line.cut()
+      expect((yield* Effect.flip(Fiber.join(refused))).message).toContain("a later call of this client")
+      expect(yield* local(log.values())).toEqual([0, 2])
     })
   ))
