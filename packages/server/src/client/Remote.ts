@@ -4,6 +4,7 @@
  *
  * Remote handles require the service `Remote` instead of `Store`. So the types reject them inside a transaction.
  */
+import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -35,6 +36,7 @@ import { type CallId, deduplicationMillis, shownId } from "../protocol/callId.ts
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
 import { isUnreadableResult } from "../protocol/protocolError.ts"
 import type { Resume } from "./resume.ts"
+import { whyUnanswered } from "./retry.ts"
 
 /** How a connection retries calls. */
 export interface RemoteOptions {
@@ -149,14 +151,26 @@ const writer = (
 ) => {
   const ids = new CallIds()
 
-  /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
-  const requeue = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
+  /**
+   * The caller of a take was interrupted. Until the server has answered, it may have taken something. An interrupted
+   * caller sees no errors, so a failure is logged, too.
+   */
+  const requeue = (tag: string, id: CallId, sinceMillis: number, lost: (loss: string) => StoreError) => {
+    const warn = (why: string) =>
+      Effect.logWarning(
+        `The result of ${tag} did not reach its caller, and its requeue is not confirmed: ${why}. If the call has taken something, that is lost. For items that must not get lost, use process`
+      )
     const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, { unknown: lost })
     const schedule = Schedule.upTo(retry, { duration: timeoutMillis() })
-    const requeued = Effect.mapBoth(Effect.retry(asked, { schedule, while: (error) => error.isTemporary }), {
-      onSuccess: () => ids.release(id),
-      onFailure: (error) => (error.isTemporary ? lost(error.reason.message) : error)
-    })
+    const requeued = Effect.retry(asked, { schedule, while: (error) => error.isTemporary }).pipe(
+      Effect.onError((cause) => warn(Cause.hasFails(cause) ? whyUnanswered(cause) : "the client was closed")),
+      Effect.mapError((error) => (error.isTemporary ? lost(error.reason.message) : error)),
+      Effect.andThen(() => {
+        ids.release(id)
+        const isOld = connection.clock.currentTimeMillisUnsafe() - sinceMillis > deduplicationMillis
+        return isOld ? warn("the servers may have forgotten the call") : Effect.void
+      })
+    )
     // If the caller is cut off, this goes on without it.
     return Effect.suspend(() =>
       unlessCutOff(Fiber.join(connection.fork(requeued)), Effect.fail(lost("the caller's session has ended")))
@@ -165,6 +179,7 @@ const writer = (
 
   return (tag: string, payload: unknown, mode: Mode, fiber: Fiber.Fiber<unknown, unknown>) => {
     const id = ids.next()
+    const sinceMillis = mode === "write" ? 0 : connection.clock.currentTimeMillisUnsafe()
     let misunderstanding: string | undefined
     let isRequeued = false
     const lost = (loss: string, defect?: unknown) => {
@@ -189,7 +204,7 @@ const writer = (
         misunderstanding !== undefined ||
         Option.exists(Exit.findErrorOption(exit), isTooLong)
       if (mode === "write" || !isUndelivered) return void ids.release(id)
-      return Effect.map(requeue(tag, id, lost), () => void (isRequeued = true))
+      return Effect.map(requeue(tag, id, sinceMillis, lost), () => void (isRequeued = true))
     })
     if (mode === "write") return asked
     // The server may have taken an item that this process can't read. That item is back in its place by now.
