@@ -89,6 +89,15 @@ export class Sim implements Scheduler.Scheduler {
     this.#startTurns()
   }
 
+  /** Calls `wake` after a simulated time, as `setTimeout` does. Returns the function that cancels the timer. */
+  after(millis: number, wake: () => void): () => void {
+    const sleeper: Sleeper = { at: this.elapsedMillis + millis, order: this.#sleepCount++, wake }
+    this.#sleepers.push(sleeper)
+    this.#nextDeadline = Math.min(this.#nextDeadline, sleeper.at)
+    this.#startTurns()
+    return () => this.#removeSleeper(sleeper)
+  }
+
   shouldYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
     return fiber.currentOpCount >= fiber.cache.maxOpsBeforeYield
   }
@@ -195,14 +204,7 @@ export class Sim implements Scheduler.Scheduler {
         const length = Duration.toMillis(duration)
         if (length <= 0) return Effect.yieldNow
         if (!Number.isFinite(length)) return Effect.never
-        return Effect.callback<void>((resume) => {
-          const wake = () => resume(Effect.void)
-          const sleeper: Sleeper = { at: this.elapsedMillis + length, order: this.#sleepCount++, wake }
-          this.#sleepers.push(sleeper)
-          this.#nextDeadline = Math.min(this.#nextDeadline, sleeper.at)
-          this.#startTurns()
-          return Effect.sync(() => this.#removeSleeper(sleeper))
-        })
+        return Effect.callback<void>((resume) => Effect.sync(this.after(length, () => resume(Effect.void))))
       }
     }
   }

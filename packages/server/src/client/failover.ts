@@ -9,6 +9,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
+import * as Random from "effect/Random"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { constPing } from "effect/rpc/RpcMessage"
 import * as Schedule from "effect/Schedule"
@@ -117,7 +118,8 @@ class Failover<L extends Link> {
       this.#needsLogin = isLoginRefusal(cause)
       return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
     })
-    return this.#attempts++ === 0 ? dialed : Effect.delay(dialed, longest * (0.5 + Math.random() / 2))
+    if (this.#attempts++ === 0) return dialed
+    return Effect.flatMap(Random.next, (random) => Effect.delay(dialed, longest * (0.5 + random / 2)))
   }
 
   /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */

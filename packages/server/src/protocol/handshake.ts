@@ -68,7 +68,7 @@ export const introduce = (
   token: Redacted.Redacted | undefined
 ): Effect.Effect<ServerState, StoreError.Reason> => introduceOver(linesOf(socket), token)
 
-const linesOf = (socket: Duplex): Lines => ({
+export const linesOf = (socket: Duplex): Lines => ({
   write: (text) => void (socket.writable && socket.write(text)),
   read: readLine(socket)
 })

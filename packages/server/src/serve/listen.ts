@@ -41,6 +41,11 @@ export interface LoginOptions<R = unknown> {
 /** Each open page of an application has a connection. */
 const maxConnectionsWithLogin = 10_000
 
+/** Opens a port. A simulation replaces it. Each handler must get its connection as `NodeSocket.NetSocket`, too. */
+export const OpenPort: Context.Reference<typeof NodeSocketServer.make> = Context.Reference("@weft/server/OpenPort", {
+  defaultValue: () => NodeSocketServer.make
+})
+
 /**
  * Listens on a port. `contextOf` returns the services for the calls of each client. Fails with `Unavailable` if the port
  * is taken, and with `InvalidInput` if there is no such port. `state` tells clients how the server is.
@@ -71,7 +76,7 @@ export const listen = Effect.fnUntraced(function* (
   const { authenticator, terminator } = yield* openCredentials(options, handshakeMillis)
   const plain =
     mount ??
-    (yield* Effect.mapError(NodeSocketServer.make(at), ({ cause }) =>
+    (yield* Effect.mapError((yield* OpenPort)(at), ({ cause }) =>
       unavailable(portProblem("server", host, port, cause), { cause })
     ))
   const refused = refusals()

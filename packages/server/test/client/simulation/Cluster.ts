@@ -1,0 +1,129 @@
+/** Three real servers of one store. The store is in memory. The servers use it directly, or over the network. */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Queue from "effect/Queue"
+import * as Redacted from "effect/Redacted"
+import * as Stream from "effect/Stream"
+import { Backend } from "@weft/domain/Backend"
+import { Machine } from "@weft/domain/core/machine/Machine"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import { type Fault, Faults } from "@weft/domain/testing/FaultyBackend"
+import { OpenPort } from "../../../src/serve/listen.ts"
+import * as StoreServer from "../../../src/StoreServer.ts"
+import { bank } from "./bank.ts"
+import type { Host } from "./Host.ts"
+import type { Network } from "./Network.ts"
+import type { World } from "./World.ts"
+
+export const serverNames = ["s1", "s2", "s3"]
+
+export const tokenOf = (user: string): string => `token of ${user}`
+
+export interface Options {
+  readonly users: ReadonlyArray<string>
+  /** Commits that the store keeps for streams. */
+  readonly recentCommits: number
+  /** The probability of each fault in a call to the store. `undefined`: the store answers at once, as a file does. */
+  readonly faultRate: number | undefined
+}
+
+/** A lost change is left out, because it would excuse a gap. */
+const storeFaults: ReadonlyArray<Fault> = [
+  "dropRequest",
+  "dropReply",
+  "lateRequest",
+  "duplicateRequest",
+  "delayRequest",
+  "delayReply",
+  "refuse",
+  "cutFeed"
+]
+
+interface Server {
+  readonly host: Host
+  readonly fiber: Fiber.Fiber<unknown, unknown>
+  readonly updates: Queue.Queue<StoreServer.Credentials>
+}
+
+export class Cluster {
+  readonly machine: Machine
+  readonly store: Backend["Service"]
+  readonly faults: Faults
+  readonly servers = new Map<string, Server>()
+  readonly #world: World
+  readonly #network: Network
+  readonly #options: Options
+  /** The users whose tokens are valid. */
+  readonly #users: Set<string>
+
+  constructor(world: World, network: Network, options: Options) {
+    const { faultRate = 0, recentCommits, users } = (this.#options = options)
+    this.#world = world
+    this.#network = network
+    this.#users = new Set(users)
+    this.machine = new Machine({ limits: { recentCommits } })
+    this.store = MemoryBackend.of(this.machine)
+    const rates = Object.fromEntries(storeFaults.map((fault) => [fault, faultRate]))
+    this.faults = new Faults({ seed: world.prng.uint32(), rates, maxDelayMillis: 400, maxLateMillis: 2000 })
+    this.faults.heal()
+  }
+
+  get isStoreFar(): boolean {
+    return this.#options.faultRate !== undefined
+  }
+
+  start(name: string): void {
+    const host = this.#world.addHost(name)
+    const updates = Effect.runSync(Queue.unbounded<StoreServer.Credentials>())
+    const options = { token: Redacted.make("administrator"), users: this.#tokens(), updates: Stream.fromQueue(updates) }
+    const server = Layer.provide(StoreServer.layerWith(bank, options), this.#storeOf(host))
+    const fiber = host.start(Effect.provideService(Layer.launch(server), OpenPort, () => this.#network.listen(host)))
+    this.servers.set(name, { host, fiber, updates })
+  }
+
+  /** Ends a server at once. Its finalizers don't run. */
+  kill(name: string): void {
+    const { host } = this.servers.get(name)!
+    host.pause()
+    this.#world.hosts.splice(this.#world.hosts.indexOf(host), 1)
+    this.#network.kill(host)
+  }
+
+  /** Lets a server shut down, and kills it if that takes too long. */
+  stop(name: string): Effect.Effect<void> {
+    const { fiber } = this.servers.get(name)!
+    fiber.interruptUnsafe()
+    return Effect.map(Effect.timeoutOption(Fiber.await(fiber), 1000), () => this.kill(name))
+  }
+
+  setToken(user: string, isValid: boolean): void {
+    if (isValid) this.#users.add(user)
+    else this.#users.delete(user)
+    for (const { host, updates } of this.servers.values())
+      host.whenRunning(() => Queue.offerUnsafe(updates, { users: this.#tokens() }))
+  }
+
+  #tokens() {
+    return Object.fromEntries([...this.#users].map((user) => [user, Redacted.make(tokenOf(user))]))
+  }
+
+  #storeOf({ name }: Host): Layer.Layer<Backend> {
+    const { faultRate } = this.#options
+    if (faultRate === undefined)
+      return Layer.succeed(Backend, { ...this.store, capabilities: { ...this.store.capabilities, reach: "host" } })
+    const { prng, sim } = this.#world
+    const oneWay = (from: string, to: string) =>
+      Effect.callback<void>((resume) => {
+        sim.after(2 * prng.unit(), () => this.#network.whenReachable(from, to, () => resume(Effect.void)))
+      })
+    const back = oneWay("store", name)
+    const far = FarStore.remote(this.store, { there: oneWay(name, "store"), back })
+    const layer = Layer.succeed(Backend, {
+      ...far,
+      changes: (request) => Stream.mapArrayEffect(far.changes(request), (changes) => Effect.as(back, changes))
+    })
+    return faultRate === 0 ? layer : this.faults.layer(layer)
+  }
+}

@@ -1,0 +1,259 @@
+/**
+ * One history: three users work while faults come and go. Then all faults heal, and the users must go on. At last their
+ * tokens are revoked, and their streams must end. The seed decides all of it.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as FiberSet from "effect/FiberSet"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import * as Metric from "effect/Metric"
+import * as Option from "effect/Option"
+import type { RequestEncoded } from "effect/rpc/RpcMessage"
+import * as Stream from "effect/Stream"
+import { DCounter, type Store } from "@weft/domain"
+import * as Sessions from "@weft/domain/Sessions"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import { Prng } from "@weft/domain/testing/Prng"
+import { Sim } from "@weft/domain/testing/Sim"
+import { rights } from "../../../src/auth/Rights.ts"
+import * as Collections from "../../../src/Collections.ts"
+import { account, allRights, bank } from "./bank.ts"
+import { checkCalls, checkStreams } from "./check.ts"
+import { Cluster, serverNames } from "./Cluster.ts"
+import { layerConnection, sendAgain } from "./connection.ts"
+import { type Stage, strike } from "./faults.ts"
+import type { Host } from "./Host.ts"
+import { type Cell, type Hold, Ledger } from "./Ledger.ts"
+import { Network } from "./Network.ts"
+import { type Activity, leaseMillis, User } from "./User.ts"
+import { World } from "./World.ts"
+
+/** Faults begin within this time, in milliseconds. */
+const stormMillis = 1500
+
+/** Longest wait for something that must happen after all faults have healed, in milliseconds. */
+const patienceMillis = 40_000
+
+/** Some stores keep only so many commits for streams. */
+const shortLog = 32
+
+const unrelated = DCounter.make("unrelated")
+
+const commitUnrelated = (count: number) =>
+  Effect.replicateEffect(Effect.andThen(unrelated.add(1), Effect.yieldNow), count, { discard: true })
+
+class History implements Stage {
+  readonly world: World
+  readonly network: Network
+  readonly cluster: Cluster
+  readonly users: ReadonlyArray<User>
+  readonly busy = new Set<string>()
+  readonly running = new Map<Hold, User>()
+  readonly #ledger = new Ledger()
+  readonly #recentCommits: number
+  readonly #doubleRate: number
+  /** The host that doubles messages, and what starts its work. */
+  readonly #proxy: Host
+  #forkAtProxy: (work: Effect.Effect<void>) => unknown = () => {}
+  #doubling = 0
+
+  /** Each history has only some kinds of work and of faults, so that these meet each other more often. */
+  constructor(world: World) {
+    const { prng } = (this.world = world)
+    this.#recentCommits = prng.pick([shortLog, 16_384, 16_384])
+    this.#doubleRate = prng.pick([0, 0.03, 0.1])
+    this.network = new Network(world, { delay: prng.pick([0, 0.01, 0.03]), loss: prng.pick([0, 0.01, 0.03]) })
+    // A history with a far store costs about twice as much.
+    const faultRate = prng.chance(0.25) ? prng.pick([0, 0.003, 0.015]) : undefined
+    const userNames = ["ada", "bob", "eve"].slice(0, prng.pick([2, 2, 3]))
+    this.cluster = new Cluster(world, this.network, { users: userNames, recentCommits: this.#recentCommits, faultRate })
+    const activities: Array<Activity> = [prng.pick(["note", "pay", "pay"] as const)]
+    if (prng.chance(0.6)) activities.push(prng.pick(["lock", "lock", "queue"] as const))
+    if (prng.chance(0.3)) activities.push(prng.pick(["note", "pay", "queue"] as const))
+    const version = () => this.cluster.machine.version
+    const shared = { ledger: this.#ledger, version, activities, running: this.running }
+    this.users = userNames.map((name) => new User(world, world.addHost(name), shared))
+    this.#proxy = world.addHost("proxy")
+    world.trace(`${activities.join(", ")}; the store keeps ${this.#recentCommits} commits`)
+  }
+
+  /** Runs where the store is, without faults. */
+  readonly play = Effect.gen({ self: this }, function* () {
+    const { cluster, users, world } = this
+    yield* this.setUp
+    world.isCalm = false
+    cluster.faults.resume()
+    for (const user of users) user.begin()
+    const faults = Array.from({ length: world.prng.between(2, 4) }, () =>
+      Effect.delay(strike(this), world.prng.between(1, stormMillis))
+    )
+    yield* Effect.all([...faults, Effect.sleep(stormMillis)], { concurrency: "unbounded", discard: true })
+    world.trace("all faults heal")
+    world.isCalm = true
+    cluster.faults.heal()
+    for (const user of users) user.isActive = false
+    const isIdle = () => this.#doubling === 0 && users.every(({ pending }) => pending === 0)
+    yield* this.#expect(() => (isIdle() ? [] : ["progress: a call, a lock or a handler has not ended"]))
+    yield* this.goOn
+    if (this.#recentCommits === shortLog) yield* this.reconnectInBusyStore
+    if (world.prng.chance(0.2)) yield* this.revokeAll
+    // An item may still be leased to a session that is about to end.
+    yield* this.#expect(() => checkCalls(this.#ledger), 3 * leaseMillis, this.#readQueue)
+  })
+
+  private readonly revokeAll = Effect.gen({ self: this }, function* () {
+    const { cluster, users } = this
+    for (const user of users) {
+      user.wasRefused = true
+      user.followsAgain = false
+      cluster.setToken(user.host.name, false)
+    }
+    const isOpen = () => users.some(({ following }) => following > 0)
+    yield* this.#expect(() => (isOpen() ? ["stream: one is still open without a token"] : []), 5000)
+  })
+
+  private readonly setUp = Effect.gen({ self: this }, function* () {
+    const { cluster, world } = this
+    yield* rights.setMany(this.users.map(({ host }) => [host.name, allRights] as const))
+    for (const [cell, ref] of Object.entries({ note: bank.note, guarded: bank.guarded, account })) {
+      const record = Stream.runForEach(ref.changes({ from: cluster.machine.version }), (change) => {
+        if (!("value" in change)) return Effect.sync(() => world.violate(`the store has reported ${change._tag}`))
+        const { value, version } = change
+        this.#ledger.writes[cell as Cell].push({
+          ...value,
+          version,
+          after: "oldValue" in change ? change.oldValue.op : ""
+        })
+        return Effect.sync(() => world.trace(`the store has ${value.op} at version ${version}`))
+      })
+      yield* Effect.forkScoped(record)
+    }
+    for (const name of serverNames) cluster.start(name)
+    this.#proxy.start(
+      Effect.scoped(Effect.flatMap(FiberSet.makeRuntime(), (fork) => ((this.#forkAtProxy = fork), Effect.never)))
+    )
+    yield* Effect.sleep(30)
+    for (const user of this.users) this.#connect(user)
+    yield* Effect.sleep(200)
+  })
+
+  #connect({ host, run }: User): void {
+    const { prng } = this.world
+    if (prng.chance(0.15)) {
+      host.aheadMillis = prng.pick([-180, -30, 5, 180]) * 60_000
+      this.world.note("fault: wrong clock", `${host.name} is ${host.aheadMillis} ms ahead`)
+    }
+    const servers = prng.shuffle(serverNames)
+    const connection = layerConnection(this.network, host, servers, (request) => this.#mayDouble(host.name, request))
+    const client = Collections.layerRemote(bank, { timeout: prng.pick([600, 1500, 30_000]) })
+    const warnings = Logger.make(({ message }) => {
+      if (!String(message).includes("requeue is not confirmed")) return
+      this.#ledger.unconfirmedRequeues++
+      this.world.note("call: requeue not confirmed", host.name)
+    })
+    host.start(
+      Effect.scoped(run).pipe(
+        Effect.provide(Layer.provide(client, [connection, Logger.layer([warnings])])),
+        Effect.provideService(Sessions.Lease, leaseMillis)
+      )
+    )
+  }
+
+  #mayDouble(user: string, request: RequestEncoded): void {
+    const { network, world } = this
+    if (world.isCalm || !world.prng.chance(this.#doubleRate)) return
+    const { payload, tag } = request
+    const text = payload instanceof Uint8Array ? Buffer.from(payload).toString() : JSON.stringify(payload)
+    const op = /[a-z]+\.[a-z]+\d+;/.exec(text)?.[0]
+    // A take has no name in its payload.
+    const polls = this.#ledger.calls.filter((call) => call.op.startsWith(`${user}.poll`) && call.outcome === undefined)
+    for (const each of tag === "inbox.pollUpTo" ? polls.map((call) => call.op) : [op ?? ""])
+      this.#ledger.doubled.add(each)
+    const [millis, server] = [2000 ** world.prng.unit(), world.prng.pick(serverNames)]
+    world.note("fault: doubled request", `${tag} ${op ?? user}, to ${server} in ${Math.round(millis)} ms`)
+    this.#doubling++
+    const sent = Effect.delay(sendAgain(network, this.#proxy, user, server, request), millis)
+    this.#forkAtProxy(Effect.map(sent, () => void this.#doubling--))
+  }
+
+  /** Waits until `look` finds no violation, and reports those that last. */
+  #expect(
+    look: () => ReadonlyArray<string>,
+    maxMillis = patienceMillis,
+    prepare: Effect.Effect<unknown, unknown, Store> = Effect.void
+  ) {
+    return Effect.gen({ self: this }, function* () {
+      for (let millis = 0; ; millis += 100) {
+        yield* prepare
+        const found = look()
+        if (found.length === 0) return
+        if (millis >= maxMillis) return yield* Effect.fail(found)
+        yield* Effect.sleep(100)
+      }
+    })
+  }
+
+  readonly #readQueue = Effect.map(Effect.all([bank.inbox.values(), bank.inbox.delayed()]), ([ready, delayed]) => {
+    this.#ledger.left = [...ready, ...delayed.flatMap(({ value }) => Option.toArray(value))]
+  })
+
+  /** Each user writes once more, and each stream gets a last change. */
+  private readonly goOn = Effect.gen({ self: this }, function* () {
+    // A connection may have fallen silent in the last moment of the faults.
+    for (const { host } of this.users) this.network.cutIfFaulty(host)
+    for (const user of this.users) user.probe()
+    yield* this.#expect(() => (this.users.some(({ pending }) => pending > 0) ? ["progress: a write hangs"] : []))
+    yield* this.deliverChange
+  })
+
+  private readonly deliverChange = Effect.gen({ self: this }, function* () {
+    for (const ref of [bank.note, bank.guarded])
+      yield* ref.set({ op: `end${this.cluster.machine.version}`, balance: 0 })
+    yield* Effect.sleep(10)
+    yield* this.#expect(() => checkStreams(this.#ledger, this.#recentCommits))
+  })
+
+  /** The store forgets the last change of each stream, while all are connected. They have missed nothing. */
+  private readonly reconnectInBusyStore = Effect.gen({ self: this }, function* () {
+    const { streams } = this.#ledger
+    if (streams.length === 0) return
+    const lengths = streams.map(({ seen }) => seen.length)
+    for (let i = 0; i < 9; i++) yield* Effect.delay(commitUnrelated(this.#recentCommits / 8), 20)
+    yield* Effect.sleep(20)
+    for (const { host } of this.users) this.network.cut(host)
+    this.world.note("fault: reconnect in a busy store", "all users")
+    yield* this.deliverChange
+    for (const [i, { cell, client, seen }] of streams.entries())
+      if (seen.slice(lengths[i]).some((element) => "to" in element))
+        this.world.violate(`stream: the changes of ${cell} at ${client} have a gap, but have missed nothing`)
+  })
+
+  readonly forgetChanges = Effect.suspend(() => commitUnrelated(this.#recentCommits === shortLog ? shortLog + 1 : 0))
+}
+
+/** Plays the history of a seed. The result has its log, its counts and its violations. */
+export const play = (seed: number): Promise<World> => {
+  const prng = new Prng(seed)
+  // With a seed, tasks that are ready run in any order. Without one, they run as Effect's own scheduler has them.
+  const sim = new Sim({ seed: prng.chance(0.5) ? seed : undefined, idleTurns: 1 })
+  const played = Effect.gen(function* () {
+    const world = new World(sim, prng, yield* Effect.context<never>())
+    const history = new History(world)
+    const { cluster, network } = history
+    const direct = Effect.gen(function* () {
+      const { run } = yield* FarStore.openProcess(cluster.store)
+      const exit = yield* Effect.exit(run(history.play))
+      if (exit._tag === "Success") return
+      const found = Cause.squash(exit.cause)
+      for (const violation of Array.isArray(found) ? found : [Cause.pretty(exit.cause)]) world.violate(violation)
+    })
+    yield* Fiber.await(world.addHost("director").start(Effect.scoped(direct)))
+    for (const host of world.hosts) host.pause()
+    network.close()
+    if (cluster.faults.total > 0) world.counts.set("fault: call to the store", cluster.faults.total)
+    return world
+  })
+  return sim.run(played.pipe(Effect.provide(Logger.layer([])), Effect.provideService(Metric.MetricRegistry, new Map())))
+}

@@ -1,0 +1,113 @@
+/** A machine in simulated time. Its timers and tasks can stand still while those of the others go on. */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Random from "effect/Random"
+import * as Scheduler from "effect/Scheduler"
+import type { Sim } from "@weft/domain/testing/Sim"
+
+type Task = () => void
+
+/** A timer that is due within this time fires, in milliseconds. Sums of times have rounding errors. */
+const roundingMillis = 1e-4
+
+export class Host {
+  readonly name: string
+  /** How far its wall clock is ahead, in milliseconds. */
+  aheadMillis = 0
+  /** The time of the simulation at which it last went on after a stop. */
+  wokeMillis = Number.NEGATIVE_INFINITY
+  isRunning = true
+  readonly #sim: Sim
+  readonly #context: Context.Context<never>
+  readonly #seed: number
+  #parked: Array<Task> = []
+  /** When it was suspended, and for how long it has been in all. Its monotonic clock leaves that time out. */
+  #suspendedAt: number | undefined
+  #suspendedMillis = 0
+
+  /** `context` is that of the simulation. */
+  constructor(sim: Sim, context: Context.Context<never>, name: string, seed: number) {
+    this.name = name
+    this.#sim = sim
+    this.#seed = seed
+    const { flush, scheduleTask } = sim.makeDispatcher()
+    const dispatcher = { flush, scheduleTask: (task: Task) => scheduleTask(() => this.whenRunning(task), 0) }
+    const scheduler: Scheduler.Scheduler = {
+      executionMode: sim.executionMode,
+      // A commit of another host can resume a fiber. It must not run either.
+      shouldYield: (fiber) => !this.isRunning || sim.shouldYield(fiber),
+      makeDispatcher: () => dispatcher
+    }
+    this.#context = context.pipe(
+      Context.add(Clock.Clock, this.#makeClock()),
+      Context.add(Scheduler.Scheduler, scheduler)
+    )
+  }
+
+  /** Starts the one program of this host. */
+  start<A, E>(program: Effect.Effect<A, E>): Fiber.Fiber<A, E> {
+    return Effect.runForkWith(this.#context)(Random.withSeed(Effect.andThen(Effect.yieldNow, program), this.#seed))
+  }
+
+  /** Stops the host, as SIGSTOP does: its monotonic clock goes on. Without `wake`, this is its death. */
+  pause(): void {
+    this.isRunning = false
+  }
+
+  /** Stops the host, as closing a laptop does: its monotonic clock stands still, too. */
+  suspend(): void {
+    this.isRunning = false
+    this.#suspendedAt ??= this.#sim.elapsedMillis
+  }
+
+  wake(): void {
+    if (this.#suspendedAt !== undefined) this.#suspendedMillis += this.#sim.elapsedMillis - this.#suspendedAt
+    this.#suspendedAt = undefined
+    this.isRunning = true
+    this.wokeMillis = this.#sim.elapsedMillis
+    for (const task of this.#parked.splice(0)) this.#sim.after(0, () => this.whenRunning(task))
+  }
+
+  whenRunning(task: Task): void {
+    if (this.isRunning) task()
+    else this.#parked.push(task)
+  }
+
+  get #steadyMillis(): number {
+    return (this.#suspendedAt ?? this.#sim.elapsedMillis) - this.#suspendedMillis
+  }
+
+  #sleep(millis: number): Effect.Effect<void> {
+    if (millis <= 0) return Effect.yieldNow
+    if (!Number.isFinite(millis)) return Effect.never
+    return Effect.callback((resume) => {
+      const dueMillis = this.#steadyMillis + millis
+      const look = (): void => {
+        const restMillis = dueMillis - this.#steadyMillis
+        if (!this.isRunning) this.#parked.push(look)
+        else if (restMillis > roundingMillis) cancel = this.#sim.after(restMillis, look)
+        else resume(Effect.void)
+      }
+      let cancel = this.#sim.after(millis, look)
+      return Effect.sync(() => cancel())
+    })
+  }
+
+  #makeClock(): Clock.Clock {
+    const millis = () => this.#sim.clock.currentTimeMillisUnsafe() + this.aheadMillis
+    const nanos = () => BigInt(millis()) * 1_000_000n
+    const steadyNanos = () => BigInt(Math.round(this.#steadyMillis * 1e6))
+    return {
+      currentTimeMillisUnsafe: millis,
+      currentTimeMillis: Effect.sync(millis),
+      currentTimeNanosUnsafe: nanos,
+      currentTimeNanos: Effect.sync(nanos),
+      monotonicTimeNanosUnsafe: steadyNanos,
+      monotonicTimeNanos: Effect.sync(steadyNanos),
+      sleep: (duration) => this.#sleep(Duration.toMillis(duration))
+    }
+  }
+}

@@ -1,0 +1,62 @@
+/** What the clients were told, and what the store has really done. `check.ts` compares the two. */
+import type { Host } from "./Host.ts"
+import type { Entry } from "./bank.ts"
+
+/** A value that the store has committed. */
+export interface Write extends Entry {
+  readonly version: number
+  /** The operation that wrote the value before. */
+  readonly after: string
+}
+
+export type Cell = "note" | "guarded" | "account"
+
+export interface Call {
+  /** Calls with one idempotency key have the same. */
+  readonly op: string
+  /** Its client and its member. The calls of a line must take effect in order. */
+  readonly line: string
+  /** Rises with the start of each call. */
+  readonly number: number
+  /** `ok`, `Overdrawn`, `interrupted`, or the reason of a `StoreError`. `undefined` until the call has ended. */
+  outcome?: string
+  result?: unknown
+  /** The version of the store when the call ended. */
+  endVersion?: number
+  /** The lock under which it ran. */
+  readonly hold?: Hold | undefined
+}
+
+/** A client's time with the lock or with an item of the queue. */
+export interface Hold {
+  readonly host: Host
+  /** `lock`, or the item. */
+  readonly of: string
+  /** The fencing token, or the number of the delivery. */
+  readonly rank: number
+  /** The version of the store when the holder began. */
+  readonly version: number
+  outcome?: "succeeded" | "failed"
+}
+
+/** What a client has got from a stream of changes. */
+export interface Following {
+  readonly client: string
+  readonly cell: Cell
+  readonly seen: Array<Write | { readonly from: number; readonly to: number }>
+}
+
+export class Ledger {
+  readonly writes: Record<Cell, Array<Write>> = { note: [], guarded: [], account: [] }
+  readonly calls: Array<Call> = []
+  readonly holds: Array<Hold> = []
+  readonly streams: Array<Following> = []
+  /** The payments that each client's live query has shown. */
+  readonly queries = new Map<string, Array<string>>()
+  /** Operations of which the network has sent a copy that their client does not know of. */
+  readonly doubled = new Set<string>()
+  /** How often a client has warned that an interrupted take may have taken something. */
+  unconfirmedRequeues = 0
+  /** The items that are in the queue at the end. */
+  left: ReadonlyArray<string> = []
+}

@@ -1,0 +1,47 @@
+/** What the servers offer. Each write stores the name of its operation, so the store shows which ones took effect. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import { DQueue, DRef } from "@weft/domain"
+import * as Lock from "@weft/domain/Lock"
+import * as Collections from "../../../src/Collections.ts"
+import * as ServerFunction from "../../../src/ServerFunction.ts"
+import * as ServerQuery from "../../../src/ServerQuery.ts"
+
+const Entry = Schema.Struct({ op: Schema.String, balance: Schema.Int })
+export type Entry = typeof Entry.Type
+
+export const blank: Entry = { op: "", balance: 0 }
+
+const entry = (name: string) => DRef.make(name, { value: Entry, initial: blank })
+
+/** Only `pay` writes it. */
+export const account = entry("account")
+
+class Overdrawn extends Schema.TaggedError<Overdrawn>()("Overdrawn", {}) {}
+
+/** A payment that has failed would often succeed a moment later. */
+const pay = ServerFunction.make("pay", {
+  payload: { op: Schema.String, amount: Schema.Int },
+  success: Schema.Int,
+  error: Overdrawn,
+  run: Effect.fnUntraced(function* ({ amount, op }) {
+    const balance = (yield* account.get).balance + amount
+    if (balance < 0) return yield* new Overdrawn()
+    yield* account.set({ op, balance })
+    return balance
+  })
+})
+
+export const bank = {
+  note: entry("note"),
+  /** Only the holder of the lock writes it. */
+  guarded: entry("guarded"),
+  pay,
+  lastPayment: ServerQuery.make("lastPayment", { payload: {}, success: Entry, run: () => account.get }),
+  inbox: DQueue.make("inbox", { value: Schema.String, maxDeliveries: 1000, redeliverAfter: 0 }),
+  locks: Lock.make("locks")
+}
+
+export const remote = Collections.remote(bank)
+
+export const allRights = { write: ["*"], functions: ["*"], locks: [{ tree: "locks", path: "/" }] }

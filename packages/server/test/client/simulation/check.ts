@@ -1,0 +1,128 @@
+/** The promises of typed clients. Each function yields those that a history has broken. */
+import type { Call, Cell, Following, Ledger, Write } from "./Ledger.ts"
+
+/** The caller does not know whether the call has taken effect. */
+const isOpen = ({ outcome }: Call): boolean => outcome === "CommitUnknown" || outcome === "interrupted"
+
+/** A server can't store these refusals. So they say nothing of a copy that the client has not sent itself. */
+const refusals = new Set(["Denied", "Overloaded", "Unavailable"])
+
+const mayHaveWritten = (call: Call, { doubled }: Ledger): boolean =>
+  isOpen(call) || (doubled.has(call.op) && refusals.has(call.outcome!))
+
+const cellOf = ({ line }: Call): Cell | undefined =>
+  ({ note: "note", guarded: "guarded", pay: "account" } as const)[line.split(" ")[1]!]
+
+function* outcomes(ledger: Ledger): Generator<string> {
+  const writes = Map.groupBy(Object.values(ledger.writes).flat(), ({ op }) => op)
+  const calls = ledger.calls.filter((call) => cellOf(call) !== undefined)
+  for (const [op, copies] of Map.groupBy(calls, (call) => call.op)) {
+    const [write, ...more] = writes.get(op) ?? []
+    if (more.length > 0) yield `outcome: ${op} has taken effect ${more.length + 1} times`
+    const told = copies.map(({ outcome }) => outcome)
+    const mayWrite = told.includes("ok") || copies.some((call) => mayHaveWritten(call, ledger))
+    if (write !== undefined && (!mayWrite || told.includes("Overdrawn")))
+      yield `outcome: ${op} has taken effect, but its caller was told ${told.join(", ")}`
+    for (const { endVersion, outcome, result } of copies) {
+      if (outcome !== "ok") continue
+      if (write === undefined || write.version > endVersion!) yield `outcome: ${op} has succeeded without an effect`
+      else if (result !== undefined && result !== (typeof result === "number" ? write.balance : write.after))
+        yield `outcome: ${op} has returned ${result}, but has written ${JSON.stringify(write)}`
+    }
+  }
+}
+
+/** A repeated call has the place of any of its calls that may have taken effect. */
+function* order(ledger: Ledger): Generator<string> {
+  const calls = Map.groupBy(ledger.calls, ({ op }) => op)
+  const lastOf = new Map<string, Call>()
+  for (const { op } of Object.values(ledger.writes).flat()) {
+    const copies = calls.get(op)
+    // The network has sent it again after its refusal, which the client can't know.
+    if (copies === undefined || copies.some((call) => !isOpen(call) && mayHaveWritten(call, ledger))) continue
+    const last = lastOf.get(copies[0]!.line)
+    const call = copies.find(({ number }) => number >= (last?.number ?? 0))
+    if (call === undefined) yield `order: ${op} has taken effect after ${last!.op}`
+    else lastOf.set(call.line, call)
+  }
+}
+
+function* fences({ calls, holds, writes }: Ledger): Generator<string> {
+  const holdOf = new Map(calls.map(({ hold, op }) => [op, hold]))
+  for (const { op, version } of writes.guarded) {
+    const own = holdOf.get(op)
+    const next = own && holds.find((hold) => hold.of === own.of && hold.rank > own.rank && hold.version < version)
+    if (next !== undefined) yield `holder: ${op} has taken effect after ${next.host.name} got the lock`
+  }
+  const tokens = holds.filter(({ of }) => of === "lock").map(({ rank }) => rank)
+  if (new Set(tokens).size < tokens.length) yield "holder: two holders had the same token"
+}
+
+/** Each item ends in one place: with the caller of a `poll`, with a handler that has succeeded, or in the queue. */
+function* items(ledger: Ledger): Generator<string> {
+  const { calls, holds, left } = ledger
+  const polls = calls.filter(({ op }) => op.includes("poll"))
+  const lost: Array<string> = []
+  for (const offer of calls.filter(({ op }) => op.includes("offer"))) {
+    const { op, outcome } = offer
+    const places = [...polls.map(({ result }) => result), ...left].filter((item) => item === op).length
+    const runs = holds.filter(({ of }) => of === op)
+    const last = Math.max(...runs.map(({ rank }) => rank))
+    if (places > 1) yield `outcome: ${op} is in ${places} places`
+    if (outcome !== "ok" && !mayHaveWritten(offer, ledger) && places + runs.length > 0)
+      yield `outcome: ${op} has taken effect, but its caller was told ${outcome}`
+    if (outcome === "ok" && places === 0 && !runs.some((run) => run.rank === last && run.outcome === "succeeded"))
+      lost.push(op)
+  }
+  // An interrupted `poll` has taken nothing, unless its client has logged that it does not know.
+  const ended = polls.filter(({ outcome }) => outcome !== "interrupted")
+  const unknown = ended.filter((poll) => mayHaveWritten(poll, ledger)).length + ledger.unconfirmedRequeues
+  if (lost.length > unknown) yield `outcome: ${lost.join(", ")} got lost, with ${unknown} unknown takes`
+}
+
+/** A stream has each change once and in order, apart from those in its gaps. */
+function* stream(
+  { cell, client, seen }: Following,
+  writes: ReadonlyArray<Write>,
+  recentCommits: number
+): Generator<string> {
+  const name = `stream: the changes of ${cell} at ${client}`
+  let next = 0
+  for (const element of seen) {
+    if ("op" in element) {
+      const due = writes[next++]
+      if (due?.op !== element.op || due.version !== element.version)
+        return yield `${name} have ${element.op} where ${due?.op} is due`
+      continue
+    }
+    const { from, to } = element
+    if (to - from <= recentCommits) yield `${name} have a gap from ${from} to ${to}, which the store still had`
+    if (from < (writes[next - 1]?.version ?? 0) - 1) yield `${name} have a gap from ${from}, before their last change`
+    if (from >= (writes[next]?.version ?? Infinity)) return yield `${name} skip ${writes[next]!.op} before a gap`
+    while (next < writes.length && writes[next]!.version <= to) next++
+  }
+  if (next < writes.length) yield `${name} end without ${writes[next]!.op}`
+}
+
+/** A live query shows only states of the store, never goes back, and ends with the last one. */
+function* queries({ queries, writes }: Ledger): Generator<string> {
+  const states = ["", ...writes.account.map(({ op }) => op)]
+  for (const [client, shown] of queries) {
+    let at = 0
+    for (const op of shown)
+      if ((at = states.indexOf(op, at)) < 0) return yield `stream: the query of ${client} shows "${op}" out of turn`
+    if (shown.at(-1) !== states.at(-1)) yield `stream: the query of ${client} ends without ${states.at(-1)}`
+  }
+}
+
+export const checkStreams = (ledger: Ledger, recentCommits: number): ReadonlyArray<string> => [
+  ...ledger.streams.flatMap((each) => [...stream(each, ledger.writes[each.cell], recentCommits)]),
+  ...queries(ledger)
+]
+
+export const checkCalls = (ledger: Ledger): ReadonlyArray<string> => [
+  ...outcomes(ledger),
+  ...order(ledger),
+  ...fences(ledger),
+  ...items(ledger)
+]

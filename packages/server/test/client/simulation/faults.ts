@@ -1,0 +1,133 @@
+/** The faults that last for a time. Each begins, waits, and heals. `Network.ts` has those of single messages. */
+import * as Effect from "effect/Effect"
+import type { Store } from "@weft/domain"
+import { rights } from "../../../src/auth/Rights.ts"
+import { allRights } from "./bank.ts"
+import { type Cluster, serverNames } from "./Cluster.ts"
+import type { Hold } from "./Ledger.ts"
+import type { Network } from "./Network.ts"
+import type { User } from "./User.ts"
+import type { World } from "./World.ts"
+
+export interface Stage {
+  readonly world: World
+  readonly network: Network
+  readonly cluster: Cluster
+  readonly users: ReadonlyArray<User>
+  /** The users and servers that have a fault now. */
+  readonly busy: Set<string>
+  /** Who works under a lock or a lease now. */
+  readonly running: ReadonlyMap<Hold, User>
+  /** Makes a store with a short log forget all that it has. */
+  readonly forgetChanges: Effect.Effect<void, unknown, Store>
+}
+
+interface Target {
+  readonly user: User
+  /** The server to which the user has last sent something. */
+  readonly server: string
+  /** Waits as long as the fault lasts. */
+  readonly lasts: Effect.Effect<void, unknown, Store>
+}
+
+type Fault = (stage: Stage, target: Target) => Effect.Effect<unknown, unknown, Store>
+
+/** Runs `begin`, and after `lasts` the function that it has returned. */
+const during = (lasts: Effect.Effect<unknown, unknown, Store>, begin: () => () => void) =>
+  Effect.flatMap(Effect.sync(begin), (heal) => Effect.map(lasts, heal))
+
+const isolate = (name: string) => (from: string, to: string) => from === name || to === name
+
+/**
+ * Three servers that idle for hours would cost more than all the rest. So all hosts stop for that time: the timers of
+ * the servers are due afterwards, and those of the others have stood still.
+ */
+const hoursPass = (world: World): Effect.Effect<void> =>
+  Effect.callback((resume) => {
+    const running = world.hosts.filter(({ isRunning }) => isRunning)
+    for (const host of running) serverNames.includes(host.name) ? host.pause() : host.suspend()
+    world.sim.after(world.prng.pick([0.5, 0.9, 1.5, 2.5, 6]) * 3_600_000, () => {
+      for (const host of running) host.wake()
+      resume(Effect.void)
+    })
+  })
+
+const ofServers: Record<string, Fault> = {
+  "server killed": ({ cluster }, { lasts, server }) =>
+    during(lasts, () => (cluster.kill(server), () => cluster.start(server))),
+  "server shut down": ({ cluster }, { lasts, server }) =>
+    Effect.map(Effect.andThen(cluster.stop(server), lasts), () => cluster.start(server)),
+  "server paused": ({ cluster }, { lasts, server }) => {
+    const { host } = cluster.servers.get(server)!
+    return during(lasts, () => (host.pause(), () => host.wake()))
+  },
+  "server partitioned": ({ network }, { lasts, server }) => during(lasts, () => network.partition(isolate(server))),
+  "server without its store": ({ network, world }, { lasts, server }) => {
+    const hearsOnly = world.prng.chance(0.5)
+    const blocks = (from: string, to: string) =>
+      (from === "store" && to === server) || (!hearsOnly && from === server && to === "store")
+    return during(lasts, () => network.partition(blocks))
+  }
+}
+
+const ofUsers: Record<string, Fault> = {
+  "client partitioned": ({ network }, { lasts, user }) =>
+    during(lasts, () => network.partition(isolate(user.host.name))),
+  "client hears nothing": ({ network }, { lasts, user }) =>
+    during(lasts, () => network.partition((_, to) => to === user.host.name)),
+  "client paused": (_, { lasts, user: { host } }) => during(lasts, () => (host.pause(), () => host.wake())),
+  "client sleeps for hours": ({ network, world }, { lasts, user: { host } }) => {
+    const night = Effect.all([lasts, hoursPass(world), Effect.sleep(50)])
+    return during(night, () => {
+      host.suspend()
+      const heal = network.partition(isolate(host.name))
+      return () => {
+        if (world.prng.chance(0.7)) network.cut(host)
+        heal()
+        host.wake()
+      }
+    })
+  },
+  "token revoked": ({ cluster }, { lasts, user }) =>
+    during(lasts, () => {
+      user.wasRefused = true
+      cluster.setToken(user.host.name, false)
+      return () => cluster.setToken(user.host.name, true)
+    }),
+  "rights withdrawn": Effect.fnUntraced(function* ({ world }, { lasts, user }) {
+    user.wasRefused = true
+    user.rightsMillis = Number.POSITIVE_INFINITY
+    yield* rights.set(user.host.name, {})
+    yield* lasts
+    yield* rights.set(user.host.name, allRights)
+    user.rightsMillis = world.sim.elapsedMillis
+  })
+}
+
+const faults = { ...ofServers, ...ofUsers }
+
+export const faultNames = Object.keys(faults)
+
+/** Lets a user start some calls, and strikes while these are on their way. It prefers a user that holds something. */
+export const strike = Effect.fnUntraced(function* (stage: Stage) {
+  const { busy, network, users, world } = stage
+  const { prng } = world
+  const possible = faultNames.filter((name) => stage.cluster.isStoreFar || name !== "server without its store")
+  const holders = [...stage.running.values()]
+  const isAimed = holders.length > 0 && prng.chance(0.6)
+  const name = prng.pick(isAimed ? Object.keys(ofUsers) : possible)
+  const user = prng.pick(isAimed ? holders : users)
+  if (user.host.isRunning) user.burst()
+  yield* Effect.sleep(20 * prng.unit() ** 2)
+  const server = network.serverOf(user.host) ?? prng.pick(serverNames)
+  const victim = name in ofServers ? server : user.host.name
+  if (busy.has(victim)) return
+  busy.add(victim)
+  // Some faults end before anybody notices them, and some outlast a lease.
+  const millis = prng.chance(isAimed ? 0.7 : 0.3) ? prng.between(1600, 2600) : prng.between(20, 1200)
+  world.note(`fault: ${name}`, `${victim} for ${millis} ms`)
+  const lasts = Effect.andThen(Effect.sleep(millis), prng.chance(0.3) ? stage.forgetChanges : Effect.void)
+  yield* faults[name]!(stage, { user, server, lasts })
+  world.trace(`healed: ${name}: ${victim}`)
+  busy.delete(victim)
+})

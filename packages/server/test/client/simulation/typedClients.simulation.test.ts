@@ -1,0 +1,60 @@
+/**
+ * Random histories of three typed clients and three servers, with faults of messages, processes, tokens and the store.
+ * `check.ts` has the promises. The short form plays 20, `WEFT_SCALE=full` 20,000, and both go on until each kind of fault
+ * and of outcome has occurred. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
+ */
+import { expect, it } from "vitest"
+import { chooseSeed } from "@weft/domain/testing/Prng"
+import { faultNames } from "./faults.ts"
+import { play } from "./History.ts"
+
+const givenCount = process.env["WEFT_HISTORIES"]
+const count = Number(givenCount ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 20))
+/** Each kind must occur within so many histories. */
+const coveringCount = 300
+const first = chooseSeed()
+/** A run goes on after a violation, until so many histories have had one. */
+const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 3)
+
+const kindsOf = (prefix: string, names: ReadonlyArray<string>) => names.map((name) => `${prefix}: ${name}`)
+
+/** Histories without one of these would prove less than they seem to. */
+const mustOccur = [
+  ...kindsOf("fault", faultNames),
+  ...kindsOf("fault", ["delayed request", "delayed response", "lost request", "lost response", "doubled request"]),
+  ...kindsOf("fault", ["call to the store", "wrong clock", "reconnect in a busy store"]),
+  ...kindsOf("call", ["ok", "Overdrawn", "CommitUnknown", "Unavailable", "Denied", "interrupted"]),
+  ...kindsOf("key", ["repeated", "repeated after CommitUnknown"]),
+  ...kindsOf("holder", ["got the lock", "got an item", "replaced while it stood still"]),
+  ...kindsOf("lock", ["ok", "LockLost"]),
+  ...kindsOf("stream", ["change", "gap", "result of a query", "Denied"])
+]
+
+it(
+  `each call has the effect that it reports, in order, no old holder commits and no stream lies, in ${count} histories`,
+  { timeout: 7_200_000 },
+  async () => {
+    const totals = new Map<string, number>()
+    const before = process.cpuUsage()
+    let [seed, faulty] = [first, 0]
+    const missing = () => mustOccur.filter((kind) => !totals.has(kind))
+    const goesOn = () => givenCount === undefined && seed < first + coveringCount && missing().length > 0
+    for (; (seed < first + count || goesOn()) && faulty < maxFaulty; seed++) {
+      const { counts, log, violations } = await play(seed)
+      for (const [kind, n] of counts) totals.set(kind, (totals.get(kind) ?? 0) + n)
+      if (violations.length > 0) faulty++
+      const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run client/simulation`
+      expect.soft(violations, `${log.join("\n")}\nreplay: ${replay}`).toEqual([])
+      if ((seed - first) % 500 === 499) console.log(`${seed - first + 1} of ${count} histories`)
+    }
+    const { system, user } = process.cpuUsage(before)
+    const lines = [...totals].map(([kind, n]) => `${kind.padEnd(40)}${String(n).padStart(9)}`).sort()
+    console.log(`seeds ${first} to ${seed - 1}, ${Math.round((system + user) / 1e6)} s of CPU\n${lines.join("\n")}`)
+    if (seed - first >= coveringCount) expect(missing()).toEqual([])
+  }
+)
+
+it("a seed gives one history", async () => {
+  for (let seed = first; seed < first + Math.min(Math.ceil(count / 10), 100); seed++)
+    expect((await play(seed)).log, `seed ${seed}`).toEqual((await play(seed)).log)
+})
