@@ -179,7 +179,8 @@ const writer = (
 
   return (tag: string, payload: unknown, mode: Mode, fiber: Fiber.Fiber<unknown, unknown>) => {
     const id = ids.next()
-    const sinceMillis = mode === "write" ? 0 : connection.clock.currentTimeMillisUnsafe()
+    // A take that waits may be open for hours, so its age says nothing.
+    const sinceMillis = mode === "take" ? connection.clock.currentTimeMillisUnsafe() : Number.POSITIVE_INFINITY
     let misunderstanding: string | undefined
     let isRequeued = false
     const lost = (loss: string, defect?: unknown) => {
