@@ -147,7 +147,7 @@ class History implements Stage {
     }
     const servers = prng.shuffle(serverNames)
     const connection = layerConnection(this.network, host, servers, (request) => this.#mayDouble(host.name, request))
-    const client = Collections.layerRemote(bank, { timeout: prng.pick([600, 1500, 30_000]) })
+    const client = Collections.layerRemote(bank, { timeout: prng.pick([600, 1500, 30_000, 30_000]) })
     const warnings = Logger.make(({ message }) => {
       if (!String(message).includes("requeue is not confirmed")) return
       this.#ledger.unconfirmedRequeues++

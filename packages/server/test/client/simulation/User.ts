@@ -81,7 +81,7 @@ export class User {
     this.isActive = true
     const bursts = Effect.sync(() => this.burst())
     this.#repeat(bursts, 4000)
-    if (this.#activities.includes("lock")) this.#repeat(this.#holdLock, 1500)
+    if (this.#activities.includes("lock")) this.#repeat(this.#holdLock, 700)
     if (this.#activities.includes("queue")) this.#repeat(this.#handleItem, 1500)
   }
 

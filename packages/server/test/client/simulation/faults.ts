@@ -115,7 +115,7 @@ export const strike = Effect.fnUntraced(function* (stage: Stage) {
   const possible = faultNames.filter((name) => stage.cluster.isStoreFar || name !== "server without its store")
   const holders = [...stage.running.values()]
   const isAimed = holders.length > 0 && prng.chance(0.6)
-  const name = prng.pick(isAimed ? Object.keys(ofUsers) : possible)
+  const name = prng.pick(isAimed ? [...Object.keys(ofUsers), "client partitioned", "client hears nothing"] : possible)
   const user = prng.pick(isAimed ? holders : users)
   if (user.host.isRunning) user.burst()
   yield* Effect.sleep(20 * prng.unit() ** 2)
@@ -124,7 +124,9 @@ export const strike = Effect.fnUntraced(function* (stage: Stage) {
   if (busy.has(victim)) return
   busy.add(victim)
   // Some faults end before anybody notices them, and some outlast a lease.
-  const millis = prng.chance(isAimed ? 0.7 : 0.3) ? prng.between(1600, 2600) : prng.between(20, 1200)
+  const millis = prng.chance(isAimed ? 0.7 : 0.3)
+    ? prng.between(1600, 2600) + (isAimed ? 700 : 0)
+    : prng.between(20, 1200)
   world.note(`fault: ${name}`, `${victim} for ${millis} ms`)
   const lasts = Effect.andThen(Effect.sleep(millis), prng.chance(0.3) ? stage.forgetChanges : Effect.void)
   yield* faults[name]!(stage, { user, server, lasts })
