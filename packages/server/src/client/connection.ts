@@ -20,6 +20,7 @@ import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { StoreError } from "@weft/domain/StoreError"
 import { orderHeader } from "../protocol/callOrder.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
+import { receivingPushes } from "../protocol/pushes.ts"
 import { identityHeader } from "../protocol/storeIdentity.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
 import { Outbox, type Place } from "./Outbox.ts"
@@ -99,7 +100,7 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
       fork(Effect.map(Effect.exit(probe), () => (ended(steadyMillis(clock)), outbox.wake())))
     }
   })
-  const protocol = reporting(yield* withCallTimeouts(given, timeoutMillis, waits), outbox)
+  const protocol = reporting(yield* withCallTimeouts(receivingPushes(given), timeoutMillis, waits), outbox)
   const made = RpcClient.make(group.add(Probe), { flatten: true, disableTracing: true })
   const untyped: unknown = yield* Effect.provideService(made, RpcClient.Protocol, protocol)
   const client = untyped as RpcClient.RpcClient.Flat<R, RpcClientError>

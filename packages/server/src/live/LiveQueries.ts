@@ -9,7 +9,9 @@ import { User } from "../auth/Rights.ts"
 import type { Plan } from "../collections/plan.ts"
 import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../protocol/liveFrames.ts"
 import { protocolError } from "../protocol/protocolError.ts"
+import { pusher } from "../protocol/pushes.ts"
 import type { Call, Guards } from "../serve/middleware.ts"
+import { Upgraded } from "../serve/webSockets.ts"
 import { behindError, JointRuns } from "./agreement.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"
@@ -84,8 +86,15 @@ export class LiveQueries {
         if (this.#readers.get(opening.name) === reader) this.#readers.delete(opening.name)
         reader.close()
       })
-    const pullOf = ({ next }: Reader) => Effect.map(next, (frame) => [frame] as const)
-    return Stream.scoped(Stream.fromPull(Effect.map(Effect.acquireRelease(start, end), pullOf)))
+    const pullOf = (reader: Reader) =>
+      Effect.map(Upgraded, (webSocket) => {
+        const push =
+          webSocket === undefined || call.requestId === undefined
+            ? () => false
+            : pusher(call.requestId, webSocket.sendNow)
+        return Effect.map(reader.next(push), (frame) => [frame] as const)
+      })
+    return Stream.scoped(Stream.fromPull(Effect.flatMap(Effect.acquireRelease(start, end), pullOf)))
   }
 
   /** Returns `false` if this server has no such reader. */

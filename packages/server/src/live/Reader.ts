@@ -1,6 +1,6 @@
 /**
- * The live queries of one client in one store. A reader makes the next frame only when the client has acknowledged the
- * last one. Until then it holds one text for each query, however much the store changes.
+ * The live queries of one client in one store. While the client owes an acknowledgement, its reader makes no
+ * frames. It then holds one text for each query, however much the store changes.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -205,15 +205,19 @@ export class Reader {
     this.#wake()
   }
 
-  /** Waits for the next frame. */
-  readonly next: Effect.Effect<Frame, StoreError> = Effect.suspend(() => {
-    if (this.#needsGreeting) return ((this.#needsGreeting = false), Effect.succeed([-1, [], []]))
-    return Effect.flatMap(Effect.andThen(this.#isDue.await, this.#frame), (frame) =>
-      frame[1].length + frame[2].length > 0 ? Effect.succeed(frame) : this.next
-    )
-  })
+  /** Waits for frames, and returns the first one that `push` does not take. */
+  next(push: (frame: Frame) => boolean): Effect.Effect<Frame, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      if (this.#needsGreeting) return ((this.#needsGreeting = false), [-1, [], []] as const)
+      while (true) {
+        yield* this.#isDue.await
+        const frame = yield* this.#frame()
+        if (frame[1].length + frame[2].length > 0 && !push(frame)) return frame
+      }
+    })
+  }
 
-  readonly #frame: Effect.Effect<Frame, StoreError> = Effect.gen({ self: this }, function* () {
+  *#frame(): Effect.fn.Return<Frame, StoreError> {
     let calls: ReadonlyArray<number> = []
     this.calls.pause()
     while (true) {
@@ -244,9 +248,9 @@ export class Reader {
         if (update !== undefined) updates.push(update)
       }
       this.calls.resume()
-      return [agreement.version, updates, calls] as const
+      return [agreement.version, updates, calls]
     }
-  })
+  }
 
   #readPresent(): Effect.Effect<void, StoreError> {
     const present = this.#around.present(this.#clientVersion, this.#isAfterOthers)

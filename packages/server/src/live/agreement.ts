@@ -63,12 +63,13 @@ const waitsOf = (queries: Iterable<SharedQuery>, begin: (query: SharedQuery) => 
 }
 
 /** Returns results at a version that is not below `minVersion`, which the store must have reached. */
-export const agree = Effect.fnUntraced(function* (
+export function* agree(
   queries: ReadonlySet<SharedQuery>,
   minVersion: number,
   runJointly: (queries: ReadonlyArray<SharedQuery>) => Effect.Effect<Results | undefined>
 ): Effect.fn.Return<Agreement, StoreError> {
   const results = new Map<SharedQuery, Result>()
+  const all = [...queries]
   const late: Array<SharedQuery> = []
   let busy: Array<SharedQuery> = []
   let missing: Iterable<SharedQuery> = queries
@@ -89,16 +90,16 @@ export const agree = Effect.fnUntraced(function* (
     }
     for (const { from } of results.values()) version = Math.max(version, from)
     // A question that another reader has asked earlier may get an older version. The second one can't.
-    for (let asks = 0; asks < 2; asks++) {
+    for (let asks = 0; asks < 2 && all.some(isBehind); asks++) {
       const extend = (query: SharedQuery) => (isBehind(query) ? query.extend(results.get(query)!, version) : undefined)
       for (const wait of waitsOf(queries, extend)) yield* wait
     }
-    const behind = [...queries].filter((query) => isBehind(query) && !late.includes(query))
+    const behind = all.filter((query) => isBehind(query) && !late.includes(query))
     if (behind.length === 0) return { version, results, isJoint: round >= 2 }
     missing = behind
   }
   return yield* behindError(version)
-})
+}
 
 export const behindError = (version: number): StoreError =>
   unavailable(

@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
+import type { RequestId } from "effect/rpc/RpcMessage"
 import { type InTurn, IsYielding, OnWait } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { User } from "../auth/Rights.ts"
@@ -23,6 +24,7 @@ import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from ".
 export interface Call {
   readonly client: ServerClient
   readonly headers: Headers
+  readonly requestId?: RequestId | undefined
   /** Only for a call that its client wants in order. */
   readonly place?: Place | undefined
 }

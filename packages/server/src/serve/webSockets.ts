@@ -19,9 +19,17 @@ export const WebSocketStream = Context.Reference<Duplex | undefined>("@weft/serv
   defaultValue: () => undefined
 })
 
-/** The request that has opened the present WebSocket, and a way to limit each later line of JSON in bytes. */
+/** The present WebSocket. */
 export const Upgraded = Context.Reference<
-  { readonly request: http.IncomingMessage; readonly limitLines: (maxBytes: number) => void } | undefined
+  | {
+      /** The request that has opened it. */
+      readonly request: http.IncomingMessage
+      /** Limits each later line of JSON in bytes. */
+      readonly limitLines: (maxBytes: number) => void
+      /** Sends a line as one message, past `WebSocketStream`. Does nothing and returns `false` if other bytes wait. */
+      readonly sendNow: (line: string) => boolean
+    }
+  | undefined
 >("@weft/server/Upgraded", { defaultValue: () => undefined })
 
 /** The request of the present connection, if an HTTP server of the application has read it already (`mount.ts`). */
@@ -169,10 +177,12 @@ export const acceptWebSockets = (
           }
           const { request, stream, webSocket } = result
           const limit = (maxBytes: number) => limitLines(webSocket, maxBytes, () => stream.destroy())
+          const sendNow = (line: string) =>
+            webSocket.readyState === webSocket.OPEN && webSocket.bufferedAmount === 0 && (webSocket.send(line), true)
           const upgraded = yield* NodeSocket.fromDuplex(Effect.succeed(stream), { disableReconnects: true })
           return yield* handler(upgraded).pipe(
             Effect.provideService(WebSocketStream, stream),
-            Effect.provideService(Upgraded, { request, limitLines: limit }),
+            Effect.provideService(Upgraded, { request, limitLines: limit, sendNow }),
             Effect.ensuring(Effect.sync(() => stream.end(() => stream.destroy())))
           )
         })

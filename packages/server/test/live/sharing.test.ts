@@ -1,16 +1,22 @@
 /** What many readers of a query cost, and that none of them gets what is meant for another. */
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
+import * as RpcServer from "effect/rpc/RpcServer"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
+import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
-import { DMap, Tx } from "@weft/domain"
+import { DMap, Store, Tx } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
 import * as Collections from "../../src/Collections.ts"
+import { maxPushes } from "../../src/protocol/pushes.ts"
 import { rights, User } from "../../src/Rights.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
+import { listen, protocol } from "../support/connection.ts"
 import { run } from "../support/served.ts"
 import { world } from "./world.ts"
 
@@ -124,7 +130,7 @@ it("each reader of a shared query needs the right, and gets nothing of the commi
     })
   ))
 
-it("a reader that reads nothing holds up no other, and then gets the newest result without a backlog", () =>
+it("a reader that reads nothing holds up no other, and then gets the newest result after a short backlog", () =>
   run(
     Effect.gen(function* () {
       const { client, counts, hall, local } = yield* chat()
@@ -133,15 +139,16 @@ it("a reader that reads nothing holds up no other, and then gets the newest resu
       for (const upstream of slow.line.upstreams) upstream.pause()
       let snapshots = 0
       slow.live.onSnapshot(() => snapshots++)
-      for (let n = 50; n < 150; n++) {
+      for (let n = 50; n < 200; n++) {
         yield* local(say("hall", n))
         yield* until(() => fast.valueOf(hall)?.[0]?.n === n)
       }
       for (const upstream of slow.line.upstreams) upstream.resume()
-      yield* until(() => slow.valueOf(hall)?.[0]?.n === 149)
+      yield* until(() => slow.valueOf(hall)?.[0]?.n === 199)
       expect(slow.valueOf(hall)).toEqual(yield* local(last("hall")))
-      expect(snapshots).toBe(2)
-      expect(counts.runs).toBe(101)
+      // The first result was a push, too. One more frame waits for its acknowledgement, and the last one has the rest.
+      expect(snapshots).toBe(maxPushes + 1)
+      expect(counts.runs).toBe(151)
     })
   ))
 
@@ -163,5 +170,23 @@ it("a query stops with its last reader, and each counts as a call of its connect
       yield* local(Effect.andThen(say("a", 1), say("e", 1)))
       yield* until(() => valueOf(remote.latest.with({ room: "e" }))?.length === 1)
       expect(counts.runs).toBe(runs + 1)
+    })
+  ))
+
+it("a reader shares nothing if its connection has a service of the application", () =>
+  run(
+    Effect.gen(function* () {
+      const Tenant = Context.Reference("shop/Tenant", { defaultValue: () => "none" })
+      const all = { tenant: ServerQuery.make("tenant", { payload: {}, success: Schema.String, run: () => Tenant }) }
+      const handlers = Layer.succeedContext(
+        yield* Layer.build(Layer.provide(Collections.layerHandlers(all), Store.layerMemory))
+      )
+      for (const tenant of ["a", "b"]) {
+        const server = Layer.provide(RpcServer.layer(Collections.rpcs(all)), handlers)
+        const port = yield* Effect.provideService(listen(server), Tenant, tenant)
+        const client = yield* Layer.build(Layer.provide(Collections.layerRemote(all), protocol(port)))
+        const next = yield* Effect.provideContext(Stream.toPull(Collections.remote(all).tenant.live({})), client)
+        expect(yield* next).toEqual([tenant])
+      }
     })
   ))

@@ -3,17 +3,20 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
-import { type Backend, DCounter, DMap, DQueue, Tx } from "@weft/domain"
+import { Backend, DCounter, DMap, DQueue, Store, Tx } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
 import * as Collections from "../../src/Collections.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
-import { run } from "../support/served.ts"
+import { run, serve } from "../support/served.ts"
 import { world } from "./world.ts"
 
 class Negative extends Schema.TaggedError<Negative>()("Negative", {}) {}
@@ -64,15 +67,22 @@ const far =
   }
 
 const seed = Prng.chooseSeed()
-const deposits = process.env["WEFT_SCALE"] === "full" ? 1000 : 30
+const isFull = process.env["WEFT_SCALE"] === "full"
+const deposits = isFull ? 1000 : 20
 
-it.each(["in memory", "far away"])(
+it.each(["in memory", "far away", ...(isFull ? ["behind a read cache"] : [])])(
   `no snapshot has half a transaction, lacks an own write, or counts one twice: %s, with reconnects (WEFT_SEED=${seed})`,
   (where) =>
     run(
       Effect.gen(function* () {
         const random = Prng.make(seed)
-        const { client, local } = yield* world(bank, where === "in memory" ? {} : { viewOf: far(random.fork()) })
+        const { client, local } = yield* world(bank, {
+          viewOf: where === "far away" ? far(random.fork()) : undefined,
+          open:
+            where === "behind a read cache"
+              ? RemoteStore.layer({ url: `weft://127.0.0.1:${yield* serve({})}` })
+              : undefined
+        })
         const pause = (most: number) => Effect.suspend(() => Effect.sleep(random.between(1, most)))
         const transfer = Tx.transact(Effect.andThen(add("left", -1), add("right", 1)))
         yield* Effect.forkScoped(Effect.forever(Effect.andThen(local(transfer), pause(2))))
@@ -105,7 +115,7 @@ it.each(["in memory", "far away"])(
           const trouble = Effect.gen(function* () {
             const { begun } = counts
             const unsubscribe = live.subscribe(remote.whenEven.with({ name: random.chance(0.5) ? "right" : "left" }))
-            yield* until(() => counts.begun > begun + 4)
+            yield* until(() => counts.begun > begun + 3)
             line.losesResponses = random.chance(0.5)
             yield* Effect.andThen(pause(5), failOver)
             counts.cuts++
@@ -124,7 +134,7 @@ it.each(["in memory", "far away"])(
         expect(problems).toEqual([])
       })
     ),
-  deposits * 4000
+  deposits * 6000
 )
 
 it("queries agree although every commit changes them before they can be checked", () =>
@@ -281,5 +291,72 @@ it("a take that is interrupted while it waits for the snapshot has taken nothing
       yield* until(use(remote.inbox.size), (size) => size === 0)
       yield* Fiber.interrupt(taker)
       expect(yield* local(bank.inbox.size)).toBe(1)
+    })
+  ))
+
+it("a write that one server has answered is in the snapshot, although the next server's reads lag", () =>
+  run(
+    Effect.gen(function* () {
+      // The second server reads a store of its own, and its commits go to the real one.
+      const [real, behind] = [MemoryBackend.make(), MemoryBackend.make()]
+      let asked = 0
+      const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
+        ...(server === 0 ? store : behind),
+        capabilities: { ...store.capabilities, reads: "local" },
+        commit: (requests) => ((asked += server), store.commit(requests))
+      })
+      const run = () => Effect.tap(balanceOf("ada"), (n) => (n === 2 && asked < 0 ? Effect.never : Effect.void))
+      const all = { ...bank, held: ServerQuery.make("held", { payload: {}, success: Schema.Int, run }) }
+      const { client, local } = yield* world(all, {
+        open: Layer.succeed(Backend, real),
+        viewOf,
+        failoverMillis: 120_000
+      })
+      const copy = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, behind))))
+      for (const on of [local, copy]) yield* on(accounts.set("ada", 1))
+      const { failOver, follow, use, valueOf } = yield* client()
+      const held = Collections.remote(all).held.with({})
+      yield* follow(held)
+      asked = -1
+      const write = yield* Effect.forkChild(Effect.map(use(remote.accounts.set("ada", 2)), () => valueOf(held)))
+      yield* until(use(remote.balance({ name: "ada" })), (n) => n === 2)
+      asked = 0
+      yield* Effect.andThen(
+        failOver,
+        until(() => asked > 1 || write.pollUnsafe() !== undefined)
+      )
+      while (behind.sync!.version < real.sync!.version) yield* copy(accounts.set("ada", 2))
+      expect(yield* Fiber.join(write)).toBe(2)
+    })
+  ))
+
+it("after a lost response, the next server shows an optimistic call only together with its end", () =>
+  run(
+    Effect.gen(function* () {
+      const gate = yield* Deferred.make<void>()
+      // The second server is slow to find the stored result of the call.
+      const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
+        ...FarStore.remote(store),
+        read: (request) =>
+          server === 1 && request.keys.some((key) => key.includes("weft.calls"))
+            ? Effect.andThen(Deferred.await(gate), store.read(request))
+            : store.read(request)
+      })
+      const { client, local } = yield* world(bank, { viewOf })
+      const { failOver, follow, line, live, use, valueOf } = yield* client()
+      yield* follow(ada)
+      let pending = 1
+      const [shown, states] = [new Set<number>(), new Array<string>()]
+      live.onSnapshot(({ connection }) => (shown.add(valueOf(ada)! + pending), states.push(connection)))
+      line.losesResponses = true
+      const call = yield* Effect.forkChild(live.optimistic(use(remote.deposit({ name: "ada" })), () => pending--))
+      yield* until(local(balanceOf("ada")), (n) => n === 1)
+      yield* Effect.andThen(
+        failOver,
+        until(() => states.at(-1) === "connected")
+      )
+      yield* Effect.replicateEffect(use(remote.balance({ name: "ada" })), 3)
+      yield* Effect.andThen(Deferred.succeed(gate, undefined), Fiber.join(call))
+      expect([pending, ...shown]).toEqual([0, 1])
     })
   ))

@@ -39,16 +39,20 @@ const lineTo = Effect.fnUntraced(function* (first: number) {
 })
 
 interface Options extends StoreServer.OptionsWithCollections {
+  /** Opens the store for one process. Default: all share one in memory. */
+  readonly open?: Layer.Layer<Backend, unknown> | undefined
   /** Makes the store as one server sees it. */
   readonly viewOf?: (store: Backend["Service"], server: number) => Backend["Service"]
 }
 
-export const world = Effect.fnUntraced(function* (collections: object, { viewOf, ...options }: Options = {}) {
+export const world = Effect.fnUntraced(function* (collections: object, { open, viewOf, ...options }: Options = {}) {
   const memory = MemoryBackend.make()
+  const opened = Effect.map(Layer.build(Layer.fresh(open ?? Layer.succeed(Backend, memory))), Context.get(Backend))
+  const stores = [yield* opened, yield* opened, yield* opened] as const
   const holdEnds = Latch.makeUnsafe()
   const clock = clockWith(yield* Clock.Clock, holdEnds)
-  const ports = yield* Effect.forEach([0, 1], (index) => {
-    const backend = Layer.succeed(Backend, viewOf?.(memory, index) ?? memory)
+  const ports = yield* Effect.forEach([0, 1] as const, (index) => {
+    const backend = Layer.succeed(Backend, viewOf?.(stores[index], index) ?? stores[index])
     const server = Layer.provide(StoreServer.layerWith(collections as {}, { port: 0, ...options }), backend)
     return Effect.map(Effect.provideService(Layer.build(Layer.fresh(server)), Clock.Clock, clock), (context) => {
       const { address } = Context.get(context, SocketServer)
@@ -88,6 +92,6 @@ export const world = Effect.fnUntraced(function* (collections: object, { viewOf,
       disconnect: Effect.sync(() => goTo(1))
     }
   })
-  const local = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, memory))))
+  const local = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, stores[2]))))
   return { client, local, holdEnds }
 })

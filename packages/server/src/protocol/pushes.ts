@@ -1,0 +1,61 @@
+/**
+ * Parts of a stream that the client does not acknowledge. `effect/rpc` waits for an acknowledgement after each part. With
+ * 1,000 readers of one live query, reading these and passing each frame through its layers took most of the server's time.
+ *
+ * So on Weft's own WebSockets, a server writes most frames itself, as a `Push`. The others go the usual way. Their
+ * acknowledgements bound what a slow client has not read.
+ */
+import type * as RpcClient from "effect/rpc/RpcClient"
+import * as Effect from "effect/Effect"
+import type { FromServerEncoded, ResponseChunkEncoded } from "effect/rpc/RpcMessage"
+import { maxChunkBytes } from "./webSocketFrames.ts"
+
+/** Pushes between two acknowledgements. */
+export const maxPushes = 64
+
+/** Their characters together. Each takes at most 3 bytes, so a push is always one WebSocket message. */
+const maxPushedLength = Math.floor(maxChunkBytes / 3)
+
+type RequestId = ResponseChunkEncoded["requestId"]
+
+/**
+ * Returns a function that pushes a part, which must be JSON. If that returns `false`, the stream must send the part itself.
+ * `sendNow` returns `false` if the line would have to wait.
+ */
+export const pusher = (requestId: RequestId, sendNow: (line: string) => boolean) => {
+  const start = `{"_tag":"Push","requestId":${JSON.stringify(requestId)},"values":[`
+  let [count, length] = [0, 0]
+  return (part: unknown): boolean => {
+    const line = `${start}${JSON.stringify(part)}]}\n`
+    length += line.length
+    if (++count <= maxPushes && length <= maxPushedLength && sendNow(line)) return true
+    count = length = 0
+    return false
+  }
+}
+
+type Protocol = RpcClient.Protocol["Service"]
+
+/** Gives each push to the client as an ordinary part, and drops its acknowledgement. */
+export const receivingPushes = (protocol: Protocol): Protocol => {
+  const unwanted = new Map<RequestId, number>()
+  return {
+    ...protocol,
+    send: (clientId, request, transferables) => {
+      if (request._tag === "Ack" || request._tag === "Interrupt") {
+        const count = unwanted.get(request.requestId) ?? 0
+        if (count > 1 && request._tag === "Ack") unwanted.set(request.requestId, count - 1)
+        else unwanted.delete(request.requestId)
+        if (count > 0 && request._tag === "Ack") return Effect.void
+      }
+      return protocol.send(clientId, request, transferables)
+    },
+    run: (clientId, receive) =>
+      protocol.run(clientId, (message: FromServerEncoded | (Omit<ResponseChunkEncoded, "_tag"> & { _tag: "Push" })) => {
+        if (message._tag === "ClientProtocolError" && message.requestIds === undefined) unwanted.clear()
+        if (message._tag !== "Push") return receive(message)
+        unwanted.set(message.requestId, (unwanted.get(message.requestId) ?? 0) + 1)
+        return receive({ ...message, _tag: "Chunk" })
+      })
+  }
+}
