@@ -112,7 +112,9 @@ export const faultNames = Object.keys(faults)
 export const strike = Effect.fnUntraced(function* (stage: Stage) {
   const { busy, network, users, world } = stage
   const { prng } = world
-  const possible = faultNames.filter((name) => stage.cluster.isStoreFar || name !== "server without its store")
+  // Few histories have a far store, so these lose it more often.
+  const lost = "server without its store"
+  const possible = stage.cluster.isStoreFar ? [...faultNames, lost, lost] : faultNames.filter((name) => name !== lost)
   const holders = [...stage.running.values()]
   const isAimed = holders.length > 0 && prng.chance(0.6)
   const name = prng.pick(isAimed ? [...Object.keys(ofUsers), "client partitioned", "client hears nothing"] : possible)
