@@ -32,7 +32,7 @@ const mustOccur = [
 
 it(
   `each call has the effect that it reports, in order, no old holder commits and no stream lies, in ${count} histories`,
-  { timeout: 7_200_000 },
+  { timeout: Math.max(count, coveringCount) * 5000 },
   async () => {
     const totals = new Map<string, number>()
     const before = process.cpuUsage()
