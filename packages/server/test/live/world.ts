@@ -42,7 +42,7 @@ interface Options extends StoreServer.OptionsWithCollections {
   /** Opens the store for one process. Default: all share one in memory. */
   readonly open?: Layer.Layer<Backend, unknown> | undefined
   /** Makes the store as one server sees it. */
-  readonly viewOf?: (store: Backend["Service"], server: number) => Backend["Service"]
+  readonly viewOf?: ((store: Backend["Service"], server: number) => Backend["Service"]) | undefined
 }
 
 export const world = Effect.fnUntraced(function* (collections: object, { open, viewOf, ...options }: Options = {}) {
