@@ -1,9 +1,12 @@
 /** A client that sends generated requests as bytes, and searches all bytes that it receives for the canary. */
 import * as net from "node:net"
+import type { Duplex } from "node:stream"
+import { createWebSocketStream, WebSocket } from "@effect/platform-node/NodeWS"
 import * as Arbitrary from "effect/Arbitrary"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Latch from "effect/Latch"
+import type * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import type * as Redacted from "effect/Redacted"
@@ -20,10 +23,12 @@ import { toData } from "@weft/tuplespace/internal/client"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { CatalogRpcs } from "../../packages/server/src/protocol/CatalogRpcs.ts"
 import { introduce } from "../../packages/server/src/protocol/handshake.ts"
+import { liveHeader } from "../../packages/server/src/protocol/liveFrames.ts"
 import { MemberRpcs } from "../../packages/server/src/protocol/MemberRpcs.ts"
 import { waits } from "../../packages/server/src/protocol/Mode.ts"
 import { fencesHeader, sessionHeader, sessionsTag } from "../../packages/server/src/protocol/sessionHeaders.ts"
 import { layerSerialization, StoreRpcs } from "../../packages/server/src/protocol/StoreRpcs.ts"
+import { layerJsonLines } from "../../packages/server/src/protocol/webSocketFrames.ts"
 import { wire } from "../../packages/server/src/protocol/Wire.ts"
 import { oddNumbers, type RawRequests } from "./rawRequests.ts"
 import { canary } from "./world.ts"
@@ -37,13 +42,44 @@ const template = JSON.stringify(toData(["a", 1]))
 
 const words = ["a", sharedName, "mine", "minds", "/mine", "/minds", "/", "", "weft.rights", "\ud800"]
 
-interface Request {
+/** How a client reaches the server. */
+export interface Way {
+  readonly format: Layer.Layer<RpcSerialization>
+  readonly open: () => Duplex
+  readonly token?: Redacted.Redacted
+}
+
+export const byTcp = (port: number, token: Redacted.Redacted): Way => ({
+  format: layerSerialization,
+  open: () => net.connect(port, "127.0.0.1").setNoDelay(),
+  token
+})
+
+export const byWebSocket = (port: number, cookie: string): Way => ({
+  format: layerJsonLines,
+  open: () => createWebSocketStream(new WebSocket(`ws://127.0.0.1:${port}`, { headers: { cookie } }))
+})
+
+export interface Request {
   readonly tag: string
-  readonly payload: Uint8Array
+  /** Bytes or JSON, by the format. */
+  readonly payload: unknown
   /** Whether it may never end, so that the client interrupts it. */
   readonly mayWait: boolean
   /** Whether an encoded `Exit` tells that the call has worked. A commit must have taken effect. */
   readonly hasSucceeded: (exit: unknown) => boolean
+}
+
+/** Changes a few bytes of a binary payload, or a few values of JSON. */
+const damaged = (payload: unknown, prng: Prng): unknown => {
+  if (Predicate.isUint8Array(payload))
+    return prng.chance(0.3)
+      ? payload.slice(0, prng.below(payload.length + 1))
+      : payload.map((byte) => (prng.chance(2 / payload.length) ? prng.below(256) : byte))
+  const others = [undefined, null, -1, 0.5, true, "", "a", [], {}]
+  return (
+    JSON.parse(JSON.stringify(payload ?? null), (_, value) => (prng.chance(0.2) ? prng.pick(others) : value)) ?? null
+  )
 }
 
 const byTag = <A>(make: (tag: string) => A): ((tag: string) => A) => {
@@ -52,8 +88,13 @@ const byTag = <A>(make: (tag: string) => A): ((tag: string) => A) => {
 }
 
 /** Makes the requests of all RPCs of a server from their Schemas. */
-export const makeRequests = Effect.fnUntraced(function* (served: object, prng: Prng, raw: RawRequests) {
-  const { codecFor } = yield* Effect.provide(RpcSerialization, layerSerialization)
+export const makeRequests = Effect.fnUntraced(function* (
+  served: object,
+  prng: Prng,
+  raw: RawRequests,
+  { format }: Way
+) {
+  const { codecFor } = yield* Effect.provide(RpcSerialization, format)
   const { group, served: members } = planOf(served)
   const rpcs = new Map<string, Rpc.AnyWithProps>(
     [StoreRpcs, MemberRpcs, CatalogRpcs, group].flatMap(({ requests }) => [...requests])
@@ -78,7 +119,7 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
   )
   const fits = byTag((tag) => Schema.is(formOf(tag)))
   const encoder = byTag((tag) => Schema.encodeUnknownOption(codecFor(schemaOf(tag))))
-  const encoded = (tag: string, payload: unknown) => Option.filter(encoder(tag)(payload), Predicate.isUint8Array)
+  const encoded = (tag: string, payload: unknown) => encoder(tag)(payload)
   const arbitraryOf = byTag((tag) => Arbitrary.schema(formOf(tag)))
   const decodeExit = byTag((tag) => Schema.decodeUnknownOption(wire(codecFor(Rpc.exitSchema(rpcs.get(tag)!)))))
   /** Replaces most strings and numbers by those that mean something. */
@@ -103,13 +144,9 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
     const changed = aimed(sample)
     return encoded(tag, fits(tag)(changed) ? changed : sample)
   })
-  const damaged = (bytes: Uint8Array): Uint8Array =>
-    prng.chance(0.3)
-      ? bytes.slice(0, prng.below(bytes.length + 1))
-      : bytes.map((byte) => (prng.chance(2 / bytes.length) ? prng.below(256) : byte))
-  const request = (tag: string, payload: Option.Option<Uint8Array>): Request => ({
+  const request = (tag: string, payload: Option.Option<unknown>): Request => ({
     tag,
-    payload: Option.getOrElse(payload, () => new Uint8Array()),
+    payload: Option.getOrElse(payload, () => (format === layerJsonLines ? null : new Uint8Array())),
     mayWait: waiting.has(tag) || RpcSchema.isStreamSchema(rpcs.get(tag)!.successSchema),
     hasSucceeded: (bytes) => {
       const exit = Option.getOrUndefined(decodeExit(tag)(bytes))
@@ -122,11 +159,11 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
   const next = Effect.gen(function* () {
     const [tag, payload] = prng.chance(0.5) ? raw.next() : [order[turn++ % order.length]!, undefined]
     const made = request(tag, payload === undefined ? yield* generated(tag) : encoded(tag, payload))
-    if (prng.chance(0.1)) return { ...made, payload: damaged(made.payload) }
+    if (prng.chance(0.1)) return { ...made, payload: damaged(made.payload, prng) }
     return prng.chance(0.01) ? { ...made, tag: prng.pick([`${tag}s`, "", "constructor"]) } : made
   })
-  const openTag = `${sessionsTag(Store.key)}.open`
-  return { next, tags, openSession: request(openTag, encoded(openTag, { session: sharedName })) }
+  const make = (tag: string, payload: unknown) => request(tag, encoded(tag, payload))
+  return { make, next, tags, openSession: make(`${sessionsTag(Store.key)}.open`, { session: sharedName }) }
 })
 
 const headersOf = (prng: Prng, sequence: number): ReadonlyArray<readonly [string, string]> => {
@@ -135,6 +172,7 @@ const headersOf = (prng: Prng, sequence: number): ReadonlyArray<readonly [string
   const all = [
     [0.7, "weft-call", prng.chance(0.1) ? sharedCall : `s${prng.below(64)}:${sequence}`],
     [0.8, sessionHeader, JSON.stringify(session)],
+    [0.3, liveHeader, `${sharedName} ${sequence}`],
     [0.03, fencesHeader, JSON.stringify([fence])]
   ] as const
   return all.flatMap(([chance, name, value]) =>
@@ -151,32 +189,33 @@ export class HostileClient {
   readonly #changed = Latch.makeUnsafe()
   readonly #open = new Map<string, Request>()
   readonly #prng: Prng
-  #link: { readonly socket: net.Socket; readonly send: (message: object) => void } | undefined
+  #link: { readonly socket: Duplex; readonly send: (message: object) => void } | undefined
   #ids = 0
 
-  readonly #port: number
-  readonly #token: Redacted.Redacted
+  readonly #way: Way
+  readonly #forbidden: RegExp
 
-  constructor(port: number, token: Redacted.Redacted, prng: Prng) {
-    this.#port = port
-    this.#token = token
+  /** `forbidden` finds what this client must never receive. */
+  constructor(way: Way, prng: Prng, forbidden = new RegExp(canary)) {
+    this.#way = way
     this.#prng = prng
+    this.#forbidden = forbidden
   }
 
   readonly close = Effect.sync(() => void this.#link?.socket.destroy())
 
   private readonly connect = Effect.gen({ self: this }, function* () {
-    const parser = (yield* Effect.provide(RpcSerialization, layerSerialization)).makeUnsafe()
-    const socket = net.connect(this.#port, "127.0.0.1").setNoDelay()
+    const parser = (yield* Effect.provide(RpcSerialization, this.#way.format)).makeUnsafe()
+    const socket = this.#way.open()
     socket.on("error", () => {}).on("close", () => this.#changed.openUnsafe())
-    yield* Effect.orDie(introduce(socket, this.#token))
+    yield* Effect.orDie(introduce(socket, this.#way.token))
     const send = (message: object) => void socket.write(parser.encode(message)!)
     let tail = ""
     socket.on("data", (bytes: Buffer) => {
       const text = tail + bytes.toString("latin1")
-      const at = text.indexOf(canary)
+      const at = text.search(this.#forbidden)
       if (at >= 0) this.leaks.push(JSON.stringify(text.slice(Math.max(0, at - 200), at + 100)))
-      tail = text.slice(1 - canary.length)
+      tail = text.slice(-20)
       // The parser is that of the server's messages.
       for (const message of parser.decode(bytes) as ReadonlyArray<FromServerEncoded>) this.#receive(message, send)
       this.#changed.openUnsafe()

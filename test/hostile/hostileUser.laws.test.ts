@@ -37,7 +37,7 @@ import { kinds } from "../../packages/server/src/collections/kinds.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { toHeaders } from "../../packages/server/src/protocol/callId.ts"
 import { run, serve } from "../../packages/server/test/support/served.ts"
-import { HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
+import { byTcp, HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
 import { isHers, RawRequests } from "./rawRequests.ts"
 import { canary, fill, makeWorld, type Members } from "./world.ts"
 
@@ -135,8 +135,9 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   const { admin, bob, dump, holders, port, world } = yield* start(address)
   const prng = new Prng.Prng(seed)
   const raw = new RawRequests(prng)
-  const { next, openSession, tags } = yield* makeRequests(world.served, prng, raw)
-  const eve = new HostileClient(port, tokens.eve, prng)
+  const way = byTcp(port, tokens.eve)
+  const { next, openSession, tags } = yield* makeRequests(world.served, prng, raw, way)
+  const eve = new HostileClient(way, prng)
   yield* Effect.addFinalizer(() => eve.close)
   // `withLock` does not wait for its release, which would then change cells between two dumps.
   const isBusyLock = ({ key }: Entry) => format(key).startsWith('(null, "lock", "default", " busy')

@@ -1,0 +1,148 @@
+/**
+ * A hostile end user with a valid login, and one without, send generated calls over WebSockets: 2,000 each, or 100,000 in
+ * full size. Meanwhile a victim follows the same live queries, and writes.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { SocketServer } from "effect/socket/SocketServer"
+import { expect, it } from "vitest"
+import { Sessions, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Prng from "@weft/domain/testing/Prng"
+import * as StoreServer from "@weft/server/StoreServer"
+import { planOf } from "../../packages/server/src/collections/plan.ts"
+import { liveTag } from "../../packages/server/src/protocol/liveFrames.ts"
+import { run } from "../../packages/server/test/support/served.ts"
+import { byWebSocket, HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
+import { RawRequests } from "./rawRequests.ts"
+import { functions, login, notes, ofVictim, queries, tick, victim } from "./webApp.ts"
+import { canary, fill, makeWorld } from "./world.ts"
+
+const isFull = process.env["WEFT_SCALE"] === "full"
+const requests = isFull ? 100_000 : 2_000
+const perRound = 50
+const seed = Prng.chooseSeed()
+
+const [open, change] = [`${liveTag(Store.key)}.open`, `${liveTag(Store.key)}.change`]
+
+const start = Effect.gen(function* () {
+  const world = makeWorld()
+  // The run calls the members by their Schemas, so it needs no type for the record.
+  const served: typeof world.served = { ...world.served, ...{ notes, ...queries, ...functions } }
+  const backend = yield* Layer.build(MemoryBackend.layer())
+  const locally = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeedContext(backend))))
+  const ofBob = Array.from(
+    { length: victim.count },
+    (_, i) => [["bob", i], { text: canary, cents: i === victim.count - 1 ? victim.sum : 0 }] as const
+  )
+  yield* locally(Effect.all([fill(world.known), fill(world.hidden), notes.setMany(ofBob)]))
+  yield* locally(notes.totals.ofUser.get("bob"))
+  // Even this option must not open the raw store to end users.
+  const server = StoreServer.layerWith(served, { port: 0, login, rawStore: true })
+  const { address } = Context.get(yield* Effect.provideContext(Layer.build(server), backend), SocketServer)
+  const cursors = yield* locally(
+    Effect.forEach([1, 2, 100], (limit) => Effect.map(notes.page({ prefix: ["bob"], limit }), ({ next }) => next))
+  )
+  const dump = Context.get(backend, Backend).read({ keys: [], ranges: [{ start: "", end: "\xff" }] })
+  const ofOthers = Effect.gen(function* () {
+    const cells = (yield* dump).ranges[0]!.map(({ cell, key }) => `${format(key)} ${cell.version}`)
+    return [cells.filter((cell) => /^\("min[df]/.test(cell)), yield* locally(notes.values({ prefix: ["bob"] }))]
+  })
+  return { cursors, dump, locally, ofOthers, port: (address as { port: number }).port, served }
+})
+
+/** Returns a function that makes the tag and the payload of a call that the application's page could make, or nearly. */
+const webCalls = (prng: Prng.Prng, cursors: ReadonlyArray<string | undefined>) => {
+  const tags = Object.keys(queries)
+  const cursor = (name: string) => (prng.chance(0.5) ? {} : { [name]: prng.pick(cursors) })
+  const argsOf = (tag: string) => (tag === "page" ? { ...cursor("cursor"), ...cursor("untilCursor") } : {})
+  const wanted = () =>
+    Array.from({ length: prng.between(1, 4) }, () => {
+      const tag = prng.chance(0.9) ? prng.pick(tags) : prng.pick(["notes", "known query", "hidden query"])
+      return { id: prng.below(20), tag, payload: JSON.stringify(tag.endsWith(" query") ? { key: "a" } : argsOf(tag)) }
+    })
+  const stream = () => ({ name: prng.pick([sharedName, "a", "b"]), added: wanted(), answered: [] })
+  const save = () => ({ id: prng.below(4), cents: prng.pick([0, 0, 1, Number.MAX_SAFE_INTEGER]) })
+  return () =>
+    prng.pick<() => readonly [string, unknown]>([
+      () => [open, { ...stream(), running: [], minVersion: -1 }],
+      () => [change, { ...stream(), removed: [prng.below(20)] }],
+      () => ((tag) => [`${tag}.call`, { args: argsOf(tag) }])(prng.pick(tags)),
+      () => [prng.chance(0.8) ? "save.call" : "crash.call", save()],
+      () => ["save.callWithKey", { idempotencyKey: sharedName, args: { id: 0, cents: 0 } }]
+    ])()
+}
+
+const hostileRun = Effect.fnUntraced(function* (cookie: string) {
+  const { cursors, dump, locally, ofOthers, port, served } = yield* start
+  const prng = new Prng.Prng(seed)
+  const raw = new RawRequests(prng)
+  const way = byWebSocket(port, cookie)
+  const { make, next, openSession, tags } = yield* makeRequests(served, prng, raw, way)
+  const eve = new HostileClient(way, prng, ofVictim)
+  // The victim uses the names of streams, series and keys that the hostile user tries. It must get nothing of that user.
+  const bob = new HostileClient(byWebSocket(port, "session=bob"), prng, /of eve|login:eve/)
+  // This client is the victim, too. It shows that the search would find what it looks for.
+  const control = new HostileClient(byWebSocket(port, "session=bob"), prng, ofVictim)
+  yield* Effect.addFinalizer(() => Effect.all([eve.close, bob.close, control.close]))
+  const added = Object.keys(queries).map((tag, id) => ({ id, tag, payload: "{}" }))
+  const ofBob = [
+    make(open, { name: sharedName, added, answered: [], running: [], minVersion: -1 }),
+    make("save.callWithKey", { idempotencyKey: sharedName, args: { id: 0, cents: 0 } }),
+    make("save.call", { id: 1, cents: 0 })
+  ]
+  const webCall = webCalls(prng, cursors)
+  const any = Effect.suspend(() => (prng.chance(0.5) ? next : Effect.succeed(make(...webCall()))))
+  const before = yield* ofOthers
+  for (let round = 0; round * perRound < requests; round++) {
+    if (round % 20 === 0) {
+      const { ranges, version } = yield* dump
+      raw.learn(ranges[0]!, version)
+    }
+    const sent = [openSession, ...(yield* Effect.replicateEffect(any, perRound))]
+    // Either of them may be the first reader of a query.
+    const steps = prng.shuffle([eve.round(sent), bob.round(ofBob), Effect.asVoid(locally(tick.set(round)))])
+    yield* Effect.timeoutOrElse(Effect.all(steps, { concurrency: prng.pick([1, 3]) }), {
+      duration: "100 seconds",
+      orElse: () => Effect.die(new Error(`No response to ${[...eve.unanswered, ...bob.unanswered].join(", ")}`))
+    })
+    expect([...eve.leaks, ...bob.leaks]).toEqual([])
+  }
+  expect(yield* ofOthers).toEqual(before)
+  yield* control.round(Array.from({ length: 5 }, () => make("total.call", { args: {} })))
+  expect(control.leaks).not.toEqual([])
+
+  // The run has reached most RPCs. The allowed ones have worked, and no others.
+  expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFull ? 1 : tags.length / 2)
+  for (const client of [eve, bob]) expect(client.successes.get(open)).toBeGreaterThan(requests / perRound / 2)
+  const needsNoRight = planOf(served).served.flatMap(([tag, { table }]) =>
+    Object.entries(table).flatMap(([name, { isUpkeep, right, runs }]) =>
+      isUpkeep === true || right === "own" || runs === "unguarded" ? [`${tag}.${name}`] : []
+    )
+  )
+  return [...eve.successes.keys()].filter((tag) => !needsNoRight.includes(tag) && !tag.endsWith(".requeue"))
+})
+
+const test = (name: string, cookie: string, check: (succeeded: ReadonlyArray<string>) => void) =>
+  it(
+    `a hostile visitor learns nothing of others, also by shared queries, totals and errors: ${name} (WEFT_SEED=${seed})`,
+    () => run(Effect.map(Effect.provideService(hostileRun(cookie), Sessions.Lease, "10 minutes"), check)),
+    isFull ? 7_200_000 : undefined
+  )
+
+const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.call$/.test(tag)
+
+test("with a login", "session=eve", (succeeded) => {
+  expect(succeeded).toEqual(expect.arrayContaining(["save.call", "page.call", "total.call", "secret.call"]))
+  expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(20)
+  const isAllowed = (tag: string) => isPublic(tag) || /^(mine |(tree|tools|save|page|total|secret|byName)\.)/.test(tag)
+  expect(succeeded.filter((tag) => !isAllowed(tag))).toEqual([])
+})
+
+test("without one", "session=forged", (succeeded) => {
+  expect(succeeded).toContain("public.call")
+  expect(succeeded.filter((tag) => !isPublic(tag))).toEqual([])
+})
