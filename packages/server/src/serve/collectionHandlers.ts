@@ -234,7 +234,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const unchecked = refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal)
     call.isOneStep = isOperation(unchecked)
     const run = conform(unchecked)
-    const work = runs === "unguarded" || right === "own" ? run : permit(run)
+    // A refusal names the member, so it needs the right even if the operation would check that itself.
+    const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
     const handled = others.live.reporting(request, (onAttempt) =>
       inOrder(place, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) => around(checked, call))
     )
