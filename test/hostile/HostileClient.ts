@@ -11,7 +11,7 @@ import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import type * as Redacted from "effect/Redacted"
 import * as Rpc from "effect/rpc/Rpc"
-import type { FromServerEncoded } from "effect/rpc/RpcMessage"
+import type { FromServerEncoded, ResponseChunkEncoded } from "effect/rpc/RpcMessage"
 import * as RpcSchema from "effect/rpc/RpcSchema"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import * as Schema from "effect/Schema"
@@ -180,6 +180,9 @@ const headersOf = (prng: Prng, sequence: number): ReadonlyArray<readonly [string
   )
 }
 
+/** A part of a stream that needs no acknowledgement. */
+type Push = Omit<ResponseChunkEncoded, "_tag"> & { readonly _tag: "Push" }
+
 export class HostileClient {
   /** What it has received around each canary. */
   readonly leaks: Array<string> = []
@@ -224,16 +227,16 @@ export class HostileClient {
     return { socket, send }
   })
 
-  #receive(message: FromServerEncoded, send: (message: object) => void): void {
+  #receive(message: FromServerEncoded | Push, send: (message: object) => void): void {
     // The server has ended all calls of the connection.
     if (message._tag === "Defect") this.#open.clear()
-    if (message._tag !== "Exit" && message._tag !== "Chunk") return
+    if (message._tag !== "Exit" && message._tag !== "Chunk" && message._tag !== "Push") return
     const { requestId } = message
     const request = this.#open.get(String(requestId))
-    if (request !== undefined && (message._tag === "Chunk" || request.hasSucceeded(message.exit)))
+    if (request !== undefined && (message._tag !== "Exit" || request.hasSucceeded(message.exit)))
       this.successes.set(request.tag, (this.successes.get(request.tag) ?? 0) + 1)
     if (message._tag === "Chunk") send({ _tag: "Ack", requestId })
-    else this.#open.delete(String(requestId))
+    if (message._tag === "Exit") this.#open.delete(String(requestId))
   }
 
   /** Sends the requests at once, and waits for those that can't wait. Interrupts what is left of the round before. */

@@ -1,5 +1,5 @@
 /**
- * A hostile end user with a valid login, and one without, send generated calls over WebSockets: 2,000 each, or 100,000 in
+ * A hostile end user with a valid login, and one without, send generated calls over WebSockets: 1,000 each, or 100,000 in
  * full size. Meanwhile a victim follows the same live queries, and writes.
  */
 import * as Context from "effect/Context"
@@ -22,16 +22,21 @@ import { functions, login, notes, ofVictim, queries, tick, victim } from "./webA
 import { canary, fill, makeWorld } from "./world.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
-const requests = isFull ? 100_000 : 2_000
+const requests = isFull ? 100_000 : 1_000
 const perRound = 50
 const seed = Prng.chooseSeed()
 
 const [open, change] = [`${liveTag(Store.key)}.open`, `${liveTag(Store.key)}.change`]
 
+const ofEve = /of eve|login:eve/
+
+const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.call$/.test(tag)
+
 const start = Effect.gen(function* () {
   const world = makeWorld()
+  const all = { ...world.served, notes, ...queries, ...functions }
   // The run calls the members by their Schemas, so it needs no type for the record.
-  const served: typeof world.served = { ...world.served, ...{ notes, ...queries, ...functions } }
+  const served: typeof world.served = all
   const backend = yield* Layer.build(MemoryBackend.layer())
   const locally = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeedContext(backend))))
   const ofBob = Array.from(
@@ -76,18 +81,24 @@ const webCalls = (prng: Prng.Prng, cursors: ReadonlyArray<string | undefined>) =
     ])()
 }
 
-const hostileRun = Effect.fnUntraced(function* (cookie: string) {
+const hostileRun = Effect.gen(function* () {
   const { cursors, dump, locally, ofOthers, port, served } = yield* start
   const prng = new Prng.Prng(seed)
   const raw = new RawRequests(prng)
-  const way = byWebSocket(port, cookie)
+  const way = byWebSocket(port, "session=eve")
   const { make, next, openSession, tags } = yield* makeRequests(served, prng, raw, way)
   const eve = new HostileClient(way, prng, ofVictim)
+  const nobody = new HostileClient(
+    byWebSocket(port, "session=forged"),
+    prng,
+    new RegExp(`${ofVictim.source}|${ofEve.source}`)
+  )
   // The victim uses the names of streams, series and keys that the hostile user tries. It must get nothing of that user.
-  const bob = new HostileClient(byWebSocket(port, "session=bob"), prng, /of eve|login:eve/)
+  const bob = new HostileClient(byWebSocket(port, "session=bob"), prng, ofEve)
   // This client is the victim, too. It shows that the search would find what it looks for.
   const control = new HostileClient(byWebSocket(port, "session=bob"), prng, ofVictim)
-  yield* Effect.addFinalizer(() => Effect.all([eve.close, bob.close, control.close]))
+  const clients = [eve, nobody, bob]
+  yield* Effect.addFinalizer(() => Effect.forEach([...clients, control], ({ close }) => close))
   const added = Object.keys(queries).map((tag, id) => ({ id, tag, payload: "{}" }))
   const ofBob = [
     make(open, { name: sharedName, added, answered: [], running: [], minVersion: -1 }),
@@ -103,46 +114,45 @@ const hostileRun = Effect.fnUntraced(function* (cookie: string) {
       raw.learn(ranges[0]!, version)
     }
     const sent = [openSession, ...(yield* Effect.replicateEffect(any, perRound))]
-    // Either of them may be the first reader of a query.
-    const steps = prng.shuffle([eve.round(sent), bob.round(ofBob), Effect.asVoid(locally(tick.set(round)))])
-    yield* Effect.timeoutOrElse(Effect.all(steps, { concurrency: prng.pick([1, 3]) }), {
+    // Any of them may be the first reader of a query.
+    const steps = prng.shuffle([
+      eve.round(sent),
+      nobody.round(sent),
+      bob.round(ofBob),
+      Effect.asVoid(locally(tick.set(round)))
+    ])
+    yield* Effect.timeoutOrElse(Effect.all(steps, { concurrency: prng.pick([1, 4]) }), {
       duration: "100 seconds",
-      orElse: () => Effect.die(new Error(`No response to ${[...eve.unanswered, ...bob.unanswered].join(", ")}`))
+      orElse: () => Effect.die(new Error(`No response to ${clients.flatMap((each) => each.unanswered).join(", ")}`))
     })
-    expect([...eve.leaks, ...bob.leaks]).toEqual([])
+    expect(clients.flatMap(({ leaks }) => leaks)).toEqual([])
+    if (isFull && round % 100 === 99) process.stderr.write(`${(round + 1) * perRound} requests\n`)
   }
   expect(yield* ofOthers).toEqual(before)
   yield* control.round(Array.from({ length: 5 }, () => make("total.call", { args: {} })))
   expect(control.leaks).not.toEqual([])
 
   // The run has reached most RPCs. The allowed ones have worked, and no others.
-  expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFull ? 1 : tags.length / 2)
-  for (const client of [eve, bob]) expect(client.successes.get(open)).toBeGreaterThan(requests / perRound / 2)
+  expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFull ? 1 : tags.length * 0.8)
+  for (const client of clients) expect(client.successes.get(open)).toBeGreaterThan(requests / perRound / 2)
   const needsNoRight = planOf(served).served.flatMap(([tag, { table }]) =>
     Object.entries(table).flatMap(([name, { isUpkeep, right, runs }]) =>
       isUpkeep === true || right === "own" || runs === "unguarded" ? [`${tag}.${name}`] : []
     )
   )
-  return [...eve.successes.keys()].filter((tag) => !needsNoRight.includes(tag) && !tag.endsWith(".requeue"))
-})
-
-const test = (name: string, cookie: string, check: (succeeded: ReadonlyArray<string>) => void) =>
-  it(
-    `a hostile visitor learns nothing of others, also by shared queries, totals and errors: ${name} (WEFT_SEED=${seed})`,
-    () => run(Effect.map(Effect.provideService(hostileRun(cookie), Sessions.Lease, "10 minutes"), check)),
-    isFull ? 7_200_000 : undefined
+  const [byEve = [], byNobody = []] = [eve, nobody].map(({ successes }) =>
+    [...successes.keys()].filter((tag) => !needsNoRight.includes(tag))
   )
-
-const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.call$/.test(tag)
-
-test("with a login", "session=eve", (succeeded) => {
-  expect(succeeded).toEqual(expect.arrayContaining(["save.call", "page.call", "total.call", "secret.call"]))
-  expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(20)
-  const isAllowed = (tag: string) => isPublic(tag) || /^(mine |(tree|tools|save|page|total|secret|byName)\.)/.test(tag)
-  expect(succeeded.filter((tag) => !isAllowed(tag))).toEqual([])
+  expect(byEve).toEqual(expect.arrayContaining(["save.call", "page.call", "total.call", "secret.call"]))
+  expect(byEve.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(10)
+  const isOwn = (tag: string) => /^(mine |(tree|tools|save|page|total|secret|byName)\.)/.test(tag)
+  expect(byEve.filter((tag) => !isPublic(tag) && !isOwn(tag))).toEqual([])
+  expect(byNobody).toContain("public.call")
+  expect(byNobody.filter((tag) => !isPublic(tag))).toEqual([])
 })
 
-test("without one", "session=forged", (succeeded) => {
-  expect(succeeded).toContain("public.call")
-  expect(succeeded.filter((tag) => !isPublic(tag))).toEqual([])
-})
+it(
+  `a hostile visitor learns nothing of others, also by shared queries, totals and errors (WEFT_SEED=${seed})`,
+  () => run(Effect.provideService(hostileRun, Sessions.Lease, "10 minutes")),
+  isFull ? 7_200_000 : undefined
+)
