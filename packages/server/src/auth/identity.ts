@@ -5,7 +5,7 @@ import type * as Fiber from "effect/Fiber"
 import { denied } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { loginKey } from "../protocol/introduction.ts"
-import { covers, endUserPrefix, type Need, nobody, type Rights } from "./needs.ts"
+import { covers, nameOfEndUser, type Need, nobody, type Rights } from "./needs.ts"
 import { User } from "./Rights.ts"
 
 /** What a server needs to know of an end user. Add any fields of your own. */
@@ -66,7 +66,7 @@ export interface Caller {
  * the rights and the sessions of a user with a token.
  */
 export const callerOf = (login: Implementation<unknown>, identity: Identity | undefined): Caller => ({
-  user: identity === undefined ? nobody : endUserPrefix + identity.user,
+  user: identity === undefined ? nobody : nameOfEndUser(identity.user),
   endUser: { login, identity, rights: login.rightsOf(identity) }
 })
 

@@ -54,10 +54,14 @@ export const allOf = (rights: ReadonlyArray<Rights | undefined>): Rights => ({
 })
 
 /** The names of users who come by the application's login begin with this. */
-export const endUserPrefix = "login:"
+const endUserPrefix = "login:"
+
+export const nameOfEndUser = (user: string): string => endUserPrefix + user
+
+export const isEndUser = (name: string | undefined): boolean => name?.startsWith(endUserPrefix) === true
 
 /** The user of all callers who have not logged in. No end user has an empty name. */
-export const nobody: string = endUserPrefix
+export const nobody: string = nameOfEndUser("")
 
 export const defaultTree = "default"
 

@@ -19,7 +19,7 @@ import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import { Access } from "./Access.ts"
 import { mayHold } from "./heldNeeds.ts"
-import { endUserPrefix, noRights, type Rights } from "./needs.ts"
+import { isEndUser, noRights, type Rights } from "./needs.ts"
 import { rights } from "./Rights.ts"
 
 /** Cleanup actions to read at once. */
@@ -41,7 +41,7 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Right
       const sid = Cells.trySidOf(key, cleanup) ?? ""
       const user = Cells.userOf(sid) ?? Cells.clientUserOf(sid)
       // Only the connection of an end user knows its roles. Each renewal of its session checks them.
-      if (user === undefined || Cells.clientUserOf(sid)?.startsWith(endUserPrefix) === true) continue
+      if (user === undefined || isEndUser(Cells.clientUserOf(sid))) continue
       const entry = all.get(user) ?? noRights
       if (!known.has(user)) known.set(user, new Access(user, entry))
       if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayLeave(key, value)) continue
