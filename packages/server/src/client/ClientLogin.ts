@@ -10,7 +10,7 @@ import * as Redacted from "effect/Redacted"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import * as Schema from "effect/Schema"
 import { limitExceeded } from "@weft/domain/internal/errors"
-import { Denied } from "@weft/domain/StoreError"
+import { Denied, Unavailable } from "@weft/domain/StoreError"
 import { introduceOver, type Lines, loginKey, type ServerState } from "../protocol/introduction.ts"
 import { steadyMillis } from "./callTimeouts.ts"
 import type { Connection, Link } from "./dial.ts"
@@ -33,7 +33,8 @@ export class ClientLogin {
   readonly prepare: Effect.Effect<void, Error> | undefined
 
   constructor({ credentials }: LoginOptions) {
-    const failed = (cause: unknown) => Effect.fail(new Error("the option `credentials` has failed", { cause }))
+    const failed = (cause: unknown) =>
+      Effect.fail(new Unavailable({ message: "the option `credentials` has failed", cause }))
     this.prepare = credentials?.pipe(
       Effect.map((given) => {
         const text = Redacted.isRedacted(given) ? Redacted.value(given) : given
@@ -51,7 +52,9 @@ export class ClientLogin {
       this.#first ??= login
       this.#maxRequestBytes = login.maxRequestBytes
       // The first attempts to several servers overlap.
-      return login.user === this.#first.user ? Effect.void : Effect.fail(new Error("the user has changed"))
+      return login.user === this.#first.user
+        ? Effect.void
+        : Effect.fail(new Unavailable({ message: "the user has changed" }))
     })
   }
 
