@@ -28,9 +28,10 @@ const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, 
   /** Without `max`, it waits for one tuple. */
   const take = (template: any, { max }: { readonly max?: number }, server: ServerCall) =>
     once<ReadonlyArray<T>>(server, (done) => space.takeFor(template, max, (all, back) => done(all, Effect.sync(back))))
+  const takeOne = (template: any, _: {}, server: ServerCall) => Effect.map(take(template, {}, server), ([one]) => one!)
   return {
     out: rpc("write", { tuple, ...timeToLive }, Schema.Void, out, unguarded),
-    take: templates.rpc("await", {}, tuples, take, unguarded),
+    take: templates.rpc("await", {}, tuple, takeOne, unguarded),
     takeUpTo: templates.rpc("take", { max: Schema.Number }, tuples, take, unguarded),
     read: templates.rpc("wait", {}, tuple, (template) => space.read(template)),
     readIfPresent: templates.rpc("read", {}, Schema.Option(tuple), (template) => space.readIfPresent(template)),
@@ -59,7 +60,7 @@ const tupleHandle = (
   return {
     name,
     out: (tuple: any, options?: object) => send("out", { tuple }, options),
-    take: ask((p) => Effect.map(send("take", p), ([first]) => first)),
+    take: ask((p) => send("take", p)),
     read: ask((p) => send("read", p)),
     takeIfPresent: (template) => Effect.map(takeIfPresent(template), ([first]) => Option.fromUndefinedOr(first)),
     readIfPresent: ask((p) => send("readIfPresent", p)),
