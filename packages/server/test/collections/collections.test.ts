@@ -1,4 +1,4 @@
-/** Collections over RPC and real sockets: the collection suite, and calls whose replies are lost. */
+/** Collections over RPC and real sockets: formats, and calls whose replies are lost. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -8,7 +8,6 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
-import { TestClock } from "effect/testing"
 import { describe, expect, it } from "vitest"
 import { DCounter, DMap, DQueue, DRef, DStruct, Store, type StoreError, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -77,36 +76,6 @@ const connected = <A, E>(
     Effect.scoped,
     Effect.runPromise
   )
-
-describe("remote handles do what local ones do", () => {
-  for (const each of CollectionSuite.subjects) {
-    // Clients run no jobs.
-    const subject = each.name === "DJobs" ? { ...each, stepOutsideTransaction: undefined } : each
-    it(subject.name, () => {
-      const steps = full ? 5_000 : 120
-      return Effect.gen(function* () {
-        // The types of one kind stand for all.
-        const record = { it: subject.make() as DRef.DRef<number> }
-        const port = yield* serve(
-          Collections.rpcs(record),
-          Collections.layerHandlers(record) as Layer.Layer<any, never, Store>
-        )
-        const connection = Collections.layerRemote(record, quick).pipe(Layer.provide(protocol(port)))
-        const remote = Layer.succeedContext(yield* TestClock.withLive(Layer.build(connection)))
-        const handle: any = Collections.remote(record).it
-        yield* Effect.gen(function* () {
-          // Asked until the connection stands, by a clock that goes; the programs run on one that stands still.
-          yield* TestClock.withLive(subject.readEverything(handle).effect)
-          yield* CollectionSuite.check({ ...subject, make: () => record.it }, seed, steps, () => handle)
-        }).pipe(Effect.provide(remote))
-      }).pipe(
-        Effect.provide(Layer.mergeAll(Store.layer(MemoryBackend.layer()), TestClock.layer())),
-        Effect.scoped,
-        Effect.runPromise
-      )
-    })
-  }
-})
 
 describe("over every format", () => {
   for (const format of ["ndjson", "binary"] as const) {

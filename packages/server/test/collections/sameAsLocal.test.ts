@@ -3,13 +3,10 @@
  * remote handle, as it is and with each argument spoilt in turn. Both must end alike, call the same callbacks, and leave
  * the same content.
  */
-import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import { inspect } from "node:util"
 import { expect, it } from "vitest"
@@ -28,11 +25,9 @@ import {
   Store
 } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { StoreError } from "@weft/domain/StoreError"
 import * as Collections from "../../src/Collections.ts"
 import { protocol, serve } from "../support/connection.ts"
-
-type Call = readonly [method: string, ...args: ReadonlyArray<unknown>]
+import { type Call, effectOf, endOf, kept, spoilt } from "../support/spoiltCalls.ts"
 
 interface Kind {
   readonly make: () => object
@@ -45,8 +40,6 @@ interface Kind {
 const value = Schema.Int
 const life = { timeToLive: 1_000 }
 const range = { from: "a", limit: 2 }
-/** Stays as it is. A client checks a value before it sends it, but a local handle only if it writes the value. */
-const kept = 77
 const next = (n: number) => n + 1
 
 const kinds: Readonly<Record<string, Kind>> = {
@@ -216,46 +209,6 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["hold", 1_000]
     ]
   }
-}
-
-const numbers = [Number.NaN, -1, 0, 1.5, 2 ** 53, Number.POSITIVE_INFINITY]
-
-/** Returns what a caller might give instead of a value, mostly with the same type. */
-const spoilt = (given: any): ReadonlyArray<unknown> => {
-  if (given === kept) return []
-  if (typeof given === "number") return numbers
-  if (typeof given === "string") return ["", "other", "toString", "\ud800"]
-  if (typeof given === "function") {
-    const throws = () => {
-      throw new RangeError("of the callback")
-    }
-    const ofResult = (index: number) => (input: unknown) => {
-      const result = given(input)
-      return Option.isOption(result) ? Option.some(numbers[index]) : (spoilt(result)[index] ?? result)
-    }
-    return [throws, ofResult(1), ofResult(3)]
-  }
-  if (Array.isArray(given)) return given.flatMap((item, i) => spoilt(item).map((other) => given.with(i, other)))
-  if (given instanceof Uint8Array) return [new Uint8Array()]
-  const changed = Object.entries(given).flatMap(([name, field]) =>
-    // A job without an id gets a random one.
-    [...spoilt(field), ...(name === "id" ? [] : [undefined])].map((other) => ({ ...given, [name]: other }))
-  )
-  return [...changed, { ...given, misspelt: 1 }]
-}
-
-const effectOf = (handle: any, [method, ...args]: Call): Effect.Effect<unknown, unknown> =>
-  Effect.suspend(() => {
-    const made = typeof handle[method] === "function" ? handle[method](...args) : handle[method]
-    if (Stream.isStream(made)) return Stream.runCollect(made)
-    // `at` of a document returns a handle.
-    return Effect.isEffect(made) ? made : made.get
-  })
-
-const endOf = (exit: Exit.Exit<unknown, unknown>) => {
-  if (Exit.isSuccess(exit)) return exit.value
-  const error = Cause.squash(exit.cause)
-  return `${Cause.hasDies(exit.cause) ? "dies" : "fails"} with ${error instanceof StoreError ? error.reason._tag : String(error)}`
 }
 
 const observe = Effect.fnUntraced(function* (handle: object, { content, prepare }: Kind, [method, ...args]: Call) {

@@ -1,0 +1,92 @@
+/**
+ * Runs the models of all collections (`CollectionSuite.subjects`) through typed handles. Between the steps come calls with
+ * bad input, and callbacks that throw. The remote handle must refuse what the local one refuses, and change nothing.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import { TestClock } from "effect/testing"
+import { inspect } from "node:util"
+import { describe, expect, it } from "vitest"
+import { type DRef, Store, Tx } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
+import { startMillis } from "@weft/domain/testing/collections/subjects/Subject"
+import * as Prng from "@weft/domain/testing/Prng"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import { layerOf, serveRecord } from "../support/clients.ts"
+import { run } from "../support/served.ts"
+import { type Call, effectOf, endOf, spoilt } from "../support/spoiltCalls.ts"
+
+type Subject = CollectionSuite.Subject<any, any>
+
+const steps = process.env["WEFT_SCALE"] === "full" ? 5_000 : 70
+
+/** With the reach `process`, a server keeps the outcomes of calls in its memory, and otherwise in the store. */
+const ways = [
+  { scheme: "weft", reach: "process" },
+  { scheme: "ws", reach: "host" }
+] as const
+
+/** Returns how a call would end on the local handle, or `undefined` if it would succeed or wait. Changes nothing. */
+const refusalOf = (local: object, call: Call) => {
+  const tried = Effect.flatMap(
+    Tx.orElse(effectOf(local, call), () => Effect.void),
+    () => Effect.fail("succeeds")
+  )
+  return Effect.map(Effect.exit(Tx.transact(tried)), (exit) =>
+    endOf(exit) === "fails with succeeds" ? undefined : exit
+  )
+}
+
+/** Replaces some steps of a subject by one of their calls, with a spoilt argument. */
+const withBadInput = (subject: Subject, local: object): Subject => ({
+  ...subject,
+  make: () => local,
+  step: (remote, model, prng, now) => {
+    if (prng.chance(0.6)) return subject.step(remote, model, prng, now)
+    const calls: Array<Call> = []
+    const recorder = new Proxy(remote, {
+      get: (_, name: string) =>
+        typeof remote[name] === "function"
+          ? (...args: Array<unknown>) => (calls.push([name, ...args]), remote[name](...args))
+          : remote[name]
+    })
+    const step = subject.step(recorder, model, prng, now)
+    const [method = "", ...args] = calls[0] ?? []
+    const choices = spoilt(args) as ReadonlyArray<typeof args>
+    if (choices.length === 0) return step
+    const call: Call = [method, ...prng.pick(choices)]
+    const compared = Effect.gen(function* () {
+      const refusal = yield* refusalOf(local, call)
+      if (refusal === undefined || Exit.isSuccess(refusal)) return
+      expect(endOf(yield* Effect.exit(effectOf(remote, call))), inspect(call, { depth: 4 })).toBe(endOf(refusal))
+    })
+    return { text: `${method} with bad input`, effect: compared, model: () => undefined }
+  }
+})
+
+describe.for(ways)("$scheme, with the reach $reach", ({ reach, scheme }) => {
+  it.for(CollectionSuite.subjects)("$name", (subject) =>
+    run(
+      Effect.gen(function* () {
+        const inner = MemoryBackend.make()
+        const store = { ...inner, capabilities: { ...inner.capabilities, reach } }
+        // The types of one kind stand for all.
+        const record = { it: subject.make() as DRef.DRef<number> }
+        // The models run on a clock that stands still.
+        yield* TestClock.setTime(startMillis)
+        const { port } = yield* serveRecord(record, store)
+        const client = yield* Layer.build(Client.layer(record, `${scheme}://127.0.0.1:${port}`))
+        const seed = Prng.chooseSeed() + ways.findIndex((way) => way.scheme === scheme)
+        yield* CollectionSuite.check(
+          withBadInput(subject, record.it),
+          seed,
+          steps,
+          () => Collections.remote(record).it
+        ).pipe(Effect.provide([Store.layer(layerOf(store)), Layer.succeedContext(client)]))
+      }).pipe(Effect.provide(TestClock.layer()))
+    )
+  )
+})
