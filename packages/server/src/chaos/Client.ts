@@ -2,6 +2,7 @@
 import { type ChildProcess, fork } from "node:child_process"
 import * as path from "node:path"
 import type { Command, Told } from "./clientWorker.ts"
+import type { Journal } from "./ledger.ts"
 
 /** Returns the path of a module of this folder, in the sources or in a build. */
 export const moduleHere = (name: string): string =>
@@ -12,10 +13,11 @@ export class Client {
   isBusy = true
   /** The response to `Count`. */
   counts: ReadonlyArray<readonly [string, number]> = []
+  journal: Journal | undefined
   readonly #child: ChildProcess
 
   constructor(
-    args: readonly [name: string, url: string, seed: string],
+    args: readonly [name: string, url: string, seed: string, scheme: "weft" | "ws"],
     placed: (told: Told & { readonly _tag: "Placed" }) => void,
     failed: (message: string) => void
   ) {
@@ -30,6 +32,7 @@ export class Client {
       if (told._tag === "Failed") return failed(`${args[0]} has failed: ${told.message}`)
       this.isBusy = false
       this.counts = told.counts ?? []
+      this.journal = told.journal
     })
     this.#child.once("close", (code, signal) => {
       if (!this.#child.killed) failed(`${args[0]} has ended (${code ?? signal}): ${stderr}`)

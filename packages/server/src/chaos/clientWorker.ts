@@ -1,16 +1,18 @@
 /**
- * A client process of a fault run: `clientWorker.ts NAME URL SEED`. It holds a lock, works and places orders until it is
- * killed. For each fault, it opens two more stores whose first server is the one that fails: one before, one after.
+ * A client process of a fault run: `clientWorker.ts NAME URL SEED SCHEME`. It has a client of the whole store, and a typed
+ * one whose address has that scheme. Each holds a lock, works and places orders until the process is killed. For each
+ * fault, it opens two more of each kind whose first server is the one that fails: one before, one after.
  */
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
 import * as Queue from "effect/Queue"
-import { Store } from "@weft/domain"
 import { Prng } from "@weft/domain/testing/Prng"
-import * as RemoteStore from "../RemoteStore.ts"
-import type { Order } from "./ledger.ts"
-import { allCounts, holding, place, work } from "./workload.ts"
+import type { ClientKind, Journal, Order } from "./ledger.ts"
+import { allCounts, type Application, keepJournal, onStore, typedOver } from "./workload.ts"
 
 export type Command =
   /** A fault is about to happen to the first server of `url`. */
@@ -23,14 +25,20 @@ export type Command =
 
 export type Told =
   /** The process has started, or has done the last command. */
-  | { readonly _tag: "Done"; readonly counts?: ReadonlyArray<readonly [string, number]> }
-  | { readonly _tag: "Placed"; readonly order: Order; readonly millis: number; readonly client: "old" | "new" }
+  | { readonly _tag: "Done"; readonly counts?: ReadonlyArray<readonly [string, number]>; readonly journal?: Journal }
+  | {
+      readonly _tag: "Placed"
+      readonly order: Order
+      readonly millis: number
+      readonly client: "old" | "new"
+      readonly kind: ClientKind
+    }
   | { readonly _tag: "Failed"; readonly message: string }
 
-const [, , name = "", url = "", seed = "1"] = process.argv
+const [, , name = "", url = "", seed = "1", scheme] = process.argv
 
-/** Average time between two orders of a process, in milliseconds. */
-const paceMillis = 100
+/** Average time between two orders of a client, in milliseconds. */
+const paceMillis = 200
 /** Few enough for some conflicts, but their backoff must not hide the time of a failover. */
 const accounts = 64
 
@@ -43,51 +51,74 @@ process.on("disconnect", () => process.exit(1))
 const tell = (told: Told): Effect.Effect<void> =>
   Effect.callback((resume) => void process.send!(told, () => resume(Effect.void)))
 
-const onStore =
-  (url: string) =>
-  <A, E>(self: Effect.Effect<A, E, Store>) =>
-    Effect.provide(self, Store.layer(RemoteStore.layer({ url })), { local: true })
+const typed = typedOver(scheme === "ws" ? "ws" : "weft")
+const applications = [onStore, typed]
 
-const placeOrder = Effect.fnUntraced(function* (client: "old" | "new", since = performance.now()) {
+const connected = <A>({ connect }: Application, url: string, self: Effect.Effect<A, unknown, any>) =>
+  Effect.provide(self, connect(url), { local: true })
+
+const together = <A>(all: ReadonlyArray<Effect.Effect<A, unknown>>) => Effect.all(all, { concurrency: "unbounded" })
+
+const placeOrder = Effect.fnUntraced(function* ({ kind, place }: Application, client: "old" | "new", since: number) {
   const account = () => `account ${prng.below(accounts)}`
   const order = { id: `${name}-${orders++}`, from: account(), to: account(), amount: prng.between(1, 100) }
   yield* place(order)
-  yield* tell({ _tag: "Placed", order, millis: performance.now() - since, client })
+  yield* tell({ _tag: "Placed", order, millis: performance.now() - since, client, kind })
+})
+
+/** `fault` ends when the fault has happened. It runs when the old clients hold their locks. */
+const visit = Effect.fnUntraced(function* (url: string, fault: Effect.Effect<unknown>) {
+  const probed = yield* Deferred.make<number>()
+  const latches = applications.map(() => Latch.makeUnsafe())
+  const visitors = applications.flatMap((application, i) => {
+    const old = Effect.flatMap(Effect.andThen(latches[i]!.open, Deferred.await(probed)), (since) =>
+      placeOrder(application, "old", since)
+    )
+    return [
+      connected(application, url, application.holding(`${name}/${application.kind}/visitor`, old)),
+      Effect.flatMap(Deferred.await(probed), (since) =>
+        connected(application, url, placeOrder(application, "new", since))
+      )
+    ]
+  })
+  const probe = Effect.forEach(latches, (latch) => latch.await).pipe(
+    Effect.andThen(fault),
+    Effect.andThen(() => Deferred.succeed(probed, performance.now()))
+  )
+  yield* together<unknown>([...visitors, probe])
 })
 
 const main = Effect.gen(function* () {
   const commands = yield* Queue.unbounded<Command>()
   process.on("message", (command: Command) => Queue.offerUnsafe(commands, command))
   const next = Effect.andThen(tell({ _tag: "Done" }), Queue.take(commands))
-  const visit = Effect.fnUntraced(function* (url: string) {
-    // The new client must not inherit the lock of the old one, which is of another store.
-    const probed = yield* Deferred.make<number>()
-    const probe = Effect.tap(
-      Effect.map(next, () => performance.now()),
-      (since) => Deferred.succeed(probed, since)
-    )
-    const oldClient = holding(`${name}/visitor`)(Effect.flatMap(probe, (since) => placeOrder("old", since)))
-    const newClient = Effect.flatMap(Deferred.await(probed), (since) => onStore(url)(placeOrder("new", since)))
-    yield* Effect.all([onStore(url)(oldClient), newClient], { concurrency: 2 })
-  })
+  const [ofStore, ofTyped] = [yield* Layer.build(onStore.connect(url)), yield* Layer.build(typed.connect(url))]
+  const use = Effect.provideContext(Context.merge(ofStore, ofTyped))
   const obey = Effect.gen(function* () {
-    for (let command = yield* next; command._tag === "Prepare"; command = yield* next) yield* visit(command.url)
+    for (let command = yield* next; command._tag === "Prepare"; command = yield* next) yield* visit(command.url, next)
     isFinished = true
   })
-  const load = Effect.gen(function* () {
-    while (!isFinished) yield* Effect.andThen(Effect.sleep(prng.below(2 * paceMillis)), () => placeOrder("old"))
+  const load = Effect.fnUntraced(function* (application: Application) {
+    while (!isFinished) {
+      yield* Effect.sleep(prng.below(2 * paceMillis))
+      yield* placeOrder(application, "old", performance.now())
+    }
   })
   const run = Effect.gen(function* () {
-    yield* Effect.all([obey, holding(`${name}/resident`)(load)], { concurrency: 2 })
+    // The first order opens sessions and collections, and runs cold code. That must not count as the stall of a fault.
+    for (const each of applications) yield* use(placeOrder(each, "new", performance.now()))
+    const residents = applications.map((each) => use(each.holding(`${name}/${each.kind}/resident`, load(each))))
+    const kept = use(keepJournal(name, () => isFinished))
+    const [journal] = yield* Effect.all([kept, together([obey, ...residents])], { concurrency: 2 })
     yield* next
-    yield* tell({ _tag: "Done", counts: yield* allCounts })
+    yield* tell({ _tag: "Done", counts: yield* use(allCounts), journal })
     return yield* Effect.never
   })
-  yield* onStore(url)(Effect.catchCause(Effect.raceFirst(run, work), report))
+  yield* Effect.catchCause(Effect.raceFirst(run, together(applications.map(({ work }) => use(work)))), report)
 })
 
 /** The run ends then, and kills this process. */
 const report = (cause: Cause.Cause<unknown>) =>
   Effect.andThen(tell({ _tag: "Failed", message: Cause.pretty(cause).split("\n")[0]! }), Effect.never)
 
-await Effect.runPromise(main)
+await Effect.runPromise(Effect.scoped(main))

@@ -1,5 +1,8 @@
 /** Compares what the store of a fault run has in the end with the orders that its clients were told are done. */
 
+/** A client of the whole store, or one with typed handles. */
+export type ClientKind = "store" | "typed"
+
 /** Moves an amount between two accounts. */
 export interface Order {
   readonly id: string
@@ -13,17 +16,19 @@ export const steps = ["transfer", "job", "message", "tuple"] as const
 
 export const stepKey = (step: (typeof steps)[number], id: string): string => `${step} of order ${id}`
 
+/** Each order counts under one of a few locks. With a single one, its queue would hide the time of a failover. */
+export const lockOf = ({ amount }: Order): string => `lock ${amount % 4}`
+
 /** Returns everything that was lost, doubled or made up. */
 export const differences = (
   orders: ReadonlyArray<Order>,
   counts: ReadonlyArray<readonly [key: string, count: number]>
 ): ReadonlyArray<string> => {
   // The first leader must lead to the end.
-  const expected = new Map([
-    ["terms", 1],
-    ["locked", orders.length]
-  ])
-  for (const { amount, from, id, to } of orders) {
+  const expected = new Map([["terms", 1]])
+  for (const order of orders) {
+    const { amount, from, id, to } = order
+    expected.set(lockOf(order), (expected.get(lockOf(order)) ?? 0) + 1)
     expected.set(from, (expected.get(from) ?? 0) - amount)
     expected.set(to, (expected.get(to) ?? 0) + amount)
     for (const step of steps) expected.set(stepKey(step, id), 1)
@@ -33,4 +38,17 @@ export const differences = (
     const [right, count] = [expected.get(key) ?? 0, found.get(key) ?? 0]
     return right === count ? [] : [`"${key}" counts ${count}, not ${right}`]
   })
+}
+
+/** What a typed client has written without waiting for the responses, and what its stream has shown of it. */
+export interface Journal {
+  /** In the order in which the calls began. Those that a server has refused are left out. */
+  readonly written: ReadonlyArray<number>
+  readonly heard: ReadonlyArray<number>
+}
+
+/** Returns the first entry of a journal that was lost, doubled, overtaken, or stored although it was refused. */
+export const disorder = ({ heard, written }: Journal): ReadonlyArray<string> => {
+  const wrong = [...written, undefined].findIndex((number, i) => number !== heard[i])
+  return wrong < 0 ? [] : [`a journal has ${heard[wrong] ?? "nothing"} instead of ${written[wrong] ?? "its end"}`]
 }

@@ -5,8 +5,11 @@ import * as Layer from "effect/Layer"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { Serve } from "@weft/backends/testing/RaftChaos"
 import * as StoreServer from "../StoreServer.ts"
+import { offered } from "./workload.ts"
 
-export const serve: Serve = Effect.map(Layer.build(StoreServer.layer({ port: 0 })), (context) => {
+const server = StoreServer.layerWith(offered, { port: 0, rawStore: true })
+
+export const serve: Serve = Effect.map(Layer.build(server), (context) => {
   const { address } = Context.get(context, SocketServer)
   return "port" in address ? address.port : 0
 })

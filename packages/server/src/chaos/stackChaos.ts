@@ -1,6 +1,7 @@
 /**
  * Runs servers and client processes with default settings, while one server after the other fails. Checks that nothing
  * is lost or doubled, that no call fails and no lock is lost, and that old and new clients go on during each fault.
+ * Half of the clients use the whole store, and half typed handles.
  */
 import { pathToFileURL } from "node:url"
 import * as Struct from "effect/Struct"
@@ -9,7 +10,7 @@ import { Prng } from "@weft/domain/testing/Prng"
 import { Client, moduleHere } from "./Client.ts"
 import type { Command } from "./clientWorker.ts"
 import { type FaultKind, faults } from "./faults.ts"
-import { differences, type Order } from "./ledger.ts"
+import { type ClientKind, differences, disorder, type Order } from "./ledger.ts"
 
 export interface Options {
   readonly seed: number
@@ -26,6 +27,7 @@ export interface Options {
 /** A stall is the longest time that an order took during one fault, from its start until all its steps were done. */
 export interface Stalls {
   readonly fault: FaultKind
+  readonly client: ClientKind
   readonly times: number
   /** How often the server was the leader. */
   readonly ofLeader: number
@@ -42,8 +44,7 @@ export interface Report extends Pick<NodeReport, "operations" | "timeline" | "wr
 interface Stall {
   readonly fault: FaultKind
   readonly isLeader: boolean
-  old: number
-  new: number
+  readonly millis: Record<ClientKind, { old: number; new: number }>
 }
 
 const clientProcesses = 2
@@ -63,11 +64,16 @@ class Run {
       { length: clientProcesses },
       (_, i) =>
         new Client(
-          [`client${i + 1}`, this.#url(cluster.members[i % cluster.members.length]!), `${prng.below(1_000_000)}`],
-          ({ client, millis, order }) => {
+          [
+            `client${i + 1}`,
+            this.#url(cluster.members[i % cluster.members.length]!),
+            `${prng.below(1_000_000)}`,
+            i % 2 === 0 ? "weft" : "ws"
+          ],
+          ({ client, kind, millis, order }) => {
             this.orders.push(order)
             this.timeline.operation(millis, true)
-            const stall = this.stalls.at(-1)
+            const stall = this.stalls.at(-1)?.millis[kind]
             if (stall !== undefined) stall[client] = Math.max(stall[client], millis)
           },
           (message) => cluster.errors.push(message)
@@ -96,7 +102,11 @@ class Run {
     const leader = await cluster.leader()
     const victim = (atLeader ? leader : undefined) ?? this.#prng.pick(cluster.members.filter((each) => each !== leader))
     await this.all(`clients have connected to ${victim.id}`, { _tag: "Prepare", url: this.#url(victim) })
-    this.stalls.push({ fault, isLeader: victim === leader, old: 0, new: 0 })
+    this.stalls.push({
+      fault,
+      isLeader: victim === leader,
+      millis: { store: { old: 0, new: 0 }, typed: { old: 0, new: 0 } }
+    })
     await this.timeline.fault(fault, async () => {
       const end = await faults[fault](cluster, victim)
       await this.all(`clients have gone on during the ${fault} of ${victim.id}`, { _tag: "Probe" })
@@ -107,19 +117,24 @@ class Run {
   }
 }
 
+const summaryOf = (stalls: ReadonlyArray<Stall>, fault: FaultKind, client: ClientKind): Stalls => {
+  const own = stalls.map(({ millis }) => millis[client])
+  const millis = own.map((stall) => Math.round(Math.max(stall.old, stall.new))).toSorted((a, b) => a - b)
+  return {
+    fault,
+    client,
+    times: stalls.length,
+    ofLeader: stalls.filter(({ isLeader }) => isLeader).length,
+    medianMillis: millis[millis.length >> 1]!,
+    longestMillis: millis.at(-1)!,
+    longestNewMillis: Math.round(Math.max(...own.map((stall) => stall.new)))
+  }
+}
+
 const summary = (all: ReadonlyArray<Stall>): ReadonlyArray<Stalls> =>
   Struct.keys(faults).flatMap((fault) => {
     const stalls = all.filter((stall) => stall.fault === fault)
-    const millis = stalls.map((stall) => Math.round(Math.max(stall.old, stall.new))).toSorted((a, b) => a - b)
-    if (stalls.length === 0) return []
-    return {
-      fault,
-      times: stalls.length,
-      ofLeader: stalls.filter(({ isLeader }) => isLeader).length,
-      medianMillis: millis[millis.length >> 1]!,
-      longestMillis: millis.at(-1)!,
-      longestNewMillis: Math.round(Math.max(...stalls.map((stall) => stall.new)))
-    }
+    return stalls.length === 0 ? [] : [summaryOf(stalls, fault, "store"), summaryOf(stalls, fault, "typed")]
   })
 
 /** Every second fault of a kind hits the leader, beginning with the first. */
@@ -153,7 +168,9 @@ export const stackChaos = async (options: Options): Promise<Report> => {
     await stop()
   }
   const { clients, orders, stalls, timeline } = run
-  const wrong = run.isRight ? clients.flatMap(({ counts }) => differences(orders, counts)) : cluster.errors
+  const wrong = run.isRight
+    ? clients.flatMap(({ counts, journal }) => [...differences(orders, counts), ...disorder(journal!)])
+    : cluster.errors
   return {
     operations: orders.length,
     stalls: summary(stalls),

@@ -1,80 +1,180 @@
 /**
  * The application of a fault run. An order is a transfer between accounts that also adds a job, a message and a tuple.
  * Whichever process handles one of these counts it. In the end, everything must have been counted once.
+ *
+ * It exists twice, on the same data: for a client of the whole store, and for a client with typed handles.
  */
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import type * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { DJobs, DMap, DTopic, Tx } from "@weft/domain"
+import { DJobs, DMap, DTopic, Store, type StoreError, Tx } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { type Order, stepKey, steps } from "./ledger.ts"
+import * as Client from "../Client.ts"
+import * as Collections from "../Collections.ts"
+import { wasOvertaken } from "../protocol/callOrder.ts"
+import * as RemoteStore from "../RemoteStore.ts"
+import * as ServerFunction from "../ServerFunction.ts"
+import * as ServerQuery from "../ServerQuery.ts"
+import { type ClientKind, lockOf, type Order, stepKey, steps } from "./ledger.ts"
 
 const counts = DMap.make("counts", { key: Schema.String, value: Schema.Int })
 const jobs = DJobs.make("jobs", { value: Schema.String })
 const topic = DTopic.make("topic", { value: Schema.String })
 const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String]) })
+const locks = Lock.make("locks")
+const election = Coordination.election("leader")
+const journal = DTopic.make("journal", { value: Schema.Tuple([Schema.String, Schema.Int]) })
 
-const countOf = (key: string) =>
-  Effect.map(
-    counts.get(key),
-    Option.getOrElse(() => 0)
+const add = ServerFunction.make("add", {
+  payload: { key: Schema.String, amount: Schema.Int },
+  success: Schema.Void,
+  run: ({ amount, key }) => counts.modifyAt(key, (count) => Option.some(Option.getOrElse(count, () => 0) + amount))
+})
+
+const once = (step: (typeof steps)[number], id: string) => ({ key: stepKey(step, id), amount: 1 })
+
+const transfer = ServerFunction.make("transfer", {
+  payload: { id: Schema.String, from: Schema.String, to: Schema.String, amount: Schema.Int },
+  success: Schema.Void,
+  run: Effect.fnUntraced(function* ({ amount, from, id, to }) {
+    yield* add({ key: from, amount: -amount })
+    yield* add({ key: to, amount })
+    yield* add(once("transfer", id))
+    yield* jobs.add(id)
+    yield* topic.publish(id)
+    yield* space.out([id])
+  })
+})
+
+const completeJob = ServerFunction.make("completeJob", {
+  payload: { id: Schema.String, lease: ServerFunction.JobLease },
+  success: Schema.Void,
+  error: DJobs.JobLost,
+  run: ({ id, lease }) => Effect.andThen(add(once("job", id)), ServerFunction.completeJob(jobs, lease))
+})
+
+const isHandled = ServerQuery.make("isHandled", {
+  payload: { id: Schema.String },
+  success: Schema.Boolean,
+  run: ({ id }) => Effect.map(counts.getMany(steps.map((step) => stepKey(step, id))), (all) => all.every(Option.isSome))
+})
+
+/** What the servers offer to typed clients. */
+export const offered = { add, completeJob, counts, election, isHandled, jobs, journal, locks, space, transfer }
+
+const remote = Collections.remote(offered)
+
+type Work = Effect.Effect<unknown, unknown, any>
+
+export interface Application {
+  readonly kind: ClientKind
+  readonly connect: (url: string) => Layer.Layer<any, StoreError>
+  /** Places an order, and waits until all its steps are done. */
+  readonly place: (order: Order) => Work
+  /** Handles what orders have added, and stands for election. Ends only by a failure, such as a lost lock. */
+  readonly work: Work
+  /** Holds a lock. Operations inside fail if it is lost. */
+  readonly holding: (name: string, work: Work) => Work
+}
+
+/** A slow machine may be overloaded after a fault. The refused call has changed nothing, and its wait counts as a stall. */
+const patiently = <A, R>(call: Effect.Effect<A, StoreError, R>) =>
+  Effect.retry(call, { while: ({ reason }) => reason._tag === "Overloaded", schedule: Schedule.spaced(100) })
+
+/** Remote handles have the methods of the local ones, so most of the application is the same. */
+const applicationOn = (
+  h: Pick<typeof offered, "add" | "counts" | "election" | "isHandled" | "locks" | "space" | "transfer">,
+  workers: ReadonlyArray<Work>
+): Pick<Application, "holding" | "place" | "work"> => {
+  /** Two transactions, so only the lock keeps an update from being lost. */
+  const countUnderLock = Effect.fnUntraced(
+    function* (key: string) {
+      const count = yield* patiently(h.counts.get(key))
+      yield* patiently(h.counts.set(key, Option.getOrElse(count, () => 0) + 1))
+    },
+    (counted, key) => h.locks.write(`/shared/${key}`).withLock(counted)
   )
+  const handleTuple = Effect.gen(function* () {
+    const { done, tuple } = yield* h.space.takeLeased([any])
+    // A tuple comes again only if its process has lost its lease, which no fault may cause.
+    yield* patiently(h.add(once("tuple", tuple[0])))
+    yield* done
+  })
+  const lead = h.election.lead(() => Effect.andThen(patiently(h.add({ key: "terms", amount: 1 })), Effect.never))
+  const untilHandled = (id: string) => Stream.runDrain(Stream.takeUntil(h.isHandled.live({ id }), (is) => is))
+  return {
+    place: (order) =>
+      Effect.andThen(
+        patiently(h.transfer(order)),
+        Effect.all([untilHandled(order.id), countUnderLock(lockOf(order))], { concurrency: 2 })
+      ),
+    work: Effect.all([...workers, Effect.forever(Effect.scoped(handleTuple)), lead], { concurrency: "unbounded" }),
+    holding: (name, work) => h.locks.write(`/own/${name}`).withLock(work)
+  }
+}
 
-const add = Tx.fn("add")(function* (key: string, amount: number) {
-  yield* counts.set(key, (yield* countOf(key)) + amount)
-})
-
-const transfer = Tx.fn("transfer")(function* ({ amount, from, id, to }: Order) {
-  yield* add(from, -amount)
-  yield* add(to, amount)
-  yield* add(stepKey("transfer", id), 1)
-  yield* jobs.add(id)
-  yield* topic.publish(id)
-  yield* space.out([id])
-})
-
-const untilHandled = Tx.fn("untilHandled")(function* (id: string) {
-  for (const step of steps) if (!(yield* counts.has(stepKey(step, id)))) return yield* Tx.retry
-})
-
-/** Two transactions, so only the lock keeps an update from being lost. */
-const countUnderLock = Lock.write("/shared").withLock(
-  Effect.flatMap(countOf("locked"), (count) => counts.set("locked", count + 1))
+const handleMessages = Effect.flatMap(topic.subscribe("all", { from: "start" }), ({ take }) =>
+  Effect.forever(Tx.transact(Effect.flatMap(take, ({ value }) => add(once("message", value)))))
 )
 
-/** Places an order, and waits until all its steps are done. */
-export const place = (order: Order) =>
-  Effect.andThen(transfer(order), Effect.all([untilHandled(order.id), countUnderLock], { concurrency: 2 }))
+export const onStore: Application = {
+  kind: "store",
+  connect: (url) => Store.layer(RemoteStore.layer({ url })),
+  ...applicationOn(offered, [
+    jobs.worker((id, run) => Tx.transact(Effect.andThen(add(once("job", id)), run.complete())), { concurrency: 4 }),
+    handleMessages
+  ])
+}
 
-const handleTuple = Effect.gen(function* () {
-  const { done, tuple } = yield* space.takeLeased([any])
-  // A tuple comes again only if its process has lost its lease, which no fault may cause.
-  yield* add(stepKey("tuple", tuple[0]), 1)
-  yield* done
+/** It handles no messages, because only a transaction can take and count one in one step. */
+export const typedOver = (scheme: "weft" | "ws"): Application => ({
+  kind: "typed",
+  connect: (url) => Client.layer(offered, url.replace("weft", scheme)),
+  ...applicationOn(remote as unknown as typeof offered, [
+    remote.jobs.worker((id, { lease }) => remote.completeJob({ id, lease }), { concurrency: 2 })
+  ])
 })
 
-/** Handles jobs, messages and tuples, and stands for election. Ends only by a failure, such as a lost lock. */
-export const work = Effect.gen(function* () {
-  const subscription = yield* topic.subscribe("all", { from: "start" })
-  const handleMessage = Effect.flatMap(subscription.take, ({ value }) => add(stepKey("message", value), 1))
-  yield* Effect.all(
-    [
-      jobs.worker((id, run) => Tx.transact(Effect.andThen(add(stepKey("job", id), 1), run.complete())), {
-        concurrency: 4
-      }),
-      Effect.forever(Tx.transact(handleMessage)),
-      Effect.forever(Effect.scoped(handleTuple)),
-      Coordination.election("leader").lead(() => Effect.andThen(add("terms", 1), Effect.never))
-    ],
-    { concurrency: "unbounded" }
+/** A journal has at most so many entries in flight. More could overload a slow machine. */
+const entriesInFlight = 4
+
+/** Time between two entries of a journal, in milliseconds. */
+const journalMillis = 150
+
+/**
+ * Publishes the numbers from 0 on until `isOver`, without waiting for the responses, and listens to the topic meanwhile.
+ * Returns those that it has published, and those that it has heard up to the last one.
+ */
+export const keepJournal = Effect.fnUntraced(function* (name: string, isOver: () => boolean) {
+  const own = remote.journal.messages({ from: "start" }).pipe(
+    Stream.filter(({ value }) => value[0] === name),
+    Stream.map(({ value }) => value[1]),
+    Stream.takeWhile((number) => number >= 0)
   )
+  const publish = (number: number): Effect.Effect<ReadonlyArray<number>, StoreError, Collections.Remote> =>
+    Effect.matchEffect(remote.journal.publish([name, number]), {
+      onSuccess: () => Effect.succeed([number]),
+      onFailure: (error) =>
+        error.reason._tag === "Overloaded" || wasOvertaken(error) ? Effect.succeed([]) : Effect.fail(error)
+    })
+  const write = Effect.gen(function* () {
+    const calls: Array<Fiber.Fiber<ReadonlyArray<number>, StoreError>> = []
+    while (!isOver()) {
+      if (calls.length >= entriesInFlight) yield* Fiber.join(calls.at(-entriesInFlight)!)
+      calls.push(yield* Effect.forkChild(publish(calls.length), { startImmediately: true }))
+      yield* Effect.sleep(journalMillis)
+    }
+    const written = (yield* Fiber.joinAll(calls)).flat()
+    return yield* Effect.as(patiently(remote.journal.publish([name, -1])), written)
+  })
+  return yield* Effect.all({ written: write, heard: Stream.runCollect(own) }, { concurrency: 2 })
 })
-
-/** Holds a lock. Transactions inside fail if it is lost. */
-export const holding = (name: string) => Lock.write(`/own/${name}`).withLock
 
 export const allCounts = Stream.runCollect(counts.stream())

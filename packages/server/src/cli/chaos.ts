@@ -30,6 +30,7 @@ const withBars = (stalls: ReadonlyArray<Stalls>) => {
   const most = Math.max(1, ...stalls.map(({ longestMillis }) => longestMillis))
   return stalls.map((each) => ({
     fault: each.fault,
+    client: each.client,
     times: each.times,
     "at the leader": each.ofLeader,
     "median stall": `${each.medianMillis} ms`,
@@ -47,12 +48,14 @@ const runStack = Effect.fnUntraced(function* (run: Run, maxStallMillis: number) 
   const found = yield* Effect.promise((signal) => stackChaos({ ...run, signal, afterFault: () => runFork(count(1)) }))
   const slow = found.stalls
     .filter(({ longestMillis }) => longestMillis > maxStallMillis)
-    .map(({ fault, longestMillis }) => `a ${fault} stalled clients for ${longestMillis} ms (--max-stall)`)
+    .map(
+      ({ client, fault, longestMillis }) => `a ${fault} stalled ${client} clients for ${longestMillis} ms (--max-stall)`
+    )
   return {
     report: { ...found, wrong: [...found.wrong, ...slow] },
     rows: withBars(found.stalls),
     totals: `Orders: ${found.operations}, each with a transfer, a job, a message, a tuple and a lock.`,
-    verdict: "Nothing is lost or doubled, no call has failed, and all clients have kept their locks."
+    verdict: "Nothing is lost, doubled or out of order, no call has failed, and all clients have kept their locks."
   } satisfies Findings
 })
 

@@ -2,7 +2,7 @@ import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
 import { afterAll, expect, it } from "vitest"
-import { differences, stepKey, steps } from "../../src/chaos/ledger.ts"
+import { differences, disorder, lockOf, stepKey, steps } from "../../src/chaos/ledger.ts"
 import { runWeft } from "../support/runWeft.ts"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-cli-"))
@@ -13,17 +13,19 @@ it("weft chaos: old and new clients go on during each kind of fault", { timeout:
   const { operations, stalls, wrong } = JSON.parse(printed)
   expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
   expect(stalls).toMatchObject(
-    ["kill", "pause", "powerCut", "partition", "silence"].map((fault) => ({ fault, times: 1 }))
+    ["kill", "pause", "powerCut", "partition", "silence"].flatMap((fault) =>
+      ["store", "typed"].map((client) => ({ fault, client, times: 1 }))
+    )
   )
-  // For each fault, two processes place an order by an old client and one by a new client.
-  expect(operations).toBeGreaterThanOrEqual(5 * 2 * 2)
+  // For each fault, two processes place an order by an old and by a new client of each kind.
+  expect(operations).toBeGreaterThanOrEqual(5 * 2 * 4)
 })
 
 it("what is lost, doubled or made up is wrong", () => {
   const order = { id: "1", from: "a", to: "b", amount: 5 }
   const right = {
     terms: 1,
-    locked: 1,
+    [lockOf(order)]: 1,
     a: -5,
     b: 5,
     ...Object.fromEntries(steps.map((step) => [stepKey(step, "1"), 1]))
@@ -32,6 +34,17 @@ it("what is lost, doubled or made up is wrong", () => {
   expect(wrongWith({})).toEqual([])
   for (const counts of [{ "job of order 1": 0 }, { "tuple of order 1": 2 }, { "transfer of order 2": 1 }, { terms: 2 }])
     expect(wrongWith(counts)).toHaveLength(1)
+})
+
+it("a journal that lacks an entry, has one twice, or has another order is wrong", () => {
+  expect(disorder({ written: [0, 1, 2], heard: [0, 1, 2] })).toEqual([])
+  for (const heard of [
+    [0, 1],
+    [0, 2],
+    [0, 1, 1, 2],
+    [0, 2, 1]
+  ])
+    expect(disorder({ written: [0, 1, 2], heard })).toHaveLength(1)
 })
 
 it("weft chaos --disks starts a cluster, lets it fail, and checks its data", { timeout: 300_000 }, async () => {
