@@ -222,5 +222,5 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
       else connection.fork(next.live(lease === undefined ? Effect.undefined : inMillis("A lease", lease)))
       return Effect.succeed(next)
     })
-  return { connection, session }
+  return { connection, session, hasSession: () => sessions.size > 0 }
 })

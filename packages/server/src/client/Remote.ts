@@ -85,6 +85,12 @@ export const currentRemote: Effect.Effect<RemoteShape, StoreError, Remote> = Eff
   ifSameVersion("the connection", remote.weftVersion, remote)
 )
 
+/**
+ * The response to a heartbeat waits behind those to earlier reads, whose size the client can't know. So while it has a
+ * session, a read takes so many bytes of the send window. On a slow line, 8 reads are then in flight.
+ */
+const minReadBytes = 8 * 1024
+
 const maxTimeoutMillis = deduplicationMillis / 2
 
 /** Makes a connection for a group, over the protocol in the context. `routes` has each tag of the group. */
@@ -98,7 +104,7 @@ export const make = (
     const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
-    const { connection, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
+    const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
     const write = writer(client, connection, yield* datedCalls, live, routes)
 
     const call: RemoteShape["call"] = (tag, payload) => {
@@ -107,7 +113,10 @@ export const make = (
       const start = outsideTransaction(tag, (fiber) => {
         if (writes(mode)) return write(tag, payload, mode, fiber)
         const cutOff = mode === "wait" ? undefined : cutOffOf(fiber)
-        return withSessionHeaders(fiber, connection, {}, (headers) => client.ask(tag, payload, { headers, cutOff }))
+        const minBytes = mode === "read" && hasSession() ? minReadBytes : undefined
+        return withSessionHeaders(fiber, connection, {}, (headers) =>
+          client.ask(tag, payload, { headers, cutOff, minBytes })
+        )
       })
       return isUpkeep ? outsideRemoteLocks(Effect.withFiber(start)) : open.call(tag, start)
     }
@@ -183,6 +192,8 @@ const writer = (
     const sinceMillis = mode === "take" ? connection.clock.currentTimeMillisUnsafe() : Number.POSITIVE_INFINITY
     let misunderstanding: string | undefined
     let isRequeued = false
+    let wasSent = false
+    const onSend = () => void (wasSent = true)
     const lost = (loss: string, defect?: unknown) => {
       if (defect !== undefined) misunderstanding = loss
       return mode === "write" && isUnreadableResult(defect)
@@ -191,7 +202,7 @@ const writer = (
     }
     const send = (own: Headers) =>
       withSessionHeaders(fiber, connection, own, (headers) =>
-        ask(tag, payload, { headers, unknown: lost, cutOff: cutOffOf(fiber) })
+        ask(tag, payload, { headers, unknown: lost, onSend, cutOff: cutOffOf(fiber) })
       )
     const route = routes.get(tag)
     // A take that is interrupted while it waits for the snapshot is requeued, too.
@@ -204,7 +215,7 @@ const writer = (
         Exit.hasInterrupts(exit) ||
         misunderstanding !== undefined ||
         Option.exists(Exit.findErrorOption(exit), isTooLong)
-      if (mode === "write" || !isUndelivered) return void ids.release(id)
+      if (mode === "write" || !wasSent || !isUndelivered) return void ids.release(id)
       return Effect.map(requeue(tag, id, sinceMillis, lost), () => void (isRequeued = true))
     })
     if (mode === "write") return asked

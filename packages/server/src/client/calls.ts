@@ -31,6 +31,13 @@ export type Client = Effect.Success<ReturnType<typeof make>>
 /** A call takes at least so many bytes of the send window, because its response needs room, too. */
 const minCallBytes = 1024
 
+interface How extends Pick<Call, "cutOff" | "headers" | "unknown"> {
+  /** What the call takes of the send window at least. */
+  readonly minBytes?: number | undefined
+  /** Called when a copy leaves the client. */
+  readonly onSend?: () => void
+}
+
 type Send = (tag: string, payload: unknown, sent: Sent) => unknown
 
 /** The result of a stream is the list of all its elements. */
@@ -80,14 +87,17 @@ export const make = Effect.fnUntraced(function* (
   }
 
   /** Retries a call until there is a result or the time is over. */
-  const ask = (tag: string, payload: unknown, how?: Partial<Call>): Effect.Effect<unknown, StoreError> => {
+  const ask = (tag: string, payload: unknown, how: How = {}): Effect.Effect<unknown, StoreError> => {
     const route = routes.get(tag)
     if (route === undefined) return Effect.fail(notInLayer(tag))
     const { isUpkeep, member, mode } = route
-    const bytes = isUpkeep ? 0 : Math.max(minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
+    const bytes = isUpkeep ? 0 : Math.max(how.minBytes ?? minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
     const line = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
     const explain = () => unencodable(tag, payload)
-    return connection.ask({ tag, bytes, line, explain, ...how }, (sent) => sendCopy(send, tag, payload, sent))
+    return connection.ask({ tag, bytes, line, explain, ...how }, (sent) => {
+      how.onSend?.()
+      return sendCopy(send, tag, payload, sent)
+    })
   }
 
   /** Opens a stream. With `resume`, it goes on after a lost connection. A function gives the payload of each copy. */

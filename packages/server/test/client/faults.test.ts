@@ -1,7 +1,9 @@
 /** Each kind of client meets each kind of fault. All waits pass in simulated time. */
 import * as Array from "effect/Array"
 import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
@@ -14,6 +16,8 @@ import { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreError from "@weft/domain/StoreError"
+import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import { any } from "@weft/tuplespace/TupleSpace"
 import type * as StoreServer from "../../src/StoreServer.ts"
 import { ada, authority, eve, server } from "../support/certificates.ts"
@@ -39,12 +43,21 @@ const twoServers = Effect.gen(function* () {
   return { first, second, reads, commits, local }
 })
 
+type Work = Effect.Effect<unknown, unknown, Store>
+
 const write = ({ handles, use }: Opened, text = "x") => use(handles.note.set(text))
 
 const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
   Effect.flatMap(Clock.currentTimeMillis, (began) =>
     Effect.map(Effect.andThen(self, Clock.currentTimeMillis), (now) => now - began)
   )
+
+/** Lets a line carry so many bytes in each direction in 100 ms, until the scope ends. */
+const slowDown = Effect.fnUntraced(function* (line: { bytesPerStep: number; step: () => void }, bytes: number) {
+  line.bytesPerStep = bytes
+  yield* Effect.addFinalizer(() => Effect.sync(() => ((line.bytesPerStep = Infinity), line.step())))
+  yield* Effect.forkScoped(Effect.forever(Effect.map(Effect.sleep(100), () => line.step())))
+})
 
 /** Holds a lock in the background. The fiber ends if the lock is lost. */
 const hold = Effect.fnUntraced(function* ({ handles, use }: Opened, path = "/held") {
@@ -79,7 +92,7 @@ const startWaits = Effect.fnUntraced(function* (client: Opened) {
   return Fiber.join(yield* Effect.forkChild(errors))
 })
 
-describe.for(clients)("$name", ({ open }) => {
+describe.for(clients)("$name", ({ name, open }) => {
   it.for(["is silent", "has lost its store", "reads, but can't commit"])(
     "leaves a server that %s, each time",
     (fault) =>
@@ -134,22 +147,16 @@ describe.for(clients)("$name", ({ open }) => {
       20
     ))
 
-  it("does not take a long write on a slow line for silence", () =>
+  it("does not take a long write or a long response on a slow line for silence", () =>
     simulated(
       Effect.gen(function* () {
-        const { first, second } = yield* twoServers
+        const { first, local, second } = yield* twoServers
         const client = yield* open([first, second])
         yield* write(client)
-        first.bytesPerStep = 2_500
-        yield* Effect.forkScoped(
-          Effect.forever(
-            Effect.delay(
-              Effect.sync(() => first.step()),
-              100
-            )
-          )
-        )
+        yield* local(desk.notes.set(1, "y".repeat(60_000)))
+        yield* slowDown(first, 2_500)
         yield* write(client, "x".repeat(100_000))
+        yield* client.use(client.handles.notes.get(1))
         expect([first.opened, second.opened]).toEqual([1, 0])
       }),
       20
@@ -161,15 +168,7 @@ describe.for(clients)("$name", ({ open }) => {
         const line = yield* lineTo(yield* serveDesk())
         const client = yield* open([line])
         const holder = yield* hold(client)
-        line.bytesPerStep = 10_000
-        yield* Effect.forkScoped(
-          Effect.forever(
-            Effect.delay(
-              Effect.sync(() => line.step()),
-              100
-            )
-          )
-        )
+        yield* slowDown(line, 10_000)
         const set = (key: number) =>
           Effect.catchIf(
             client.handles.notes.set(key, "x".repeat(5_000)),
@@ -178,7 +177,131 @@ describe.for(clients)("$name", ({ open }) => {
           )
         yield* client.use(Effect.forEach(Array.range(1, 280), set, { concurrency: "unbounded" }))
         expect(holder.pollUnsafe()).toBeUndefined()
-        line.bytesPerStep = Infinity
+      }),
+      50
+    ))
+
+  // A client of the whole store gets all these values in one response.
+  it.runIf(name.startsWith("typed"))("keeps its lock while the responses to its burst of reads cross a slow line", () =>
+    simulated(
+      Effect.gen(function* () {
+        const store = MemoryBackend.make()
+        const keys = Array.range(1, 50)
+        const notes = desk.notes.setMany(keys.map((key) => [key, "x".repeat(30_000)]))
+        yield* Effect.provide(notes, Store.layer(layerOf(store)))
+        const line = yield* lineTo(yield* serveDesk(store))
+        const client = yield* open([line])
+        const holder = yield* hold(client)
+        yield* slowDown(line, 10_000)
+        yield* client.use(Effect.forEach(keys, client.handles.notes.get, { concurrency: "unbounded" }))
+        expect(holder.pollUnsafe()).toBeUndefined()
+      }),
+      50
+    )
+  )
+
+  it.for([
+    ["is unavailable", new StoreError.Unavailable({ message: "no leader" })],
+    ["is overloaded", new StoreError.Overloaded({ message: "busy", limit: "maxQueueMillis", max: 1 })]
+  ] as const)("a write whose response was lost counts once, even if the next server %s", ([, reason]) =>
+    simulated(
+      Effect.gen(function* () {
+        const store = MemoryBackend.make()
+        const shared = { ...store, sync: undefined, capabilities: { ...store.capabilities, reach: "network" } } as const
+        let isRefusing = false
+        const unlessRefused = <A>(call: Effect.Effect<A, StoreError.StoreError>) =>
+          Effect.suspend(() => (isRefusing ? Effect.fail(StoreError.make(reason)) : call))
+        const next = yield* serveDesk({
+          ...shared,
+          read: (request) => unlessRefused(store.read(request)),
+          commit: (requests) => unlessRefused(store.commit(requests))
+        })
+        let afterCommit = () => {}
+        const commit: typeof store.commit = (requests) =>
+          Effect.tap(store.commit(requests), () => Effect.sync(() => requests.some(({ id }) => id) && afterCommit()))
+        const line = yield* lineTo(yield* serveDesk({ ...shared, commit }))
+        const { handles, use } = yield* open([line])
+        yield* use(handles.total.add(1))
+        afterCommit = () => void (line.losesResponses = true)
+        const adding = yield* Effect.forkChild(use(handles.total.add(1)))
+        yield* when(() => line.losesResponses)
+        isRefusing = true
+        line.target = next
+        line.cut()
+        yield* Effect.sleep(400)
+        isRefusing = false
+        yield* Fiber.join(adding)
+        expect(yield* use(handles.total.get)).toBe(2)
+      })
+    )
+  )
+
+  it("waiters for a lock and for a tuple keep their order when their connections break", () =>
+    simulated(
+      Effect.gen(function* () {
+        const served = yield* serveDesk()
+        const [owner, lines] = [yield* open([served]), [yield* lineTo(served), yield* lineTo(served)]]
+        const { locks, tasks } = owner.handles
+        const holder = yield* hold(owner)
+        const order: Array<number> = []
+        const takers = []
+        for (const [i, line] of lines.entries()) {
+          const { use } = yield* open([line])
+          yield* Effect.forkChild(use(locks.write("/held").withLock(Effect.sync(() => order.push(i)))))
+          takers.push(yield* Effect.forkChild(use(tasks.take([any]))))
+          const waiting = owner.use(Effect.all([locks.status, tasks.interests]))
+          yield* Effect.repeat(waiting, {
+            until: ([status, { length }]) => length > i && status.filter(({ path }) => path.length > 0).length > i + 1
+          })
+        }
+        // The first waiter comes back last.
+        lines[0]!.isDown = true
+        for (const line of lines) line.cut()
+        yield* when(() => lines[1]!.opened === 2)
+        yield* Effect.andThen(Fiber.interrupt(holder), owner.use(Effect.andThen(tasks.out(["a"]), tasks.out(["b"]))))
+        lines[0]!.isDown = false
+        expect(yield* Fiber.joinAll(takers)).toEqual([["a"], ["b"]])
+        yield* when(() => order.length === 2)
+        expect(order).toEqual([0, 1])
+      })
+    ))
+
+  it("keeps its lock and misses no change while its server is partitioned from its cluster", () =>
+    simulated(
+      Effect.gen(function* () {
+        const transport = new LocalNetwork()
+        const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => ({ transport }))
+        const raftOf = (node: (typeof nodes)[number]) => Context.get(node, RaftBackend.Replica).node.driver.raft
+        const { leader } = raftOf(nodes[0]!)
+        const sorted = nodes.toSorted((a, b) => Number(raftOf(b).id === leader) - Number(raftOf(a).id === leader))
+        const client = yield* open(yield* Effect.forEach(sorted, (node) => serveDesk(Layer.succeedContext(node))))
+        const holder = yield* hold(client)
+        const changed = yield* Effect.forkChild(client.use(Stream.runHead(client.handles.notes.changes({ from: 0 }))))
+        transport.isolated.add(leader!)
+        yield* Effect.provide(desk.notes.set(1, "x"), Store.layer(Layer.succeedContext(sorted[1]!)))
+        yield* Effect.sleep(leaseMillis)
+        expect(holder.pollUnsafe()).toBeUndefined()
+        expect(yield* Fiber.join(changed)).toMatchObject({ value: { _tag: "Added", key: 1 } })
+        yield* Fiber.interrupt(holder)
+      }),
+      20
+    ))
+
+  it("a take that was never sent does not wait for a server when it is interrupted", () =>
+    simulated(
+      Effect.gen(function* () {
+        const line = yield* lineTo(yield* serveDesk())
+        const { handles, use } = yield* open([line])
+        yield* use(handles.inbox.offer(1))
+        line.isDown = true
+        yield* Effect.andThen(Effect.sync(line.cut), Effect.sleep(500))
+        const taking = yield* Effect.forkChild(use(handles.inbox.take))
+        yield* Effect.sleep(500)
+        // The engine waits 5 seconds for a commit that it has handed over.
+        expect(yield* millisOf(Fiber.interrupt(taking))).toBeLessThan(5_500)
+        expect(Exit.hasFails(yield* Fiber.await(taking))).toBe(false)
+        line.isDown = false
+        expect(yield* use(handles.inbox.take)).toBe(1)
       }),
       50
     ))
@@ -227,36 +350,46 @@ describe.for(clients)("$name", ({ open }) => {
     )
   )
 
-  it.for(["lock", "item"])("a holder of a %s that is cut off in a write stops before the next one starts", (held) =>
-    simulated(
-      Effect.gen(function* () {
-        const served = yield* serveDesk()
-        const line = yield* lineTo(served)
-        const events: Array<string> = []
-        const note = (event: string) => Effect.sync(() => void events.push(event))
-        const holding = ({ handles, use }: Opened, work: Effect.Effect<unknown, unknown, Store>) =>
-          Effect.forkChild(
-            use(held === "lock" ? handles.locks.write("/a").withLock(work) : handles.inbox.process(() => work))
+  it.for(["lock", "item", "job", "batch"] as const)(
+    "a holder of a %s that is cut off in a write stops before the next one starts",
+    (held) =>
+      simulated(
+        Effect.gen(function* () {
+          const served = yield* serveDesk()
+          const line = yield* lineTo(served)
+          const events: Array<string> = []
+          const note = (event: string) => Effect.sync(() => void events.push(event))
+          const holding = ({ handles: { inbox, locks, reports }, use }: Opened, work: Work) => {
+            const ways: Record<typeof held, Work> = {
+              lock: locks.write("/a").withLock(work),
+              item: inbox.process(() => work),
+              job: reports.worker(() => Effect.as(work, 1)),
+              batch: reports.batchWorker(() => Effect.as(work, [Exit.succeed(1)]), { size: 1 })
+            }
+            return Effect.forkChild(use(ways[held]))
+          }
+          const [old, next] = [yield* open([line]), yield* open([served])]
+          yield* next.use(Effect.all([next.handles.inbox.offer(1), next.handles.reports.add(1)]))
+          const { notes, total } = old.handles
+          // A write and a take are in flight.
+          const calls = Effect.all([total.add(1), notes.remove(1)], { concurrency: 2 })
+          const work = Effect.andThen(
+            Effect.andThen(calls, note("old works")),
+            Effect.forever(Effect.delay(calls, 100))
           )
-        const [old, next] = [yield* open([line]), yield* open([served])]
-        yield* next.use(next.handles.inbox.offer(1))
-        const { notes, total } = old.handles
-        // A write and a take are in flight.
-        const calls = Effect.all([total.add(1), notes.remove(1)], { concurrency: 2 })
-        const work = Effect.andThen(Effect.andThen(calls, note("old works")), Effect.forever(Effect.delay(calls, 100)))
-        yield* holding(old, Effect.ensuring(work, note("old stops")))
-        yield* when(() => events.length > 0)
-        const successor = yield* holding(next, note("next starts"))
-        yield* Effect.sleep(1_000)
-        line.isSilent = true
-        expect(yield* millisOf(when(() => events.length > 1))).toBeLessThan(leaseMillis + 200)
-        yield* Fiber.join(successor)
-        expect(events).toEqual(["old works", "old stops", "next starts"])
-        line.isSilent = false
-        line.cut()
-      }),
-      100
-    )
+          yield* holding(old, Effect.ensuring(work, note("old stops")))
+          yield* when(() => events.length > 0)
+          yield* holding(next, note("next starts"))
+          yield* Effect.sleep(1_000)
+          line.isSilent = true
+          expect(yield* millisOf(when(() => events.length > 1))).toBeLessThan(leaseMillis + 200)
+          yield* when(() => events.length > 2)
+          expect(events).toEqual(["old works", "old stops", "next starts"])
+          line.isSilent = false
+          line.cut()
+        }),
+        100
+      )
   )
 
   it("a quiet stream reports no gap after others have filled the log", () =>

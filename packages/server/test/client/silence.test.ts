@@ -1,20 +1,13 @@
 /** Connections on which little or nothing arrives: a long message over a slow line, and a server that is gone. */
 import * as fs from "node:fs"
 import * as net from "node:net"
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
-import * as Schema from "effect/Schema"
-import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
-import * as RaftBackend from "@weft/backends/RaftBackend"
-import { DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { Value } from "@weft/domain/core/values/Value"
-import * as Sessions from "@weft/domain/internal/Sessions"
-import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { run, serve } from "../support/served.ts"
 
@@ -68,13 +61,7 @@ const slowLine = (port: number) =>
     ({ server }) => Effect.sync(() => server.close())
   )
 
-const users = DMap.make("users", { key: Schema.String, value: Schema.Int })
-
 const pause = TestClock.withLive(Effect.sleep("20 millis"))
-
-/** Lets the simulated time pass until an effect has ended, `millis` in each 20 ms. */
-const whileTimePasses = <A, E, R>(millis: number, self: Effect.Effect<A, E, R>) =>
-  Effect.raceFirst(self, Effect.forever(Effect.andThen(pause, TestClock.adjust(millis))))
 
 it("a long answer arrives, however slow the line is, and a silent connection is replaced", () =>
   run(
@@ -106,33 +93,6 @@ it("a long answer arrives, however slow the line is, and a silent connection is 
       // Its time limit is five seconds, so a pause must be a small part of them.
       while (opening.pollUnsafe() === undefined) yield* Effect.andThen(pause, TestClock.adjust("20 millis"))
       yield* Effect.provideContext(program, yield* Fiber.join(opening))
-    }).pipe(Effect.provide(TestClock.layer()))
-  ))
-
-it("a client of a server that is partitioned from its cluster keeps its session, and gets all changes", () =>
-  run(
-    Effect.gen(function* () {
-      const transport = new LocalNetwork()
-      const started = RaftBackend.makeCluster(["a", "b", "c"], () => ({ transport, tickMillis: 10 }))
-      const nodes = yield* TestClock.withLive(started)
-      const raftOf = (node: (typeof nodes)[number]) => Context.get(node, RaftBackend.Replica).node.driver.raft
-      const { leader } = raftOf(nodes[0]!)
-      const others = nodes.filter((node) => raftOf(node).id !== leader)
-      const ofLeader = nodes.filter((node) => raftOf(node).id === leader)
-      const ports = yield* Effect.forEach([...ofLeader, ...others], (node) => serve({}, Layer.succeedContext(node)))
-      const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
-      const store = yield* whileTimePasses(20, Layer.build(Store.layer(RemoteStore.layer({ url }))))
-      yield* Effect.gen(function* () {
-        const session = yield* whileTimePasses(20, Sessions.make())
-        const changed = yield* Effect.forkScoped(Stream.runHead(users.changes({ from: 0 })))
-        yield* pause
-        transport.isolated.add(leader!)
-        const write = Effect.provide(users.set("ada", 1), Store.layer(Layer.succeedContext(others[0]!)))
-        yield* TestClock.withLive(write)
-        yield* whileTimePasses(200, Effect.sleep("20 seconds"))
-        expect(session.isLost()).toBe(false)
-        yield* whileTimePasses(200, Fiber.join(changed))
-      }).pipe(Effect.provideContext(store))
     }).pipe(Effect.provide(TestClock.layer()))
   ))
 

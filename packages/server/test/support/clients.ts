@@ -86,6 +86,20 @@ export const simulated = <A, E>(test: Effect.Effect<A, E, Scope.Scope>, stepMill
   return run(Effect.provide(Effect.raceFirst(Effect.scoped(test), time), TestClock.layer()))
 }
 
+/** Keeps the bytes for a socket until the next step of a slow line. */
+const slowed = (socket: net.Socket, line: { readonly bytesPerStep: number }) => {
+  let kept = Buffer.alloc(0)
+  const step = () => {
+    if (kept.length > 0) socket.write(kept.subarray(0, line.bytesPerStep))
+    kept = kept.subarray(line.bytesPerStep)
+  }
+  const write = (bytes: Buffer) => {
+    kept = Buffer.concat([kept, bytes])
+    if (line.bytesPerStep === Infinity) step()
+  }
+  return { step, write }
+}
+
 /** A way to a server, whose faults a test turns on and off. */
 export const lineTo = Effect.fnUntraced(function* (target: { readonly port: number }) {
   const open = new Set<net.Socket>()
@@ -96,7 +110,7 @@ export const lineTo = Effect.fnUntraced(function* (target: { readonly port: numb
     losesResponses: false,
     /** Closes each new connection. */
     isDown: false,
-    /** Passes only so many of the client's bytes at each `step`. */
+    /** Passes only so many bytes in each direction at each `step`. */
     bytesPerStep: Infinity,
     step: () => {},
     opened: 0,
@@ -111,18 +125,12 @@ export const lineTo = Effect.fnUntraced(function* (target: { readonly port: numb
     line.opened++
     open.add(client)
     const upstream = net.connect({ port: line.target.port, host: "127.0.0.1", noDelay: true })
-    let kept = Buffer.alloc(0)
-    const step = (line.step = () => {
-      upstream.write(kept.subarray(0, line.bytesPerStep))
-      kept = kept.subarray(line.bytesPerStep)
-    })
-    client.on("data", (bytes: Buffer) => {
-      if (!line.isSilent) kept = Buffer.concat([kept, bytes])
-      if (line.bytesPerStep === Infinity) step()
-    })
-    upstream.on("data", (bytes) => {
+    const [up, down] = [slowed(upstream, line), slowed(client, line)]
+    line.step = () => (up.step(), down.step())
+    client.on("data", (bytes: Buffer) => void (line.isSilent || up.write(bytes)))
+    upstream.on("data", (bytes: Buffer) => {
       line.responseBytes += bytes.length
-      if (!line.isSilent && !line.losesResponses) client.write(bytes)
+      if (!line.isSilent && !line.losesResponses) down.write(bytes)
     })
     client.on("error", () => {}).on("close", () => (open.delete(client), upstream.destroy()))
     upstream.on("error", () => {}).on("close", () => client.destroy())

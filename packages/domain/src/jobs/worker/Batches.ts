@@ -11,6 +11,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inTurns } from "../../sessions/Turns.ts"
+import { type HolderSession, HolderSessions } from "../../transaction/run/cutOff.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
@@ -25,6 +26,8 @@ interface Member<A, B, Run> {
   readonly value: A
   readonly run: Run
   readonly timeoutMillis: number
+  /** Those of the job's fiber. The call must not wait for the store after their end, either. */
+  readonly sessions: ReadonlyArray<HolderSession>
   readonly end: (exit: Exit.Exit<B, unknown>) => void
   /** The call that has this job, and how many of its jobs still want their outcome. */
   call?: { readonly fiber: Fiber.Fiber<unknown, unknown>; wanted: number }
@@ -91,13 +94,15 @@ export class Batches<A, B, Run extends { readonly id: string }> {
 
   /** Runs a job in the next call, and ends as its outcome says. */
   run(value: A, run: Run, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
-    return Effect.callback((end) => {
-      const member = { value, run, timeoutMillis, end }
-      this.#gathered.add(member)
-      this.slots.occupy(1)
-      this.#plan()
-      return Effect.suspend(() => this.#leave(member))
-    })
+    return Effect.flatMap(HolderSessions, (sessions) =>
+      Effect.callback<B, unknown>((end) => {
+        const member = { value, run, timeoutMillis, sessions, end }
+        this.#gathered.add(member)
+        this.slots.occupy(1)
+        this.#plan()
+        return Effect.suspend(() => this.#leave(member))
+      })
+    )
   }
 
   #leave(member: Member<A, B, Run>): Effect.Effect<void> {
@@ -145,6 +150,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     })
     const strictest = members.reduce((a, b) => (b.timeoutMillis < a.timeoutMillis ? b : a))
     const handled = this.#handler(members.map(({ run, value }) => ({ value, run })))
-    return inTurns(withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis))
+    const timed = inTurns(withTimeLimit(handled, strictest.run.id, strictest.timeoutMillis))
+    return Effect.provideService(timed, HolderSessions, members[0]!.sessions)
   }
 }

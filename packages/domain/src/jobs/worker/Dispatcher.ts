@@ -32,12 +32,14 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import { memoize } from "effect/Function"
 import * as Latch from "effect/Latch"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { maxTakenBytes } from "../../core/commits/Limits.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import { addHolderSession } from "../../transaction/run/cutOff.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { OnWait } from "../../transaction/run/OnWait.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
@@ -112,6 +114,8 @@ interface RoundResult<A, B> {
   readonly allowed: number
 }
 
+type Fork = (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
+
 /** The header of this file explains the states. */
 type DispatcherState = "unknown" | "busy" | "idle" | "woken"
 
@@ -147,10 +151,15 @@ export class Dispatcher<A, B> {
    * Starts a fiber with the services of the worker. It is no child of a round. So a handler goes on during the grace,
    * after the rounds have been interrupted.
    */
-  readonly #fork: (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
+  readonly #fork: Fork
+  /** The same for the handlers of a session. When that ends, they stop without waiting for their commits. */
+  readonly #forkUnder: (session: Sessions.Session) => Fork
 
   constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
     this.#fork = Effect.runForkWith(context)
+    this.#forkUnder = memoize((session: Sessions.Session): Fork =>
+      Effect.runForkWith(addHolderSession(context, session))
+    )
     this.#queue = queue
     this.#concurrency = concurrency
     this.#running = running
@@ -317,7 +326,10 @@ export class Dispatcher<A, B> {
   }
 
   #start(job: ActiveJob<A>): void {
-    const fiber = this.#fork(Effect.suspend(() => this.#queue.handler(job))) as Fiber.Fiber<B, unknown>
+    const fiber = this.#forkUnder(job.session)(Effect.suspend(() => this.#queue.handler(job))) as Fiber.Fiber<
+      B,
+      unknown
+    >
     this.#running.add(fiber)
     const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver((exit) => {
