@@ -118,6 +118,11 @@ export class LiveFeed {
     this.#owner.publish([call])
   }
 
+  /** Opens the stream again, if an error has closed it. */
+  reopen(): void {
+    this.#schedule()
+  }
+
   close(error: StoreError): void {
     this.#stop()
     this.#fail(error, false)

@@ -37,6 +37,7 @@ export class LiveQueries implements LiveClient {
   readonly #listeners = new Set<(snapshot: Snapshot) => void>()
   #snapshot: Snapshot
   #isClosed = false
+  #interruption: ReturnType<Servers["interruption"]>
 
   constructor(client: Client, servers: Servers, isOneServer: boolean) {
     this.#client = client
@@ -150,14 +151,23 @@ export class LiveQueries implements LiveClient {
   }
 
   readonly #onConnection = (): void => {
-    if (!this.#servers.isConnected())
-      for (const feed of this.#feeds.values()) if (feed.state === "open") feed.state = "broken"
+    const isConnected = this.#servers.isConnected()
+    for (const feed of this.#feeds.values()) {
+      if (!isConnected && feed.state === "open") feed.state = "broken"
+      // The user has logged in again, perhaps in another tab.
+      if (isConnected && this.#interruption === "denied") feed.reopen()
+    }
+    if (!isConnected || this.#interruption === "denied") this.#interruption = this.#servers.interruption()
     if (this.#connection() !== this.#snapshot.connection) this.#publish([])
   }
 
   #connection(): Snapshot["connection"] {
     const isUp = this.#servers.isConnected() && ![...this.#feeds.values()].some(({ state }) => state === "broken")
-    return isUp ? "connected" : this.#snapshot.connection === "connecting" ? "connecting" : "reconnecting"
+    if (isUp) this.#interruption = undefined
+    // The renewal of a login takes a round trip, and is no reason to warn the user.
+    if (isUp || this.#interruption === "moving") return "connected"
+    if (this.#interruption === "denied") return "denied"
+    return this.#snapshot.connection === "connecting" ? "connecting" : "reconnecting"
   }
 
   #publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {

@@ -31,8 +31,11 @@ export interface Snapshot {
   get<A, E>(query: LiveQuery<A, E>): Exit.Exit<A, E | StoreError> | undefined
   /** Like `get`. For a blocked query it returns the last result, which may be of an older version than the others. */
   latest<A, E>(query: LiveQuery<A, E>): Exit.Exit<A, E | StoreError> | undefined
-  /** The results stay while the client reconnects. */
-  readonly connection: "connecting" | "connected" | "reconnecting"
+  /**
+   * The results stay while the client reconnects. `"denied"`: the server has refused the client, usually because its login
+   * is missing or has expired. All queries then fail, until a later attempt to connect succeeds.
+   */
+  readonly connection: "connecting" | "connected" | "reconnecting" | "denied"
 }
 
 /** The live queries of one connection. */

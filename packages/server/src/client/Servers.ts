@@ -9,9 +9,11 @@ export interface Servers {
   readonly failoverMillis: () => number | undefined
   /** `false` only if nothing can be sent now. */
   readonly isConnected: () => boolean
+  /** Why there is no connection, unless by a fault: a server has refused the client, or the next connection is ready. */
+  readonly interruption: () => "denied" | "moving" | undefined
   /** Each of these is called when there is a new connection. */
   readonly onConnect: Set<() => void>
-  /** Each of these is called when a connection has ended. */
+  /** Each of these is called when a connection has ended, or an attempt to connect has failed. */
   readonly onDisconnect: Set<() => void>
   /** The open streams that would fail with their connection. The renewal of a login waits for them while it can. */
   readonly unresumable: { count: number }
@@ -22,6 +24,7 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
     leave: undefined,
     failoverMillis: () => undefined,
     isConnected: () => true,
+    interruption: () => undefined,
     onConnect: new Set(),
     onDisconnect: new Set(),
     unresumable: { count: 0 }

@@ -13,8 +13,10 @@ import * as Random from "effect/Random"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { constPing } from "effect/rpc/RpcMessage"
 import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
 import * as Socket from "effect/socket/Socket"
 import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import { Denied } from "@weft/domain/StoreError"
 import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
 import { isLoginRefusal, renewed } from "./ClientLogin.ts"
@@ -57,6 +59,8 @@ class Failover<L extends Link> {
   #lateChecks = 0
   /** Whether the last attempt to connect has failed for its login. */
   #needsLogin = false
+  /** Whether a server has refused the client since its last connection. */
+  #isDenied = false
   /** See `Servers`. */
   readonly unresumable = { count: 0 }
   readonly #shouldLeave = Latch.makeUnsafe()
@@ -88,7 +92,7 @@ class Failover<L extends Link> {
       yield* Effect.addFinalizer(() => Effect.sync(() => connection.socket.destroySoon()))
       this.current = connection
       this.#lateChecks = 0
-      this.#needsLogin = false
+      this.#needsLogin = this.#isDenied = false
       this.#shouldLeave.closeUnsafe()
       yield* Effect.forkScoped(this.#watch(connection, ping))
       if (connection.login?.expiry !== undefined) yield* Effect.forkScoped(this.#renew(connection))
@@ -116,6 +120,7 @@ class Failover<L extends Link> {
     const longest = Math.min(maxMillis, firstBackoffMillis * 2 ** this.#attempts)
     const dialed = Effect.mapError(dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis), (cause) => {
       this.#needsLogin = isLoginRefusal(cause)
+      this.#isDenied ||= Schema.is(Denied)(cause)
       return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
     })
     if (this.#attempts++ === 0) return dialed
@@ -159,6 +164,9 @@ class Failover<L extends Link> {
 
   /** See `Servers`. */
   readonly leave = Effect.sync(() => void this.#shouldLeave.openUnsafe())
+
+  /** See `Servers`. */
+  readonly interruption: Servers["interruption"] = () => (this.#isDenied ? "denied" : this.#better && "moving")
 
   /** The server has said that its store is late. Its responses then say nothing about its health. */
   readonly noteLate = Effect.sync(() => void (this.#lateChecks = 3))
@@ -213,6 +221,7 @@ export const layerProtocol = <L extends Link>(
         leave: servers.length > 1 ? failover.leave : undefined,
         failoverMillis: () => Math.max(failoverMillis ?? 0, failover.current?.failoverMillis ?? 0) || undefined,
         isConnected: () => isOpen && failover.current?.socket.destroyed === false,
+        interruption: failover.interruption,
         onConnect,
         onDisconnect,
         unresumable: failover.unresumable

@@ -1,0 +1,151 @@
+/**
+ * Gives a page its live queries and functions as atoms of `effect/reactivity`. React reads them with the hooks of
+ * `@effect/atom-react`. This module imports no React, so the bindings of other frameworks work, too.
+ *
+ * ```ts
+ * const client = Atoms.make(api, "/weft")
+ * const like = client.mutation("like", { optimistic: () => ({ likes: (count) => count + 1 }) })
+ * // in a component
+ * const likes = useAtomValue(client.query("likes", {}))
+ * const onClick = useAtomSet(like)
+ * ```
+ */
+import * as Layer from "effect/Layer"
+import type { AsyncResult } from "effect/reactivity/AsyncResult"
+import * as Atom from "effect/reactivity/Atom"
+import type { StoreError } from "@weft/domain/StoreError"
+import { mutationAtom } from "./atoms/mutation.ts"
+import { pagesAtom } from "./atoms/pages.ts"
+import { queryAtom } from "./atoms/query.ts"
+import { type Updates, viewOf } from "./atoms/view.ts"
+import * as BrowserClient from "./BrowserClient.ts"
+import type { Remote } from "./client/Remote.ts"
+import { handlesOf } from "./collections/caller.ts"
+import type { Declarations } from "./collections/Kind.ts"
+import { planOfDeclarations } from "./collections/plan.ts"
+import type { ServerQuery } from "./collections/query.ts"
+import type { ServerFunction } from "./collections/serverFunction.ts"
+import type { Snapshot } from "./Live.ts"
+import type * as Paging from "./Paging.ts"
+
+interface Signature<Kind, P, A, E> {
+  readonly kind: Kind
+  readonly payload: P
+  readonly success: A
+  readonly error: E | StoreError
+}
+
+type SignatureOf<H> =
+  H extends ServerQuery<infer P, infer A, infer E, any>
+    ? [keyof Paging.Span, A] extends [keyof P, Paging.Page<infer Entry>]
+      ? Signature<"pages", Omit<P, keyof Paging.Span>, ReadonlyArray<Entry>, E>
+      : Signature<"query", P, A, E>
+    : H extends ServerFunction<infer P, infer A, infer E, any>
+      ? Signature<"mutation", P, A, E>
+      : Signature<"other", never, never, never>
+
+type Of<A extends Declarations, N extends keyof A> = SignatureOf<NonNullable<A[N]["~handle"]>>
+
+type Names<A extends Declarations, Kind> = { [N in keyof A]: Of<A, N>["kind"] extends Kind ? N : never }[keyof A]
+
+/**
+ * What a call will probably do to queries, by their names. A function gets the result of each open query of that name,
+ * and its payload. For a query with pages, it gets all loaded entries. It must be pure, because it runs again for each
+ * new result.
+ */
+export type Optimistic<A extends Declarations> = {
+  readonly [N in Names<A, "query" | "pages">]?: (
+    result: Of<A, N>["success"],
+    payload: Of<A, N>["payload"]
+  ) => Of<A, N>["success"]
+}
+
+/** The pages that have loaded, as one list. */
+export interface Pages<Entries> {
+  readonly entries: Entries
+  readonly hasMore: boolean
+}
+
+/** The atoms of one connection. Each registry opens its own connection when it first needs one, and keeps it. */
+export interface Atoms<A extends Declarations> {
+  /**
+   * Returns the atom of a live query. Equal payloads give the same atom, so you can call this while you render. All
+   * queries show one version of the store, and change together. Only a result that is `waiting` may be older: its query
+   * is blocked or slow.
+   *
+   * - Errors: a `Failure` has no previous value, so a user who has lost a right no longer sees the data.
+   * - Cost: one subscription while the atom is in use.
+   */
+  readonly query: <N extends Names<A, "query">>(
+    name: N,
+    payload: Of<A, N>["payload"]
+  ) => Atom.Atom<AsyncResult<Of<A, N>["success"], Of<A, N>["error"]>>
+  /**
+   * Like `query`, for a query that is declared with `Paging`. A write to the atom loads one more page, and the result is
+   * `waiting` until that page has arrived. All loaded pages stay live, without a gap or a double entry.
+   *
+   * - Cost: one subscription for each page.
+   */
+  readonly pages: <N extends Names<A, "pages">>(
+    name: N,
+    payload: Of<A, N>["payload"]
+  ) => Atom.Writable<AsyncResult<Pages<Of<A, N>["success"]>, Of<A, N>["error"]>, void>
+  /**
+   * Makes an atom that calls a function with each payload that you write to it. Make it once, outside of components.
+   *
+   * The queries show the `optimistic` update at once. It ends in the same step in which they get the real change, or when
+   * the call fails. Neither a later call nor an unmount interrupts a call. Calls that overlap share one result: the first
+   * failure, or else the value of the last call. It is `waiting` until all of them have ended.
+   *
+   * - Errors: those of the function.
+   */
+  readonly mutation: <N extends Names<A, "mutation">>(
+    name: N,
+    options?: { readonly optimistic?: ((payload: Of<A, N>["payload"]) => Optimistic<A>) | undefined }
+  ) => Atom.Writable<AsyncResult<Of<A, N>["success"], Of<A, N>["error"]>, Of<A, N>["payload"]>
+  /** The state of the connection. Queries keep their results while it is `"reconnecting"`. */
+  readonly connection: Atom.Atom<Snapshot["connection"]>
+  /**
+   * Runs the handles of `Api.remote` on the same connection. Refresh this atom after a login or a logout: the client then
+   * connects again, and forgets all results.
+   */
+  readonly runtime: Atom.AtomRuntime<Remote, StoreError>
+}
+
+/**
+ * Makes the atoms for declarations. The address and the options are those of `BrowserClient.layer`. It opens nothing yet.
+ *
+ * - Errors: if the address is wrong, queries and mutations fail with `InvalidInput`.
+ * - Cost: one WebSocket for all atoms.
+ */
+export const make = <const A extends Declarations>(
+  api: A,
+  url: string | ReadonlyArray<string>,
+  options?: BrowserClient.Options
+): Atoms<A> => {
+  // After a refresh, the old connection may still be closing. A Layer that is not fresh could be shared with it.
+  const runtime = Atom.runtime(Layer.fresh(BrowserClient.layer(api, url, options)))
+  const view = viewOf(runtime)
+  const handles: Readonly<Record<PropertyKey, any>> = handlesOf(planOfDeclarations(api))
+  type Key = readonly [name: PropertyKey, payload: any]
+  const queries = Atom.family(([name, payload]: Key) =>
+    view.withUpdates(name, queryAtom(view, handles[name].with(payload)), (value, update) => update(value, payload))
+  )
+  const lists = Atom.family(([name, payload]: Key) =>
+    view.withUpdates(
+      name,
+      pagesAtom(view, (span) => handles[name].with({ ...payload, ...span })),
+      (list, update) => ({ ...list, entries: update(list.entries, payload) })
+    )
+  )
+  const atoms = {
+    query: (...key: Key) => queries(key),
+    pages: (...key: Key) => lists(key),
+    mutation: (name: PropertyKey, { optimistic }: { readonly optimistic?: (payload: unknown) => Updates } = {}) =>
+      mutationAtom(view, handles[name], optimistic),
+    connection: Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting"),
+    runtime
+  }
+  // Each name has the handle that its declaration describes.
+  return atoms as unknown as Atoms<A>
+}

@@ -1,0 +1,97 @@
+/** The atom of a list with "load more". `Paging` decides which pages it has, and this file subscribes to them. */
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as AsyncResult from "effect/reactivity/AsyncResult"
+import * as Atom from "effect/reactivity/Atom"
+import { StoreError } from "@weft/domain/StoreError"
+import type { LiveClient, LiveQuery, Snapshot } from "../Live.ts"
+import * as Paging from "../Paging.ts"
+import { follow, type Result, type View } from "./view.ts"
+
+type QueryOf<A> = (span: Paging.Span) => LiveQuery<Paging.Page<A>, unknown>
+
+type Loaded<A> = Pick<Paging.List<A>, "entries" | "hasMore">
+
+interface OpenPage<A> {
+  readonly query: LiveQuery<Paging.Page<A>, unknown>
+  readonly close: () => void
+  hasLoaded: boolean
+}
+
+const isInvalidInput = (error: unknown): boolean => StoreError.is(error) && error.reason._tag === "InvalidInput"
+
+class Pager<A> {
+  #list: Paging.List<A> = Paging.initial
+  readonly #pages = new Map<Paging.Span, OpenPage<A>>()
+  readonly #live: LiveClient
+  readonly #queryOf: QueryOf<A>
+
+  constructor(live: LiveClient, queryOf: QueryOf<A>) {
+    this.#live = live
+    this.#queryOf = queryOf
+  }
+
+  loadMore(): void {
+    this.#list = Paging.loadMore(this.#list)
+  }
+
+  /** Keeps these pages open, and no others. */
+  keep(spans: ReadonlyArray<Paging.Span>): void {
+    for (const span of spans) {
+      if (this.#pages.has(span)) continue
+      const query = this.#queryOf(span)
+      this.#pages.set(span, { query, close: this.#live.subscribe(query), hasLoaded: false })
+    }
+    for (const [span, { close }] of this.#pages) {
+      if (spans.includes(span)) continue
+      this.#pages.delete(span)
+      close()
+    }
+  }
+
+  read(snapshot: Snapshot): Result<Loaded<A>> {
+    const { spans } = this.#list
+    this.keep(spans)
+    const results = new Map<Paging.Span, Paging.Page<A>>()
+    let isBlocked = false
+    for (const [span, page] of this.#pages) {
+      const exit = snapshot.get(page.query)
+      if (exit === undefined) isBlocked ||= page.hasLoaded
+      else if (exit._tag === "Success") {
+        results.set(span, exit.value)
+        page.hasLoaded = true
+      } else if (page.hasLoaded && Option.exists(Exit.findErrorOption(exit), isInvalidInput)) {
+        // A deploy has rebuilt the index, so the cursors are void.
+        page.hasLoaded = false
+        this.#list = Paging.initial
+        return this.read(snapshot)
+      } else return AsyncResult.failure(exit.cause)
+    }
+    // The list would end before a blocked page, and the browser would scroll. So the old list stays.
+    if (!isBlocked) this.#list = Paging.update(this.#list, (span) => results.get(span))
+    // The snapshot may have the new pages already, if another list shows them.
+    if (this.#list.spans !== spans) return this.read(snapshot)
+    const { entries, hasMore, isLoading } = this.#list
+    if (entries.length === 0 && isLoading) return AsyncResult.initial(true)
+    return AsyncResult.success({ entries, hasMore }, { waiting: isLoading || isBlocked })
+  }
+}
+
+export const pagesAtom = <A>(view: View, queryOf: QueryOf<A>): Atom.Writable<Result<Loaded<A>>, void> => {
+  const { opened, result } = follow(
+    view,
+    (live, get) => {
+      const pager = new Pager(live, queryOf)
+      get.addFinalizer(() => pager.keep([]))
+      return pager
+    },
+    (pager, snapshot) => pager.read(snapshot),
+    (a, b) => a.entries === b.entries && a.hasMore === b.hasMore
+  )
+  const list = Atom.writable(result.read, (context, _: void) => {
+    const pager = context.get(opened)
+    if (pager._tag === "Success") pager.value.source.loadMore()
+    Atom.batch(() => context.refreshSelf())
+  })
+  return Atom.withEquality(list, result.equals)
+}

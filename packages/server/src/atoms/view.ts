@@ -1,0 +1,115 @@
+/**
+ * What a page shows: the snapshot of a client's live queries, and the optimistic updates that the snapshot still lacks.
+ *
+ * Both are in one atom, so an update ends in the same step in which its real change arrives. That atom changes only in a
+ * batch. Outside of one, Effect would show an atom that reads two queries the new result of one with the old result of the
+ * other (`findings/effect-atom-diamond.sh`).
+ */
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as AsyncResult from "effect/reactivity/AsyncResult"
+import * as Atom from "effect/reactivity/Atom"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Remote } from "../client/Remote.ts"
+import * as Live from "../Live.ts"
+
+type Update = (result: any, payload: unknown) => any
+
+/** The optimistic updates of one call, by the name of the query. */
+export type Updates = Readonly<Record<PropertyKey, Update | undefined>>
+
+export type Result<A> = AsyncResult.AsyncResult<A, unknown>
+
+/** The connection of one registry, until its runtime is refreshed. */
+export interface Client {
+  readonly context: Context.Context<Remote>
+  readonly live: Live.LiveClient
+  /** In the order of their calls. Two calls may have the same object, so each has a box. */
+  readonly pending: Set<{ readonly updates: Updates }>
+}
+
+export interface View {
+  readonly client: Atom.Atom<Result<Client>>
+  /** `undefined` while there is no client. Refresh it in a batch after you have added to `pending`. */
+  readonly snapshot: Atom.Atom<Live.Snapshot | undefined>
+  /** Returns an atom that shows the pending updates of the query `name` on top of its real result. */
+  readonly withUpdates: <A>(
+    name: PropertyKey,
+    real: Atom.Atom<Result<A>>,
+    apply: (value: A, update: Update) => A
+  ) => Atom.Atom<Result<A>>
+}
+
+const isSame = <A>(a: ReadonlyArray<A>, b: ReadonlyArray<A>): boolean =>
+  a.length === b.length && a.every((each, i) => each === b[i])
+
+const clientOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View["client"] =>
+  Atom.keepAlive(
+    Atom.readable((get): Result<Client> => {
+      const built = get(runtime)
+      // While it is built again, the runtime still has the connection of the previous user.
+      if (built.waiting || built._tag === "Initial") return AsyncResult.initial(true)
+      if (built._tag === "Failure") return AsyncResult.failure(built.cause)
+      const context = built.value
+      const client = Effect.map(Live.client, (live): Client => ({ context, live, pending: new Set() }))
+      return AsyncResult.fromExit(Effect.runSyncExitWith(context)(client))
+    })
+  )
+
+export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
+  const client = clientOf(runtime)
+  const state = Atom.readable((get) => {
+    const result = get(client)
+    if (result._tag !== "Success") return undefined
+    const { live, pending } = result.value
+    const now = () => ({ snapshot: live.snapshot(), pending: [...pending] })
+    get.addFinalizer(live.onSnapshot(() => Atom.batch(() => get.setSelf(now()))))
+    return now()
+  })
+
+  const withUpdates: View["withUpdates"] = (name, real, apply) => {
+    const updates = Atom.readable((get) => get(state)?.pending.flatMap(({ updates }) => updates[name] ?? []) ?? [])
+    const changedUpdates = Atom.withEquality(updates, isSame)
+    return Atom.transform(real, (get) => {
+      const [result, all] = [get(real), get(changedUpdates)]
+      if (all.length === 0) return result
+      try {
+        return AsyncResult.map(result, (value) => all.reduce((shown, update) => apply(shown, update), value))
+      } catch (defect) {
+        // The exception would reach the connection, which serves all other queries, too.
+        return AsyncResult.failure(Cause.die(defect))
+      }
+    })
+  }
+
+  return { client, snapshot: Atom.map(state, (now) => now?.snapshot), withUpdates }
+}
+
+/**
+ * Returns an atom for what `open` makes on the present client. The atom reads it again for each snapshot, but tells its
+ * readers only of a result that differs by `isSameValue`.
+ */
+export const follow = <S, A>(
+  view: View,
+  open: (live: Live.LiveClient, get: Atom.AtomContext) => S,
+  read: (opened: S, snapshot: Live.Snapshot) => Result<A>,
+  isSameValue: (a: A, b: A) => boolean
+): { readonly opened: Atom.Atom<Result<{ readonly source: S }>>; readonly result: Atom.Atom<Result<A>> } => {
+  const opened = Atom.transform(view.client, (get) =>
+    AsyncResult.map(get(view.client), ({ live }) => ({ live, source: open(live, get) }))
+  )
+  const result = Atom.readable((get): Result<A> => {
+    // During a refresh of the runtime, this atom may still have the previous user's snapshot. So it is only the signal.
+    get(view.snapshot)
+    return AsyncResult.flatMap(get(opened), ({ live, source }) => read(source, live.snapshot()))
+  })
+  const isSameResult = (a: Result<A>, b: Result<A>) =>
+    a.waiting === b.waiting &&
+    (a._tag === "Success"
+      ? b._tag === "Success" && isSameValue(a.value, b.value)
+      : a._tag === "Failure"
+        ? b._tag === "Failure" && a.cause === b.cause
+        : b._tag === "Initial")
+  return { opened, result: Atom.withEquality(result, isSameResult) }
+}

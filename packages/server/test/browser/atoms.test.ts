@@ -1,0 +1,235 @@
+/** The atoms of a page, on a real server. `test/billing/portal.browser.test.ts` has them with React in Chromium. */
+import { assert, it } from "@effect/vitest"
+import { Cause, Context, Effect, Layer, Schema } from "effect"
+import { type AsyncResult, Atom, AtomRegistry } from "effect/reactivity"
+import { SocketServer } from "effect/socket"
+import { expectTypeOf } from "vitest"
+import { DCounter, DMap, Store, type StoreError, Tx } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { until } from "@weft/domain/testing/until"
+import * as Api from "../../src/Api.ts"
+import * as Atoms from "../../src/Atoms.ts"
+import * as Login from "../../src/Login.ts"
+import * as Paging from "../../src/Paging.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { proxy } from "../support/connection.ts"
+
+class Negative extends Schema.TaggedError<Negative>()("Negative", {}) {}
+
+const { Int } = Schema
+const api = {
+  likes: Api.query("likes", { payload: { times: Int }, success: Int, error: Negative }),
+  like: Api.fn("like", { payload: { by: Int }, success: Int, error: Negative }),
+  feed: Api.query("feed", { payload: { reverse: Schema.Boolean, ...Paging.payload }, success: Paging.page(Int) }),
+  post: Api.fn("post", { payload: { id: Int }, success: Schema.Void }),
+  me: Api.query("me", { payload: {}, success: Schema.String })
+}
+
+const likes = DCounter.make("likes")
+const posts = DMap.make("posts", { key: Int, value: Int })
+const login = Login.make({
+  // A token is a name, and perhaps an expiry.
+  authenticate: ({ token = "" }) => {
+    const [user, expiry = Infinity] = token.split(" ")
+    return Effect.succeed(user ? { user, expiresAtMillis: Number(expiry) } : undefined)
+  },
+  rights: { default: { functions: ["*"] } }
+})
+const served = Api.implement(api, {
+  likes: ServerQuery.make("likes", {
+    ...api.likes.options,
+    run: ({ times }) =>
+      Effect.flatMap(likes.get, (count) => (count < 0 ? new Negative() : Effect.succeed(count * times)))
+  }),
+  like: ServerFunction.make("like", {
+    ...api.like.options,
+    run: ({ by }) => (by < 0 ? new Negative() : likes.addAndGet(by))
+  }),
+  feed: ServerQuery.make("feed", {
+    ...api.feed.options,
+    run: (range) =>
+      Effect.map(posts.page({ ...range, limit: 2 }), (page) => ({ ...page, entries: page.entries.map(([id]) => id) }))
+  }),
+  post: ServerFunction.make("post", { ...api.post.options, run: ({ id }) => posts.set(id, id) }),
+  me: ServerQuery.make("me", { ...api.me.options, run: () => Effect.map(login.identity, ({ user }) => user) })
+})
+
+const textOf = (result: AsyncResult.AsyncResult<unknown, unknown>): string => {
+  const error: any = result._tag === "Failure" && Cause.squash(result.cause)
+  const text =
+    result._tag === "Success" ? JSON.stringify(result.value) : (error.reason?._tag ?? error._tag ?? error.message)
+  return `${text ?? ""}${result.waiting ? "…" : ""}`
+}
+
+const start = Effect.gen(function* () {
+  const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+  const server = yield* Layer.build(Layer.provide(StoreServer.layerWith(served, { port: 0, login }), backend))
+  const { address } = Context.get(server, SocketServer.SocketServer)
+  const line = yield* proxy(() => ("port" in address ? address.port : 0))
+  const local = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
+  const registry = Context.get(yield* Layer.build(AtomRegistry.layer), AtomRegistry.AtomRegistry)
+  const user = { token: "ada" }
+  const client = Atoms.make(api, `ws://127.0.0.1:${line.port}`, { credentials: Effect.sync(() => user.token) })
+
+  /** Records what an atom tells its listener. */
+  const watch = <A>(atom: Atom.Atom<A>, format: (value: A) => string) => {
+    const texts: Array<string> = []
+    registry.subscribe(atom, (value) => texts.push(format(value)), { immediate: true })
+    return { texts, shows: (text: string) => until(() => texts.at(-1) === text) }
+  }
+  const like = client.mutation("like", {
+    optimistic: ({ by }) => ({ likes: (count, { times }) => count + by * times })
+  })
+  return { client, like, line, local, registry, user, watch }
+})
+
+it.live("an optimistic update gives way to the real result in one step, in all queries", () =>
+  Effect.gen(function* () {
+    const { client, like, registry, watch } = yield* start
+    const both = Atom.make((get) => [1, 10].map((times) => textOf(get(client.query("likes", { times })))).join(" "))
+    const [counts, result] = [watch(both, String), watch(like, textOf)]
+    yield* counts.shows("0 0")
+    counts.texts.length = 0
+    for (const by of [1, 2, 3]) registry.set(like, { by })
+    assert.strictEqual(counts.texts.at(-1), "6 60")
+    yield* result.shows("6")
+    assert.deepStrictEqual(counts.texts, ["1 10", "3 30", "6 60"])
+  })
+)
+
+it.live("a call whose response is lost counts once", () =>
+  Effect.gen(function* () {
+    const { client, like, line, local, registry, watch } = yield* start
+    const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
+    const connection = watch(client.connection, String)
+    yield* count.shows("0")
+    line.swallowAnswers()
+    registry.set(like, { by: 1 })
+    yield* until(local(likes.get), (stored) => stored === 1)
+    line.cut()
+    yield* result.shows("1")
+    assert.deepStrictEqual([...new Set(count.texts)], ["…", "0", "1"])
+    assert.deepStrictEqual(connection.texts, ["connecting", "connected", "reconnecting", "connected"])
+  })
+)
+
+it.live("a failure takes back only its own update, and a later success does not hide it", () =>
+  Effect.gen(function* () {
+    const { client, like, registry, watch } = yield* start
+    const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
+    yield* count.shows("0")
+    for (const by of [-1, 5]) registry.set(like, { by })
+    yield* result.shows("Negative")
+    assert.deepStrictEqual([...new Set(count.texts)], ["…", "0", "-1", "4", "5"])
+    registry.set(like, { by: 1 })
+    yield* result.shows("6")
+  })
+)
+
+it.live("a query recovers from its error, and from an update that throws", () =>
+  Effect.gen(function* () {
+    const { client, local, registry, watch } = yield* start
+    const count = watch(client.query("likes", { times: 1 }), textOf)
+    yield* local(likes.add(-1))
+    yield* count.shows("Negative")
+    yield* local(likes.add(1))
+    yield* count.shows("0")
+    const broken = client.mutation("like", { optimistic: () => ({ likes: () => assert.fail("broken") }) })
+    registry.set(broken, { by: 1 })
+    assert.strictEqual(count.texts.at(-1), "broken")
+    yield* count.shows("1")
+  })
+)
+
+it.live("a list loads more, stays live, and shows an optimistic entry once", () =>
+  Effect.gen(function* () {
+    const { client, local, registry, watch } = yield* start
+    yield* local(posts.setMany([1, 2, 3].map((id) => [id, id])))
+    const feed = client.pages("feed", { reverse: true })
+    const list = watch(feed, textOf)
+    const count = watch(client.query("likes", { times: 1 }), textOf)
+    const page = (entries: Array<number>, hasMore: boolean) => JSON.stringify({ entries, hasMore })
+    yield* list.shows(page([3, 2], true))
+    registry.set(feed, undefined)
+    yield* list.shows(page([3, 2, 1], false))
+    assert.deepStrictEqual(list.texts, ["…", page([3, 2], true), `${page([3, 2], true)}…`, page([3, 2, 1], false)])
+
+    yield* local(likes.add(1))
+    yield* count.shows("1")
+    assert.lengthOf(list.texts, 4, "a change of another query does not render the list")
+
+    const post = client.mutation("post", { optimistic: ({ id }) => ({ feed: (ids) => [id, ...ids] }) })
+    const result = watch(post, ({ _tag }) => _tag)
+    registry.set(post, { id: 4 })
+    yield* result.shows("Success")
+    assert.deepStrictEqual([...new Set(list.texts.slice(4))], [page([4, 3, 2, 1], false)])
+    yield* local(Tx.transact(Effect.andThen(posts.remove(1), posts.set(5, 5))))
+    yield* list.shows(page([5, 4, 3, 2], false))
+  })
+)
+
+it.live("a refresh of the runtime logs in again, and forgets what the previous user saw", () =>
+  Effect.gen(function* () {
+    const { client, registry, user, watch } = yield* start
+    const [me, connection] = [watch(client.query("me", {}), textOf), watch(client.connection, String)]
+    const logIn = (name: string) => {
+      user.token = name
+      registry.refresh(client.runtime)
+      assert.strictEqual(me.texts.at(-1), "…")
+    }
+    yield* me.shows(`"ada"`)
+    logIn("")
+    yield* connection.shows("denied")
+    yield* me.shows("Denied")
+    logIn("bob")
+    yield* me.shows(`"bob"`)
+    yield* connection.shows("connected")
+  })
+)
+
+it.live("queries come back when the same user has logged in again", () =>
+  Effect.gen(function* () {
+    const { client, line, user, watch } = yield* start
+    const [me, connection] = [watch(client.query("me", {}), textOf), watch(client.connection, String)]
+    yield* me.shows(`"ada"`)
+    user.token = ""
+    line.cut()
+    yield* me.shows("Denied")
+    user.token = "ada"
+    yield* me.shows(`"ada"`)
+    assert.deepStrictEqual(connection.texts, ["connecting", "connected", "reconnecting", "denied", "connected"])
+  })
+)
+
+it.live("a page does not notice the renewal of its login", () =>
+  Effect.gen(function* () {
+    // A slow machine may miss the renewal, and then gets a longer login.
+    for (let millis = 1000; ; millis *= 2) {
+      const { client, local, user, watch } = yield* start
+      const expiry = Date.now() + millis
+      user.token = `ada ${expiry}`
+      const [count, connection] = [watch(client.query("likes", { times: 1 }), textOf), watch(client.connection, String)]
+      yield* until(() => count.texts.length > 1)
+      user.token = "ada"
+      yield* until(() => Date.now() > expiry)
+      yield* local(likes.add(1))
+      yield* count.shows("1")
+      if (connection.texts.join() === "connecting,connected" || millis > 30_000)
+        return assert.deepStrictEqual(connection.texts, ["connecting", "connected"])
+    }
+  })
+)
+
+it("has the types of the declarations, and tells of a wrong address", () => {
+  const client = Atoms.make(api, "weft://host")
+  const count = client.query("likes", { times: 1 })
+  expectTypeOf(count).toEqualTypeOf<Atom.Atom<AsyncResult.AsyncResult<number, Negative | StoreError>>>()
+  expectTypeOf<Parameters<typeof client.query>[0]>().toEqualTypeOf<"likes" | "me">()
+  expectTypeOf<Parameters<typeof client.pages>[0]>().toEqualTypeOf<"feed">()
+  expectTypeOf<Parameters<typeof client.mutation>[0]>().toEqualTypeOf<"like" | "post">()
+  const registry = AtomRegistry.make()
+  assert.strictEqual(textOf(registry.get(count)), "InvalidInput")
+  registry.dispose()
+})
