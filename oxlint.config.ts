@@ -42,7 +42,7 @@ const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
   "packages/tuplespace": ["node:", "@weft/domain"],
   "packages/server": [...node, "@weft/domain", "@weft/raft", "@weft/backends", "@weft/tuplespace"],
   "apps/demo": [...node, "@weft/"],
-  "apps/billing": [...node, "@weft/"]
+  "apps/billing": [...node, "@weft/", "jose"]
 }
 
 const dependenciesOf = (home: string, more: ReadonlyArray<string> = []): Ban =>

@@ -20,7 +20,7 @@ const placeIn = (name: string, path: string): string => {
 /** Copies the documentation to the package in `to`. A link to a file that it lacks, such as a test, becomes text. */
 export const stageDocs = (name: string, to: string): void => {
   // The guide "Your first service" shows only parts of these files.
-  const example = "apps/billing/{README.md,src/*.ts,test/*.ts}"
+  const example = "apps/billing/{README.md,src/*.ts,test/*.ts,web/*}"
   const paths = pathsOf(["README.md", "CHANGELOG.md", "packages/*/README.md", "docs/**", "deploy/**", example], root)
   const files = paths.filter((path) => statSync(join(root, path)).isFile())
   for (const path of files) {

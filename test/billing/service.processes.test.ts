@@ -14,7 +14,7 @@ import { root } from "../../scripts/files.ts"
 
 const app = join(root, "apps", "billing")
 const guide = fs.readFileSync(join(root, "docs", "guide", "first-service.md"), "utf8")
-const blocks = (heading: string) => [...guide.matchAll(new RegExp(`^// ${heading}(src/\\S+)\n(.*?)^\`\`\``, "gms"))]
+const blocks = [...guide.matchAll(/^\/\/ (src\/\S+)\n(.*?)^```/gms)]
 
 let home = ""
 const inHome = (...path: ReadonlyArray<string>) => join(home, ...path)
@@ -31,20 +31,27 @@ const bundle = async (project: string, command: string) => {
 beforeAll(async () => {
   home = fs.mkdtempSync(join(tmpdir(), "weft-billing-"))
   fs.mkdirSync(inHome("half", "src"), { recursive: true })
-  for (const [, path, code] of blocks("")) fs.writeFileSync(inHome("half", path!), code!)
+  for (const [, path, code] of blocks) fs.writeFileSync(inHome("half", path!), code!)
   fs.writeFileSync(inHome("half", "package.json"), `{ "type": "module" }`)
   fs.writeFileSync(inHome("half", "tsconfig.json"), /^```json\n(.*?)^```/ms.exec(guide)![1]!)
   const check = process.env["WEFT_SCALE"] === "full" ? "tsc >&2 && " : ""
   await bundle("half", check + /^npx (esbuild .*)$/m.exec(guide)![1]!)
 
   fs.cpSync(join(app, "src"), inHome("whole", "src"), { recursive: true })
-  await bundle("whole", JSON.parse(fs.readFileSync(join(app, "package.json"), "utf8")).scripts.build)
+  await bundle("whole", JSON.parse(fs.readFileSync(join(app, "package.json"), "utf8")).scripts["build:server"])
 })
 afterAll(() => fs.rmSync(home, { recursive: true, force: true }))
 
 /** Runs a bundle until `stop`, or the end of the test. */
 const start = async (project: "half" | "whole", store: string) => {
-  const env = { ...process.env, WEFT_STORE: store, PAGE_TOKEN: undefined, HOST: "127.0.0.1", PORT: "0" }
+  const env = {
+    ...process.env,
+    WEFT_STORE: store,
+    PAGE_TOKEN: undefined,
+    API_TOKEN: "staff",
+    HOST: "127.0.0.1",
+    PORT: "0"
+  }
   const child = spawn(process.execPath, [inHome(`${project}.cjs`)], { env })
   const closed = once(child, "close")
   const stop = async () => void (child.kill(), await closed)
@@ -59,20 +66,11 @@ const start = async (project: "half" | "whole", store: string) => {
   await logged(listening)
   const url = listening.exec(log)![1]!
   const call = async (path: string, body?: object) => {
-    const post = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) }
-    return (await fetch(url + path, body === undefined ? {} : post)).json()
+    const headers = { "content-type": "application/json", authorization: "Bearer staff" }
+    const post = { method: "POST", headers, body: JSON.stringify(body) }
+    return (await fetch(url + path, body === undefined ? { headers } : post)).json()
   }
   return { call, logged, stop, url }
-}
-
-/** Reads the dashboard's events until one has the text. */
-const untilEvent = async (events: Response, text: string) => {
-  let received = ""
-  for await (const chunk of events.body!.pipeThrough(new TextDecoderStream())) {
-    received += chunk
-    if (received.includes(text)) return
-  }
-  expect.fail(`The events ended without ${text}: ${received}`)
 }
 
 /** The first half stores an invoice. The whole service then migrates and collects it. */
@@ -88,17 +86,11 @@ const upgrade = async (store: string) => {
 
   const whole = await start("whole", store)
   expect(await whole.call("/customers/1/invoices")).toMatchObject({ invoices: [{ remindAt: expect.any(String) }] })
-  const events = await fetch(`${whole.url}/overview`)
   expect(await whole.call("/customers/1/collect", {})).toEqual({ invoiceIds: [1] })
-  await untilEvent(events, `{"paid":"$19.99","rows":[[1,"Ada","$19.99","paid"]]}`)
   await whole.logged(/mail to ada@example.com: We have received \$19.99/)
+  expect(await whole.call("/customers/1/invoices")).toMatchObject({ invoices: [{ status: "paid" }] })
   await whole.stop()
 }
-
-it("the second half of the guide quotes the service as it is", () => {
-  expect(blocks("from ").length).toBeGreaterThan(0)
-  for (const [, path, code] of blocks("from ")) expect(fs.readFileSync(join(app, path!), "utf8")).toContain(code)
-})
 
 it("runs on a file", () => upgrade(`file:${inHome("billing.weft")}`))
 

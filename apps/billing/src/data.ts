@@ -21,6 +21,13 @@ export const invoices = DMap.indexed("invoices", {
     // An entry without an index key is not in the index. So these two have only the open invoices.
     open: { key: Schema.Int, of: ({ customerId, status }) => (status === "open" ? [customerId] : []) },
     remindAt: { key: Schema.DateTimeUtcFromMillis, of: ({ remindAt, status }) => (status === "open" ? [remindAt] : []) }
+  },
+  totals: {
+    cents: {
+      key: Schema.Tuple([Schema.Int, Invoice.fields.status]),
+      of: ({ customerId, status }) => [[customerId, status] as const],
+      sum: ({ cents }) => cents
+    }
   }
 })
 

@@ -6,23 +6,25 @@ import { Config, Effect, Layer } from "effect"
 import { HttpRouter } from "effect/http"
 import { Migrations, Sessions } from "@weft/domain"
 import { apiRoutes } from "./api.ts"
-import { dashboardRoutes } from "./dashboard.ts"
 import { charges, customers, invoices, mails, receipts } from "./data.ts"
+import { loginRoutes } from "./login.ts"
 import { Mailer, sendMails } from "./mailer.ts"
 import { pageRoutes } from "./page.ts"
 import { Cards, chargeInvoices, sendReceipts } from "./payments.ts"
+import { portalRoutes } from "./portal.ts"
 import { remind } from "./reminders.ts"
+import { staffOnly } from "./staff.ts"
 import { backend, storeLayer } from "./store.ts"
 
 const httpServer = NodeHttpServer.layerConfig(createServer, {
-  // The API has no login, so by default only this machine can reach it.
+  // By default, only this machine can reach the service. Put a proxy with TLS in front of it.
   host: Config.String("HOST").pipe(Config.withDefault("127.0.0.1")),
   port: Config.Int("PORT").pipe(Config.withDefault(3000)),
-  // A dashboard's request never ends, so don't wait long for it.
+  // A page keeps its connection open, so don't wait long for it.
   gracefulShutdownTimeout: Config.succeed("2 seconds")
 })
 
-const routes = Layer.mergeAll(apiRoutes, dashboardRoutes, pageRoutes)
+const routes = Layer.mergeAll(Layer.provide(apiRoutes, staffOnly), loginRoutes, portalRoutes, pageRoutes)
 const serve = Layer.launch(HttpRouter.serve(routes).pipe(Layer.provide(httpServer)))
 
 // If the code does not fit the stored data, the process ends here, before its first request.

@@ -1,5 +1,5 @@
-/** The Schemas that the store and the HTTP API share. */
-import { Schema } from "effect"
+/** The Schemas that the store, the HTTP API and the customers' page share. */
+import * as Schema from "effect/Schema"
 
 export const Customer = Schema.Struct({
   name: Schema.String.check(Schema.isMinLength(1), Schema.isMaxLength(200)),

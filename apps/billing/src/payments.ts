@@ -24,14 +24,20 @@ export class Cards extends Context.Service<
   })
 }
 
-/** Starts the flow for up to 1,000 open invoices. They are no longer open then, so a second call leaves them alone. */
+/** Starts the flow for open invoices of one customer. They are no longer open then, so no second flow takes them. */
+export const startFlow = Tx.fn("startFlow")(function* (customerId: number, ids: ReadonlyArray<number>) {
+  for (const id of ids) yield* invoices.modify(id, (invoice) => ({ ...invoice, status: "collecting" }))
+  const added = yield* charges.addMany(ids.map((id) => ({ value: id })))
+  if (added.length > 0) yield* receipts.add(customerId, { children: added.map(({ id }) => charges.ref(id)) })
+})
+
+/** Collects up to 1,000 open invoices. */
 export const collect = Tx.fn("collect")(function* (customerId: number) {
   yield* getCustomer(customerId)
   const open = yield* invoices.by.open.entries({ from: customerId, through: customerId, limit: 1000 })
-  yield* invoices.setMany(open.map(([id, invoice]) => [id, { ...invoice, status: "collecting" }]))
-  const added = yield* charges.addMany(open.map(([id]) => ({ value: id })))
-  if (added.length > 0) yield* receipts.add(customerId, { children: added.map(({ id }) => charges.ref(id)) })
-  return { invoiceIds: open.map(([id]) => id) }
+  const invoiceIds = open.map(([id]) => id)
+  yield* startFlow(customerId, invoiceIds)
+  return { invoiceIds }
 })
 
 export const chargeInvoices = charges.worker(

@@ -1,21 +1,24 @@
 /** Tests the service on a store in memory, without a server. `TestClock` decides when time passes. */
 import { assert, it } from "@effect/vitest"
-import { DateTime, Effect, Fiber, Layer, Option, Schema, Stream, Struct } from "effect"
+import { DateTime, Effect, Fiber, Layer, Option, Schema, Struct } from "effect"
 import { HttpRouter, HttpServer } from "effect/http"
 import { HttpApiTest } from "effect/http-api"
 import { TestClock } from "effect/testing"
 import { DMap, Migrations, Store, Tx } from "@weft/domain"
 import { Api, handlers } from "../src/api.ts"
 import { issueInvoice, signUp } from "../src/billing.ts"
-import { overview } from "../src/dashboard.ts"
 import { charges, customers, invoices, mails, paidCents, receipts } from "../src/data.ts"
+import { login } from "../src/login.ts"
 import { Mailer, sendMails } from "../src/mailer.ts"
 import { Invoice } from "../src/model.ts"
 import { CardDeclined, Cards, chargeInvoices, collect, sendReceipts } from "../src/payments.ts"
+import { portal } from "../src/portal.ts"
 import { remind } from "../src/reminders.ts"
 import { seed } from "../src/seed.ts"
 
 const ada = { name: "Ada", email: "ada@example.com" }
+
+const as = (customerId: number) => login.as({ user: String(customerId), expiresAtMillis: Infinity, customerId })
 
 /** The handlers need the store in each request. Each test gets an empty one. */
 const service = Layer.merge(handlers, HttpServer.layerServices).pipe(
@@ -112,30 +115,36 @@ it.effect("an invoice is charged and booked once, although somebody retries its 
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
 )
 
-it.effect("a removed customer stops neither the reminders of others nor the overview", () =>
+it.effect("a removed customer stops neither the reminders of others nor its own page", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
     yield* signUp({ name: "Bob", email: "bob@example.com" })
     for (const id of [1, 2]) yield* issueInvoice(id, 100)
     yield* customers.remove(1)
-    const { rows } = Option.getOrThrow(yield* Stream.runHead(overview))
-    assert.strictEqual(rows[1]![1], "(removed)")
+    assert.strictEqual((yield* as(1)(portal.account({}))).name, "(removed)")
     yield* TestClock.adjust("14 days")
     yield* Effect.forkScoped(remind)
     yield* until(subjects, (all) => all.includes("Invoice 2 is overdue"))
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
 )
 
-it.effect("the overview follows invoices and the names of their customers", () =>
+it.effect("a customer sees and pays only its own invoices", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
-    const next = yield* Stream.toPull(Stream.map(overview, ({ rows }) => rows.join()))
-    assert.deepStrictEqual(yield* next, [""])
-    yield* issueInvoice(1, 1999)
-    assert.deepStrictEqual(yield* next, ["1,Ada,$19.99,open"])
-    yield* customers.set(1, { ...ada, name: "Ada L." })
-    assert.deepStrictEqual(yield* next, ["1,Ada L.,$19.99,open"])
-  }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
+    yield* signUp({ name: "Bob", email: "bob@example.com" })
+    for (const id of [1, 2, 1]) yield* issueInvoice(id, 100)
+    for (const wrong of [
+      { id: 2, cents: 100 },
+      { id: 1, cents: 99 },
+      { id: 4, cents: 100 }
+    ])
+      assert.strictEqual((yield* Effect.flip(as(1)(portal.pay(wrong))))._tag, "NotOpen")
+    yield* as(1)(portal.pay({ id: 1, cents: 100 }))
+    assert.strictEqual((yield* Effect.flip(as(1)(portal.pay({ id: 1, cents: 100 }))))._tag, "NotOpen")
+    assert.deepStrictEqual(yield* as(1)(portal.account({})), { name: "Ada", owed: 100 })
+    assert.deepStrictEqual((yield* as(2)(portal.myInvoices({}))).entries, [{ id: 2, cents: 100, status: "open" }])
+    assert.strictEqual((yield* Effect.flip(portal.account({}))).reason._tag, "Denied")
+  }).pipe(Effect.provide(Store.layerMemory))
 )
 
 it.effect("the leader reminds once a week, and the next one goes on where it has stopped", () =>

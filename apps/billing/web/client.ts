@@ -1,0 +1,12 @@
+/** The page's connection, and what its calls will probably do. */
+import * as Atoms from "@weft/server/Atoms"
+import { portalApi } from "../src/portalApi.ts"
+
+export const client = Atoms.make(portalApi, "/portal")
+
+export const pay = client.mutation("pay", {
+  optimistic: ({ cents, id }) => ({
+    account: (account) => ({ ...account, owed: account.owed - cents }),
+    myInvoices: (rows) => rows.map((row) => (row.id === id ? { ...row, status: "collecting" } : row))
+  })
+})
