@@ -45,9 +45,17 @@ export interface Options<I extends Identity, R> {
 
 /** The login of an application, whose users are of type `I`. */
 export interface Login<in out I extends Identity, out R = never> extends AnyLogin<R> {
-  /** What `authenticate` has returned for the caller of a function or a query. Fails with `Denied` for any other caller. */
+  /**
+   * What `authenticate` has returned for the caller of a function or a query. Fails with `Denied` for any other caller.
+   *
+   * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
+   */
   readonly identity: Effect.Effect<I, StoreError>
-  /** Runs functions and queries for a user, as in a test. It does not look at the expiry. */
+  /**
+   * Runs functions and queries for a user, as in a test. It does not look at the expiry.
+   *
+   * - Cost: that of the call. `authenticate` does not run.
+   */
   readonly as: (identity: I) => <A, E, Services>(call: Effect.Effect<A, E, Services>) => Effect.Effect<A, E, Services>
 }
 

@@ -20,6 +20,8 @@ export { audit, Commit, rights } from "./auth/Rights.ts"
 /**
  * The name of the user who calls a function or a query, as in `rights`. That of an end user begins with `login:`. Fails
  * with `Denied` if no user calls: a visitor without a login, a client of a server without users, or an administrator.
+ *
+ * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
  */
 export const User: Effect.Effect<string, StoreError> = Effect.flatMap(currentCaller, ({ user }) =>
   user === undefined || user === nobody ? noUser : Effect.succeed(user)

@@ -64,6 +64,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused) => {
               "its result needs a `user` of 1 to 256 characters, a number `expiresAtMillis`, and strings as `roles`"
             )
           const { expiresAtMillis } = identity
+          // A login is no stored time. The server's own clock is the one by which `authenticate` has checked the token.
           if (expiresAtMillis > (yield* Clock.currentTimeMillis)) return identity
           return yield* invalid("Expired", `it expired at ${expiresAtMillis} milliseconds since 1970`)
         })

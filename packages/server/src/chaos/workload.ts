@@ -137,6 +137,7 @@ export const onStore: Application = {
 export const typedOver = (scheme: "weft" | "ws"): Application => ({
   kind: "typed",
   connect: (url) => Client.layer(offered, url.replace("weft", scheme)),
+  // Remote handles have the methods of local ones, and `connect` provides what they need.
   ...applicationOn(remote as unknown as typeof offered, [
     remote.jobs.worker((id, { lease }) => remote.completeJob({ id, lease }), { concurrency: 2 })
   ])

@@ -41,6 +41,7 @@ type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, se
 export const handlersIn =
   <H>(find: (locks: ServerCall["locks"]) => H) =>
   <N extends keyof H>(name: N) =>
+    // `Handler<H[N]>` has the payload and the result of that function, and is `never` if the member is no function.
     ((payload: unknown, { locks }: ServerCall) => (find(locks)[name] as any)(payload)) as Handler<H[N]>
 
 /** Returns a member without a handle for each store of some members. */

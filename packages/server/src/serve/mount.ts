@@ -14,6 +14,7 @@ import * as Predicate from "effect/Predicate"
 import type * as Scope from "effect/Scope"
 import type { Socket } from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { keepAliveMillis } from "./connectionLimits.ts"
 import { PendingUpgrade } from "./webSockets.ts"
 
@@ -48,7 +49,7 @@ export const makeMount = (path: string): { server: SocketServer["Service"]; acce
 }
 
 /** The paths of the mounts on each HTTP server, by their listeners. */
-const paths = new WeakMap<object, string>()
+const paths = sharedByCopies("mountedPaths", () => new WeakMap<object, string>())
 
 /** Accepts the upgrades of a server at a path, until the scope ends. */
 export const onUpgrades = (

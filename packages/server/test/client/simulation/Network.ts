@@ -97,6 +97,7 @@ export class Network {
     Object.assign(near!, { peer: far, host })
     far!.peer = near!
     this.#endpoints.push(near!, far!)
+    // An endpoint has the members of a socket that the client uses.
     return near as unknown as net.Socket
   }
 
@@ -109,6 +110,7 @@ export class Network {
           const opened = Effect.acquireRelease(Effect.succeed(socket), () => Effect.sync(() => socket.destroySoon()))
           fork(
             Effect.flatMap(NodeSocket.fromDuplex(opened, { disableReconnects: true }), handler).pipe(
+              // An endpoint has the members of a socket that the server uses.
               Effect.provideContext(Context.make(NodeSocket.NetSocket, socket as unknown as net.Socket)),
               Effect.exit
             )
