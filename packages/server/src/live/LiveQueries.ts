@@ -11,7 +11,7 @@ import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from ".
 import { protocolError } from "../protocol/protocolError.ts"
 import { pusher } from "../protocol/pushes.ts"
 import type { Call, Guards } from "../serve/middleware.ts"
-import { Upgraded } from "../serve/webSockets.ts"
+import { Upgraded } from "../serve/Upgraded.ts"
 import { behindError, JointRuns } from "./agreement.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"

@@ -23,7 +23,8 @@ import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "./refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
 import { certificateKey } from "./tls.ts"
-import { Upgraded, WebSocketStream } from "./webSockets.ts"
+import { Upgraded } from "./Upgraded.ts"
+import { WebSocketStream } from "./webSockets.ts"
 
 export interface Options {
   /** Clients that may be connected at once. */

@@ -24,7 +24,8 @@ import { logInBy } from "../auth/logIn.ts"
 import { ReachesRawStore, reachesRawStore } from "../auth/rawStore.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
 import { refusals } from "./refusals.ts"
-import { acceptWebSockets, Upgraded, type WebSocketOptions } from "./webSockets.ts"
+import { Upgraded } from "./Upgraded.ts"
+import { acceptWebSockets, type WebSocketOptions } from "./webSockets.ts"
 
 export interface ListenOptions extends CredentialOptions, ConnectionLimits {
   /** Listens beyond this machine although anyone may connect. */

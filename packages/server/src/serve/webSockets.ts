@@ -13,24 +13,12 @@ import * as SocketServer from "effect/socket/SocketServer"
 import { isLoopback } from "@weft/raft/internal"
 import { chunksOf, maxChunkBytes } from "../protocol/webSocketFrames.ts"
 import type { Refused } from "./refusals.ts"
+import { Upgraded } from "./Upgraded.ts"
 
 /** The bytes of the present connection, if it is a WebSocket. */
 export const WebSocketStream = Context.Reference<Duplex | undefined>("@weft/server/WebSocketStream", {
   defaultValue: () => undefined
 })
-
-/** The present WebSocket. */
-export const Upgraded = Context.Reference<
-  | {
-      /** The request that has opened it. */
-      readonly request: http.IncomingMessage
-      /** Limits each later line of JSON in bytes. */
-      readonly limitLines: (maxBytes: number) => void
-      /** Sends a line as one message, past `WebSocketStream`. Does nothing and returns `false` if other bytes wait. */
-      readonly sendNow: (line: string) => boolean
-    }
-  | undefined
->("@weft/server/Upgraded", { defaultValue: () => undefined })
 
 /** The request of the present connection, if an HTTP server of the application has read it already (`mount.ts`). */
 export const PendingUpgrade = Context.Reference<Upgrade | undefined>("@weft/server/PendingUpgrade", {

@@ -1,0 +1,16 @@
+/** What handlers may know of a WebSocket. Bundles for pages contain handlers, so this file loads nothing of Node. */
+import type * as http from "node:http"
+import * as Context from "effect/Context"
+
+/** The present WebSocket. */
+export const Upgraded = Context.Reference<
+  | {
+      /** The request that has opened it. */
+      readonly request: http.IncomingMessage
+      /** Limits each later line of JSON in bytes. */
+      readonly limitLines: (maxBytes: number) => void
+      /** Sends a line as one message, past `WebSocketStream`. Does nothing and returns `false` if other bytes wait. */
+      readonly sendNow: (line: string) => boolean
+    }
+  | undefined
+>("@weft/server/Upgraded", { defaultValue: () => undefined })
