@@ -17,6 +17,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type { RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import { overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { orderHeader } from "../protocol/callOrder.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
@@ -156,6 +157,15 @@ const withoutDefect = ({ explain, tag, unknown }: Call, cause: Cause.Cause<Store
   return Cause.fail(unknown?.(misunderstanding(tag, defect), defect) ?? protocolError(tag, defect))
 }
 
+/** A call may wait for the send window for so much of its time limit. The rest is for its response. */
+const maxQueuedShare = 0.75
+
+const behindBurst = (tag: string, max: number): StoreError =>
+  overloaded(
+    `${tag} was not sent, because earlier calls of this client have filled the line for most of its timeout of ${max} ms. Nothing was changed. Start fewer calls at once, or raise timeout`,
+    { limit: "timeout", max }
+  )
+
 /** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
 const asking = ({ clock, leave, outbox, protocol, retry, start, timeoutMillis, waits }: Opened) => {
   /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
@@ -168,11 +178,28 @@ const asking = ({ clock, leave, outbox, protocol, retry, start, timeoutMillis, w
   ) => {
     const { maxMillis = Number.POSITIVE_INFINITY, tag } = call
     const millis = (waits.has(tag) ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
-    const copy = Effect.flatMap(outbox.turn(place), () => withoutYields(start(call, place, send)))
-    const endCopy = () => outbox.hold(place)
-    if (first === undefined) endCopy()
+    // A call behind a long burst would be sent just before its time is over, and its outcome would then be unknown.
+    let latestMillis = first === undefined ? steadyMillis(clock) + millis * maxQueuedShare : Number.POSITIVE_INFINITY
+    const copy = Effect.flatMap(outbox.turn(place), (): Effect.Effect<A, E | StoreError> =>
+      place.bytes > 0 && steadyMillis(clock) > latestMillis
+        ? Effect.fail(behindBurst(tag, millis))
+        : withoutYields(start(call, place, send))
+    )
+    const endCopy = () => {
+      latestMillis = Number.POSITIVE_INFINITY
+      return outbox.hold(place)
+    }
+    if (first === undefined) outbox.hold(place)
     return Effect.catchCause(
-      Retry.untilAnswered(copy, { ...call, endCopy, first, leave, millis, retry, waits: waits.has(tag) }),
+      Retry.untilAnswered<A, unknown>(copy, {
+        ...call,
+        endCopy,
+        first,
+        leave,
+        millis,
+        retry,
+        waits: waits.has(tag)
+      }),
       (cause) => Effect.failCause(withoutDefect(call, cause))
     )
   }

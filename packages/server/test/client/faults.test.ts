@@ -181,6 +181,26 @@ describe.for(clients)("$name", ({ name, open }) => {
       50
     ))
 
+  it.runIf(name.startsWith("typed"))("a burst that is too long for its time limit leaves no outcome unknown", () =>
+    simulated(
+      Effect.gen(function* () {
+        const line = yield* lineTo(yield* serveDesk())
+        const { handles, use } = yield* open([line], { timeout: 8_000 })
+        yield* use(handles.notes.size)
+        yield* slowDown(line, 10_000)
+        const set = (key: number) =>
+          Effect.match(handles.notes.set(key, "x".repeat(5_000)), {
+            onSuccess: () => "set",
+            onFailure: ({ reason }) => reason._tag
+          })
+        const ends = yield* use(Effect.forEach(Array.range(1, 200), set, { concurrency: "unbounded" }))
+        expect(new Set(ends)).toEqual(new Set(["set", "Overloaded"]))
+        expect(yield* use(handles.notes.size)).toBe(ends.filter((end) => end === "set").length)
+      }),
+      50
+    )
+  )
+
   // A client of the whole store gets all these values in one response.
   it.runIf(name.startsWith("typed"))("keeps its lock while the responses to its burst of reads cross a slow line", () =>
     simulated(
