@@ -6,14 +6,20 @@ import * as Layer from "effect/Layer"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { limitMessages, maxFrameBytes } from "./messageSize.ts"
 
-/**
- * Most bytes of a WebSocket message. So a server buffers little for an unauthenticated client, and a client sees that a
- * long response is arriving.
- */
+/** Most bytes of a WebSocket message. So a server buffers little for an unauthenticated client. */
 export const maxChunkBytes = 64 * 1024
 
-export function* chunksOf<B extends ArrayBufferLike>(bytes: Uint8Array<B>): Generator<Uint8Array<B>> {
-  for (let start = 0; start < bytes.length; start += maxChunkBytes) yield bytes.subarray(start, start + maxChunkBytes)
+/**
+ * Most bytes of a message with a part of a response. A browser shows only whole messages, so on a slow line a longer one
+ * would look like silence. A line of 160 kbit/s carries one within the second that a client waits by default.
+ */
+export const maxResponseChunkBytes = 16 * 1024
+
+export function* chunksOf<B extends ArrayBufferLike>(
+  bytes: Uint8Array<B>,
+  maxBytes = maxChunkBytes
+): Generator<Uint8Array<B>> {
+  for (let start = 0; start < bytes.length; start += maxBytes) yield bytes.subarray(start, start + maxBytes)
 }
 
 /** Gives the parser a long line at once. It would search all that it has for each chunk. */

@@ -11,7 +11,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as SocketServer from "effect/socket/SocketServer"
 import { isLoopback } from "@weft/raft/internal"
-import { chunksOf, maxChunkBytes } from "../protocol/webSocketFrames.ts"
+import { chunksOf, maxChunkBytes, maxResponseChunkBytes } from "../protocol/webSocketFrames.ts"
 import type { Refused } from "./refusals.ts"
 import { Upgraded } from "./Upgraded.ts"
 
@@ -71,7 +71,7 @@ const streamOf = (webSocket: WebSocket): Duplex => {
     allowHalfOpen: false,
     read: () => webSocket.resume(),
     writev: (writes, done) => {
-      const chunks = [...chunksOf(Buffer.concat(writes.map(({ chunk }) => chunk)))]
+      const chunks = [...chunksOf(Buffer.concat(writes.map(({ chunk }) => chunk)), maxResponseChunkBytes)]
       if (chunks.length === 0) done()
       for (const [i, chunk] of chunks.entries()) webSocket.send(chunk, i === chunks.length - 1 ? done : undefined)
     },
