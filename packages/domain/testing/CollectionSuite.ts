@@ -61,6 +61,7 @@ import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
 import { versionLaws } from "./collections/versionLaws.ts"
 import { atomicityLaws } from "./collections/atomicityLaws.ts"
+import { workflowLaws } from "./workflows/workflowLaws.ts"
 import { checkHistories } from "./SchemaHistories.ts"
 import { chooseSeed } from "./Prng.ts"
 
@@ -156,7 +157,8 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...batchLaws,
       ...runEndLaws,
       ...eventLaws,
-      ...flowLaws
+      ...flowLaws,
+      ...workflowLaws
     ]) {
       const { run } = law
       it(law.name, { timeout }, () =>

@@ -1,0 +1,197 @@
+/** Handles the job of an execution: reads the journal, runs the workflow, and stores how that run has ended. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Metric from "effect/Metric"
+import * as Option from "effect/Option"
+import * as Scope from "effect/Scope"
+import * as Workflow from "effect/workflow/Workflow"
+import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
+import { Store } from "../../transaction/Store.ts"
+import * as Tx from "../../transaction/Tx.ts"
+import { dueOf } from "./arrivals.ts"
+import type { Watcher } from "./DataWaits.ts"
+import {
+  type Control,
+  type Ending,
+  type Halt,
+  labelOf,
+  now,
+  type Suspension,
+  together,
+  WorkflowFailed
+} from "./Executions.ts"
+import { defects, encodeExit, jsonCodec, stalls } from "./outcomes.ts"
+import { CurrentRun, Run, type Shared } from "./Run.ts"
+import { suspended } from "./steps.ts"
+
+/** A workflow that this process runs. */
+export interface Registered {
+  readonly shared: Shared
+  readonly engine: WorkflowEngine["Service"]
+  readonly workflow: Workflow.Any
+  readonly body: (payload: object, id: string) => Effect.Effect<unknown, unknown, WorkflowInstance | WorkflowEngine>
+  readonly watch: Watcher
+}
+
+/** How many of the things that an execution waits for are named in its job. */
+const maxWaitsFor = 16
+
+const durations = Metric.histogram("weft_workflow_millis", {
+  description: "From the start of an execution until its end, in milliseconds",
+  boundaries: Array.from({ length: 17 }, (_, i) => 4 ** i)
+})
+
+/** A crash after the commit of a halt brings the job back, although nobody has resumed it. */
+const isResumed = ({ job, ref, shared }: Run, haltMillis: number) =>
+  Effect.map(shared.executions.queue(ref[0]).failures(job.id), (failures) => {
+    const last = failures.at(-1)
+    return job.attempts === 1 || last?.isCrash !== true || last.startedMillis > haltMillis
+  })
+
+/** Reads the journal into the run. Only a run after a failure, an early signal or a wait for data also writes. */
+const load = Effect.fnUntraced(function* (run: Run, { watcher }: Suspension) {
+  const { dataWaits, executions } = run.shared
+  const { journal } = executions
+  const millis = yield* now
+  const read = Effect.gen(function* () {
+    const stored = yield* journal.entries({ prefix: run.ref })
+    const find = (kind: string) => stored.find(([key]) => key[2] === kind)?.[1]
+    // The casts are right, because the kind of an entry says what it has.
+    run.interrupt = (find("control")?.value as Control | undefined)?.interrupt
+    if (watcher !== undefined) yield* dataWaits.forget(watcher, run.ref)
+    for (const [key, { isEarly, ...entry }] of stored) if (isEarly === true) yield* journal.set(key, entry)
+    const halt = find("halt")
+    if (halt === undefined) return stored
+    const { forget, message } = halt.value as Halt
+    if (run.interrupt === undefined && !(yield* isResumed(run, halt.at))) return yield* new WorkflowFailed({ message })
+    yield* run.job.check
+    // An interrupted execution must take the same path as before, to collect the same compensations.
+    const keys = [["halt", ""] as const, ...(run.interrupt === undefined ? forget : [])]
+    yield* journal.removeMany(keys.map(([kind, name]) => [...run.ref, kind, name] as const))
+    return yield* journal.entries({ prefix: run.ref })
+  })
+  run.learn(yield* Tx.transact(read), millis)
+})
+
+/** Runs when the body has ended, before its compensations. */
+const afterBody = (run: Run, exit: Exit.Exit<unknown, unknown>): Effect.Effect<void> => {
+  const { instance } = run
+  if (Exit.isFailure(exit) && stalls(exit.cause)) run.broken ??= exit.cause
+  // The loser of a plain race leaves this flag behind, and it would look like a compensation that waits.
+  if (!(Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))) instance.suspended = false
+  const halts = Exit.isFailure(exit) && Context.get(instance.workflow.annotations, Workflow.SuspendOnFailure)
+  const stops = instance.suspended || halts || run.interrupt?.isUnsafe === true
+  if (run.interrupt === undefined || run.broken !== undefined || !stops) return Effect.void
+  instance.interrupted = true
+  instance.suspended = false
+  return Effect.withFiber((fiber) => Effect.interruptible(Fiber.interrupt(fiber)))
+}
+
+/** Runs the workflow until it ends or suspends. Fails if the run is broken. */
+const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: Run, payload: object) {
+  const { instance } = run
+  const running = body(payload, run.ref[1]).pipe(
+    Effect.onExit((exit) => afterBody(run, exit)),
+    (self) => run.preemption.trackRun(instance, self),
+    Workflow.intoResult,
+    // The workflow gets the store of its own layer, which may be another than that of the engine.
+    (self) =>
+      Effect.updateContext(self, (context: Context.Context<never>) =>
+        Context.omit(Store)(context).pipe(
+          Context.add(WorkflowInstance, instance),
+          Context.add(WorkflowEngine, engine),
+          Context.add(CurrentRun, run)
+        )
+      )
+  )
+  const release = Effect.suspend(() => {
+    run.broken ??= Cause.interrupt()
+    const stop = run.fiber === undefined ? Effect.void : Fiber.interrupt(run.fiber)
+    return Effect.all([stop, Scope.close(run.scope, Exit.void), Scope.close(instance.scope, Exit.void)])
+  })
+  const outcome = Effect.gen(function* () {
+    const exit = yield* Fiber.await((run.fiber = yield* Effect.forkChild(running)))
+    if (run.broken !== undefined) return yield* Effect.failCause(run.broken)
+    // A compensation that suspends ends the fiber. A defect that the workflow does not capture stalls the execution.
+    if (run.isCompensationWaiting) return suspended
+    if (Exit.isFailure(exit)) return yield* Effect.die(Cause.squash(exit.cause))
+    const result = exit.value
+    if (result._tag === "Complete" && Exit.isFailure(result.exit) && stalls(result.exit.cause))
+      return yield* Effect.failCause(result.exit.cause)
+    return result
+  })
+  return yield* Effect.ensuring(outcome, release)
+})
+
+const end = Effect.fnUntraced(function* ({ workflow }: Registered, run: Run, exit: Exit.Exit<unknown, unknown>) {
+  const outcome = yield* Effect.catchDefect(encodeExit(workflow, exit), (defect) =>
+    Effect.fail(
+      new Error(
+        `${run.label} has stalled, because its result does not fit its Schema. Deploy code in which it does. ${String(defect)}`
+      )
+    )
+  )
+  const ending: Ending = Exit.isSuccess(exit)
+    ? "success"
+    : Cause.hasInterruptsOnly(exit.cause)
+      ? "interrupted"
+      : "failure"
+  yield* Tx.transact(Effect.all([run.fence, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
+  const metric = Metric.withAttributes(durations, { workflow: workflow._tag, ending })
+  yield* Metric.update(metric, Math.max(0, (yield* now) - run.entry("start")!.at))
+  return ending
+})
+
+const halt = Effect.fnUntraced(function* (run: Run, cause: Cause.Cause<unknown>) {
+  const error = Cause.squash(cause)
+  const message = `${run.label} has failed, and waits to be resumed or interrupted. ${shorten(messageOf(cause), 1_000)}`
+  const value: Halt = { message, defect: yield* defects.encode(error), forget: run.failures.entries(error) }
+  yield* Tx.transact(
+    Effect.andThen(run.fence, run.shared.executions.journal.set([...run.ref, "halt", ""], { at: yield* now, value }))
+  )
+  return yield* new WorkflowFailed({ message })
+})
+
+/**
+ * Replaces the job by one that is due with the first clock. If a signal has come during the run, the job can start at
+ * once. A signal that comes later finds the delayed job, and wakes it.
+ */
+const suspend = Effect.fnUntraced(function* ({ watch }: Registered, run: Run) {
+  const { job, probes, ref, shared } = run
+  const names = [...run.missed].flatMap(([name, isAwaited]) => (isAwaited() ? [name] : []))
+  const dueMillis = names.reduce((first, name) => Math.min(first, dueOf(run, name) ?? first), Infinity)
+  const waitsFor = [...probes.keys(), ...names.map((name) => labelOf("signal", name))].slice(0, maxWaitsFor)
+  const replaceJob = Effect.fnUntraced(function* (value: Suspension) {
+    const queue = shared.executions.queue(ref[0])
+    const signals = shared.executions.journal.getMany(names.map((name) => [...ref, "signal", name] as const))
+    const [, found] = yield* Effect.all([run.fence, signals], together)
+    yield* job.complete()
+    // A `resume` during the run has added a job that can start.
+    const isDue = found.some(Option.isSome) || Option.isSome(yield* queue.get(job.id))
+    const time = isDue ? {} : dueMillis < Infinity ? { at: dueMillis } : { delay: Infinity }
+    yield* queue.add(value, { id: job.id, onDuplicate: "replace", ...time })
+  })
+  if (probes.size === 0) yield* Tx.transact(replaceJob({ waitsFor }))
+  else yield* watch(ref, probes.values(), (watcher) => replaceJob({ waitsFor, watcher }))
+})
+
+export const handleJob = Effect.fnUntraced(function* (registered: Registered, last: Suspension, job: Run["job"]) {
+  const { shared, workflow } = registered
+  const run = new Run(shared, workflow, job, last.waitsFor ?? [])
+  yield* load(run, last)
+  const start = run.entry("start")
+  if (start === undefined) return
+  const payload = yield* Effect.mapError(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
+    const text = `${run.label} has stalled, because this code can't read its payload. Nothing is lost. Deploy code whose Schema reads it. ${message}`
+    return new Error(text)
+  })
+  const result = yield* replay(registered, run, payload)
+  if (result._tag === "Suspended" && result.failed === true) return yield* halt(run, result.cause ?? Cause.empty)
+  const outcome =
+    result._tag === "Complete" ? yield* end(registered, run, result.exit) : yield* suspend(registered, run)
+  yield* Effect.annotateCurrentSpan({ "weft.workflow": workflow._tag, "weft.workflow.outcome": outcome ?? "suspended" })
+})

@@ -1,0 +1,262 @@
+/** The rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. */
+import { assert, describe, it as test } from "@effect/vitest"
+import { Deferred, Effect, Exit, Layer, Logger, Metric, Schedule, Schema, type Scope } from "effect"
+import { PersistedQueue } from "effect/persistence"
+import { SqlError } from "effect/sql"
+import { TestClock } from "effect/testing"
+import { Activity, DurableQueue, Workflow } from "effect/workflow"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../../src/backend/StoreError.ts"
+import * as DCounter from "../../../src/collections/DCounter.ts"
+import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
+import { Store } from "../../../src/transaction/Store.ts"
+import * as Tx from "../../../src/transaction/Tx.ts"
+import { withoutSyncMethods } from "../../../testing/CollectionSuite.ts"
+import {
+  asTimePasses,
+  executions,
+  logged,
+  race,
+  scenario,
+  signal,
+  sleep,
+  step,
+  transactional,
+  waitUntil
+} from "../../../testing/workflows/support.ts"
+
+const counter = DCounter.make("counter")
+const whenPositive = Effect.flatMap(counter.get, (n) => Effect.as(Tx.check(n > 0), "paid"))
+
+const law = (name: string, body: () => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>) =>
+  test.effect(name, () =>
+    Effect.provide(Effect.scoped(Effect.gen(body)), Store.layer(withoutSyncMethods(MemoryBackend.layer())))
+  )
+
+describe("what is no outcome", () => {
+  const sqlError = (reason: SqlError.SqlErrorReason) => new SqlError.SqlError({ reason })
+  const withCode = (code: string) => ({ cause: Object.assign(new Error("from PostgreSQL"), { code }) })
+  const failures = [
+    ["a store that is away", StoreError.make(new StoreError.Unavailable({ message: "away" })), true],
+    ["a value of newer code", StoreError.make(new StoreError.Undecodable({ message: "newer", key: "k" })), true],
+    ["a lost SQL connection", sqlError(new SqlError.ConnectionError(withCode("08006"))), true],
+    ["a PostgreSQL that shuts down", sqlError(new SqlError.UnknownError(withCode("57P01"))), true],
+    ["a division by zero in SQL", sqlError(new SqlError.UnknownError(withCode("22012"))), false],
+    ["a duplicate", StoreError.make(new StoreError.NotUnique({ message: "twice", index: "i", key: "k" })), false]
+  ] as const
+  for (const [what, error, stalls] of failures)
+    law(`${what} ${stalls ? "stalls the execution" : "is the outcome of its step"}`, function* () {
+      const log: Array<string> = []
+      const left: Array<Effect.Effect<never, unknown>> = [Effect.die(error), Effect.fail(error)]
+      const flaky = step(
+        "flaky",
+        Effect.suspend((): Effect.Effect<unknown, unknown> => left.shift() ?? Effect.succeed("done"))
+      )
+      const it = yield* scenario(() =>
+        Effect.andThen(
+          Workflow.withCompensation(Effect.void, () => logged(log, "undo")),
+          flaky
+        )
+      )
+      yield* it.work
+      const exit = yield* asTimePasses(Effect.exit(it.result))
+      assert.deepStrictEqual([exit._tag, log], stalls ? ["Success", []] : ["Failure", ["undo"]])
+    })
+
+  law("a shutdown runs no compensation, and the next worker goes on", function* () {
+    const log: Array<string> = []
+    const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
+    const slow = step("slow", Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd)))
+    const undo = () => Effect.sync(() => void log.push("undo"))
+    const it = yield* scenario(() => Effect.andThen(Workflow.withCompensation(logged(log, "first"), undo), slow))
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, Deferred.await(began), stop, Deferred.succeed(mayEnd, undefined), it.work, it.result])
+    assert.deepStrictEqual(log, ["first"])
+  })
+})
+
+describe("an execution that has failed", () => {
+  law("is resumed with the attempts of its last step, but not with a failure that it has handled", function* () {
+    const log: Array<string> = []
+    let isRepaired = false
+    const tries = (name: string) =>
+      step(
+        name,
+        Effect.suspend(() => (log.push(name), isRepaired ? Effect.succeed(name) : Effect.fail("declined")))
+      )
+    const invoice = Activity.retry(tries("invoice"), { schedule: Schedule.recurs(1) })
+    const it = yield* scenario(() => Effect.catch(Activity.retry(tries("card"), { times: 1 }), () => invoice), {
+      halts: true
+    })
+    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.send("a signal resumes nothing")])
+    assert.strictEqual(yield* it.state, "failed")
+    assert.match((yield* it.job)!.failure!, /waits to be resumed or interrupted. declined/)
+    isRepaired = true
+    yield* it.resume
+    assert.deepStrictEqual([yield* it.result, log], ["invoice", ["card", "card", "invoice", "invoice", "invoice"]])
+  })
+
+  law("runs its compensations when it is interrupted", function* () {
+    const log: Array<string> = []
+    const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
+    const it = yield* scenario(() => Effect.andThen(undoable, step("pay", Effect.fail("no"))), { halts: true })
+    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.interrupt, it.reaches("ended")])
+    assert.deepStrictEqual(log, ["reserve", "release"])
+  })
+
+  law("has reached maxJournalEntries, and goes on under a higher limit", function* () {
+    const log: Array<string> = []
+    const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => logged(log, name), { discard: true })
+    const it = yield* scenario(body, { maxJournalEntries: 3 })
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, it.reaches("failed"), stop])
+    assert.match((yield* it.job)!.failure!, /maxJournalEntries is 3/)
+    assert.deepStrictEqual(log, ["a", "b"])
+    yield* Effect.all([(yield* scenario(body)).work, it.resume, it.result])
+    assert.deepStrictEqual(log, ["a", "b", "c", "d"])
+  })
+})
+
+describe("races", () => {
+  const endless = step("endless", Effect.never)
+
+  law("a signal, a sleep, data and a child each win against a step that still runs", function* () {
+    const child = yield* scenario(() => signal("go"), { workflow: "Child" })
+    const sides = {
+      signal: signal("go"),
+      sleep: Effect.as(sleep("nap", 300), "woke"),
+      data: transactional("pay", whenPositive),
+      child: child.workflow.execute({ key: "a" })
+    }
+    const all = yield* Effect.forEach(Object.entries(sides), ([workflow, side]) =>
+      scenario(() => race(side, endless), { workflow })
+    )
+    for (const it of [...all, child]) yield* it.work
+    for (const it of all) yield* it.start
+    yield* child.reaches("suspended")
+    yield* Effect.all([all[0]!.send("go"), counter.add(1), child.send("go", "born")])
+    assert.deepStrictEqual(yield* asTimePasses(Effect.forEach(all, (it) => it.result)), ["go", "woke", "paid", "born"])
+  })
+
+  law("the earlier of two signals wins, if both came before the race", function* () {
+    const it = yield* scenario(() => race(signal("approved"), signal("rejected")))
+    yield* Effect.all([it.send("rejected"), TestClock.adjust(1), it.send("approved"), it.work])
+    assert.strictEqual(yield* it.result, "rejected")
+  })
+
+  law("a child that has ended in time wins, although its branch asks later", function* () {
+    const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
+    const later = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 50), child.workflow.execute({ key: "a" }))
+    const it = yield* scenario(() => race(sleep("limit", 200), later))
+    const { stop } = yield* it.work
+    yield* Effect.all([
+      it.start,
+      it.reaches("suspended"),
+      stop,
+      child.work,
+      child.result,
+      TestClock.adjust(300),
+      it.work
+    ])
+    assert.strictEqual(yield* it.result, "born")
+  })
+
+  law("a step that waits for data writes nothing once its time limit has ended", function* () {
+    const takes = transactional("pay", Effect.tap(whenPositive, counter.add(-1)))
+    const it = yield* scenario(() => race(takes, Effect.as(sleep("limit", 200), "limit")))
+    const { stop } = yield* it.work
+    yield* Effect.all([it.start, it.reaches("suspended"), stop, TestClock.adjust(300), counter.add(1), it.work])
+    assert.deepStrictEqual([yield* it.result, yield* counter.get], ["limit", 1])
+  })
+
+  law("a signal that comes while the run suspends is not lost", function* () {
+    const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
+    const unwind = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
+    const it = yield* scenario(() =>
+      Effect.andThen(
+        Effect.addFinalizer(() => unwind),
+        signal("go")
+      )
+    )
+    yield* Effect.all([it.work, it.start, Deferred.await(began), it.send("go"), Deferred.succeed(mayEnd, undefined)])
+    assert.strictEqual(yield* it.result, "go")
+  })
+})
+
+describe("steps", () => {
+  law("a repeated name is reported once, and a transactional step with it counts once", function* () {
+    const lines: Array<string> = []
+    const logs = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
+    const adds = transactional("add", counter.add(1))
+    const it = yield* scenario(() =>
+      Effect.all([Effect.all([adds, adds], { concurrency: 2 }), sleep("nap", 100), sleep("nap", 100)], {
+        discard: true
+      })
+    )
+    yield* Effect.provide(it.work, logs)
+    yield* asTimePasses(it.result)
+    assert.strictEqual(yield* counter.get, 1)
+    assert.deepStrictEqual(
+      lines.map((line) => /uses the name "(\w+)" twice/.exec(line)?.[1]),
+      ["add", "nap"]
+    )
+  })
+
+  law("a transactional step whose run has lost its job commits nothing", function* () {
+    const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
+    const waits = Effect.andThen(Deferred.succeed(began, undefined), Deferred.await(mayEnd))
+    const it = yield* scenario(() => transactional("add", Effect.andThen(waits, counter.add(1))))
+    yield* Effect.all([it.work, it.start, Deferred.await(began), executions.queue("Law").cancel(it.id)])
+    yield* Effect.all([Deferred.succeed(mayEnd, undefined), it.reaches("failed")])
+    assert.strictEqual(yield* counter.get, 0)
+    yield* Effect.all([it.resume, it.result])
+    assert.strictEqual(yield* counter.get, 1)
+  })
+
+  law("an interrupt stops a running execution before its next step, and an unsafe one at once", function* () {
+    const log: Array<string> = []
+    const mayEnd = Deferred.makeUnsafe<void>()
+    const slow = step("slow", Effect.andThen(counter.add(1), Deferred.await(mayEnd)))
+    const body = () =>
+      Effect.andThen(
+        Workflow.withCompensation(slow, () => logged(log, "undo")),
+        logged(log, "next")
+      )
+    const [safe, unsafe] = [yield* scenario(body), yield* scenario(body, { workflow: "Unsafe" })]
+    yield* Effect.all([safe.work, unsafe.work, safe.start, unsafe.start])
+    yield* waitUntil(
+      "both run",
+      Effect.map(counter.get, (n) => n === 2)
+    )
+    yield* Effect.all([safe.interrupt, unsafe.engine.interruptUnsafe(unsafe.workflow, unsafe.id)])
+    assert.isTrue(Exit.hasInterrupts(yield* asTimePasses(Effect.exit(unsafe.result))))
+    yield* Deferred.succeed(mayEnd, undefined)
+    assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(safe.result)))
+    assert.deepStrictEqual([log, yield* safe.job, yield* unsafe.job], [["undo"], undefined, undefined])
+  })
+
+  law("a DurableQueue hands work to a worker", function* () {
+    const squares = DurableQueue.make({
+      name: "squares",
+      payload: { n: Schema.Int },
+      success: Schema.Int,
+      idempotencyKey: ({ n }) => `${n}`
+    })
+    const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
+    const it = yield* scenario(() => Effect.provideContext(DurableQueue.process(squares, { n: 7 }), queues))
+    const worker = DurableQueue.makeWorker(squares, ({ n }) => Effect.succeed(n * n))
+    yield* Effect.all([it.work, Effect.forkScoped(it.call(Effect.provideContext(worker, queues)))])
+    assert.strictEqual(yield* it.result, 49)
+  })
+
+  law("the end of an execution is measured", function* () {
+    const it = yield* scenario(() => Effect.fail("no"), { workflow: "Measured" })
+    yield* Effect.all([it.work, Effect.flip(it.result)])
+    const isMeasured = ({ attributes, id }: Metric.Metric.Snapshot) =>
+      id === "weft_workflow_millis" && attributes?.["workflow"] === "Measured" && attributes["ending"] === "failure"
+    yield* waitUntil(
+      "the metric is there",
+      Effect.map(Metric.snapshot, (all) => all.some(isMeasured))
+    )
+  })
+})
