@@ -6,7 +6,7 @@ import type { CacheUpdate } from "@weft/domain/BackendKit"
 import type { Cell, Entry, ReadReply } from "@weft/domain/core/commits/Commit"
 import { sizeOf } from "./messageSize.ts"
 
-/** A chunk ends after the cell that fills it. In bytes. */
+/** The size of a chunk on a fast line, in bytes. A chunk ends after the cell that fills it. */
 export const chunkBytes = 4 * 1024 * 1024
 
 /** Reads that a client has in flight at once. With several, a read need not wait for the round trip of the one before it. */
@@ -23,14 +23,15 @@ export interface ReadChunk extends ReadResponse {
   readonly firstRange: number
 }
 
-export const fitsOneChunk = ({ cells, ranges }: ReadReply): boolean => {
+export const fitsOneChunk = ({ cells, ranges }: ReadReply, maxBytes: number): boolean => {
   let bytes = 0
   for (const cell of cells) bytes += sizeOf("", cell)
   for (const range of ranges) for (const { cell, key } of range) bytes += sizeOf(key, cell)
-  return bytes <= chunkBytes
+  return bytes <= maxBytes
 }
 
-export function* chunksOf(response: ReadResponse): Generator<ReadChunk> {
+/** `maxBytes` returns the size of the next chunk. */
+export function* chunksOf(response: ReadResponse, maxBytes: () => number): Generator<ReadChunk> {
   const { nowMillis, version } = response
   const begin = (firstRange: number, ranges: Array<Array<Entry>>) => {
     const cells: Array<Cell | undefined> = []
@@ -39,7 +40,7 @@ export function* chunksOf(response: ReadResponse): Generator<ReadChunk> {
   let chunk = begin(0, [])
   let bytes = 0
   for (const cell of response.cells) {
-    if (bytes >= chunkBytes) {
+    if (bytes >= maxBytes()) {
       yield chunk
       chunk = begin(0, [])
       bytes = 0
@@ -50,7 +51,7 @@ export function* chunksOf(response: ReadResponse): Generator<ReadChunk> {
   for (const [i, range] of response.ranges.entries()) {
     chunk.ranges.push([])
     for (const entry of range) {
-      if (bytes >= chunkBytes) {
+      if (bytes >= maxBytes()) {
         yield chunk
         chunk = begin(i, [[]])
         bytes = 0

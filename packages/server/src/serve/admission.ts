@@ -22,6 +22,7 @@ import type { TokenCheck } from "../protocol/tokenProof.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "./refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
+import { ChunkPace, measuredPace } from "./ChunkPace.ts"
 import { certificateKey } from "./tls.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { WebSocketStream } from "./webSockets.ts"
@@ -145,7 +146,8 @@ export const admitClients = (
               },
               // Clients may leave at any time, or be killed.
               onSuccess: (caller) => {
-                const services = Context.merge(contextOf(caller), contextOfCaller(caller))
+                const pace = measuredPace(Context.get(context, Clock.Clock))
+                const services = Context.add(Context.merge(contextOf(caller), contextOfCaller(caller)), ChunkPace, pace)
                 const untilRead = untilReadOf(stream)
                 return handler(
                   readingAfter(

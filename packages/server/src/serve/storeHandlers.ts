@@ -16,12 +16,13 @@ import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
 import { agree } from "../protocol/protocols.ts"
-import { chunksOf, fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
+import { fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { otherStoreError } from "../protocol/storeIdentity.ts"
 import { StoreRpcs } from "../protocol/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../protocol/wellFormed.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
+import { ChunkPace } from "./ChunkPace.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
 import { share } from "./privateStores.ts"
@@ -62,8 +63,8 @@ export const layerHandlers: Layer.Layer<
           "Store.read",
           Effect.flatMap(storeFor(call, isRead(request) && hasKeysAsChannels(cache)), (own) =>
             answerWhenRead(
-              Effect.map(read(own, request, cache), (whole) =>
-                fitsOneChunk(whole) ? readCodec.encode(whole) : held.hold(call.client, whole)
+              Effect.zipWith(read(own, request, cache), ChunkPace, (whole, { bytes }) =>
+                fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
               ),
               true
             )
@@ -76,7 +77,7 @@ export const layerHandlers: Layer.Layer<
             const whole = held.take(call.client, ticket)
             return whole === undefined ? read(own, request, cache) : Effect.succeed(whole)
           }).pipe(
-            Effect.map((whole) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
+            Effect.zipWith(ChunkPace, (whole, { chunksOf }) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
             Stream.unwrap,
             Stream.map((chunk) => readCodec.encode(chunk)),
             partsWhenRead

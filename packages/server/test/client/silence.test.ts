@@ -69,19 +69,20 @@ it("a long answer arrives, however slow the line is, and a silent connection is 
       const line = yield* slowLine(yield* TestClock.withLive(serve({})))
       const program = Effect.gen(function* () {
         const { commit, read } = yield* Backend
-        const value = new Value(new Uint8Array(100_000))
+        // A longer one would come in chunks.
+        const value = new Value(new Uint8Array(60_000))
         const write = { _tag: "Set", key: "a", value } as const
         const id = { client: "s", sequence: 1 }
         const request = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }
         expect(yield* commit([request])).toMatchObject([{ _tag: "Committed" }])
         line.slow()
         const reading = yield* Effect.forkChild(read({ keys: ["a"], ranges: [] }))
-        while (line.pass(0) < 100_000) yield* pause
+        while (line.pass(0) < 60_000) yield* pause
         while (line.pass(10_000) > 0) {
           yield* pause
           yield* TestClock.adjust("5 seconds")
         }
-        expect((yield* Fiber.join(reading)).cells[0]?.value.size).toBe(100_000)
+        expect((yield* Fiber.join(reading)).cells[0]?.value.size).toBe(60_000)
         expect(line.opened()).toBe(1)
         while (line.opened() === 1) {
           yield* TestClock.adjust("5 seconds")

@@ -1,9 +1,13 @@
 /** What a server does with the calls of a client that does not read its responses. */
+import { EventEmitter } from "node:events"
+import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
+import * as Stream from "effect/Stream"
 import { assert, it } from "@effect/vitest"
-import { answerWhenRead, UntilRead } from "../../src/serve/backpressure.ts"
+import { answerWhenRead, partsWhenRead, UntilRead, untilReadOf } from "../../src/serve/backpressure.ts"
 
 it.effect.each([
   ["a read waits before it runs, and its result is not kept", true, [1, 3, 4]],
@@ -30,5 +34,30 @@ it.effect.each([
       [first, ...rest].toSorted((a, b) => a - b),
       [...expected]
     )
+  })
+)
+
+it.effect.each([
+  ["calls", (result: Effect.Effect<string>) => answerWhenRead(result, false)],
+  ["streams", (result: Effect.Effect<string>) => Stream.mkString(partsWhenRead(Stream.fromEffect(result)))]
+] as const)("%s that wake together keep only 16 MiB of results back, and the others are interrupted", ([, serve]) =>
+  Effect.gen(function* () {
+    const mebibyte = "x".repeat(2 ** 20)
+    const socket = Object.assign(new EventEmitter(), { writableLength: 0 })
+    const untilRead = untilReadOf(socket as unknown as Duplex)
+    for (let round = 0; round < 2; round++) {
+      const commit = Latch.makeUnsafe()
+      const served = Effect.provideService(serve(Effect.as(commit.await, mebibyte)), UntilRead, untilRead)
+      const fibers = yield* Effect.replicateEffect(Effect.forkChild(served, { startImmediately: true }), 40)
+      const settle = Effect.replicateEffect(Effect.yieldNow, 5)
+      yield* settle
+      socket.writableLength = Infinity
+      yield* Effect.andThen(commit.open, settle)
+      const kept = fibers.filter((fiber) => fiber.pollUnsafe() === undefined)
+      socket.writableLength = 0
+      socket.emit("drain")
+      const exits = yield* Fiber.awaitAll(fibers)
+      assert.deepStrictEqual([kept.length, exits.filter(Exit.hasInterrupts).length], [16, 24])
+    }
   })
 )
