@@ -11,12 +11,12 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
-import * as Scope from "effect/Scope"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { inMillis, Lease, Renewals, SessionEnd, SessionLost, unlessCutOff } from "@weft/domain/internal/client"
 import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
+import { background, type Fork } from "./background.ts"
 import { CallIds, randomName } from "./CallIds.ts"
 import { steadyMillis } from "./callTimeouts.ts"
 
@@ -37,7 +37,7 @@ export interface Connection {
   readonly retry: Schedule.Schedule<unknown>
   readonly clock: Clock.Clock
   /** Runs an effect until the connection closes, without the locks and the transaction of the caller. */
-  readonly fork: <A, E>(effect: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
+  readonly fork: Fork
 }
 
 const isRetryable = (error: unknown): boolean => StoreError.is(error) && error.isRetryable
@@ -195,13 +195,7 @@ export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect
  */
 export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connection, "call" | "retry">) {
   const context = yield* Effect.context()
-  const background = yield* Scope.fork(yield* Effect.scope)
-  const run = Effect.runForkWith(context)
-  const connection: Connection = {
-    ...options,
-    clock: yield* Clock.Clock,
-    fork: (effect) => Fiber.runIn(run(effect), background)
-  }
+  const connection: Connection = { ...options, clock: yield* Clock.Clock, fork: yield* background }
   const sessions = new Map<string, ClientSession>()
   const closed = unavailable("its connection was closed")
   let isClosed = false

@@ -12,9 +12,8 @@ import { SendWindow } from "./SendWindow.ts"
 interface Line {
   readonly name: string
   last: Place | undefined
-  /** The numbers of the last call that has succeeded, and of the last one whose outcome is unknown. */
-  succeeded: number
-  unknown: number
+  /** Whether a call has ended without an outcome. No later success rules its copies out: it may be a stored result. */
+  followsUnknown: boolean
 }
 
 /** A call in the outbox. */
@@ -67,7 +66,7 @@ export class Outbox {
   add(bytes = 0, lineKey?: string): Place {
     let line = lineKey === undefined ? undefined : this.#lines.get(lineKey)
     if (lineKey !== undefined && line === undefined)
-      this.#lines.set(lineKey, (line = { name: randomName(), last: undefined, succeeded: 0, unknown: 0 }))
+      this.#lines.set(lineKey, (line = { name: randomName(), last: undefined, followsUnknown: false }))
     const number = ++this.#count
     const place: Place = { number, bytes, line, previous: line?.last, sentUpTo: 0, state: "idle", resume: undefined }
     if (line !== undefined) line.last = place
@@ -110,7 +109,7 @@ export class Outbox {
     if (bytes > 0) place.sentUpTo = this.#window.add(bytes)
     if (line === undefined) return void this.#markSent(place)
     const previous = previousOf(place)?.number ?? 0
-    const header = orderToText({ line: line.name, number, previous, followsUnknown: line.unknown > line.succeeded })
+    const header = orderToText({ line: line.name, number, previous, followsUnknown: line.followsUnknown })
     place.state = "starting"
     this.#unsent.add(place)
     this.#starting.set(header, place)
@@ -131,7 +130,7 @@ export class Outbox {
   }
 
   remove(place: Place, outcome: "succeeded" | "failed" | "unknown"): void {
-    const { line, number } = place
+    const { line } = place
     if (place.state === "sent" && outcome !== "unknown") this.#window.arrived(place.sentUpTo)
     if (this.#unsent.size > 0 && this.#unsent.delete(place)) this.wake()
     if (place.state === "starting")
@@ -139,9 +138,10 @@ export class Outbox {
     place.state = "idle"
     place.line = undefined
     if (line === undefined) return
-    if (outcome !== "failed") line[outcome] = Math.max(line[outcome], number)
+    if (outcome === "unknown" && place.sentUpTo > 0) line.followsUnknown = true
     // The server has let this call pass those that it has not answered. So they wait, and have left the line.
-    if (outcome === "succeeded") while (previousOf(place)?.state === "sent") place.previous!.line = undefined
+    // For other outcomes, `previousOf` still lets go of the calls that have ended.
+    while (previousOf(place)?.state === "sent" && outcome === "succeeded") place.previous!.line = undefined
   }
 
   readonly connected = (): void => {

@@ -45,7 +45,7 @@ export interface RemoteOptions {
   /**
    * How long a call is retried before it fails: a write that was sent with `CommitUnknown`, any other call with
    * `Unavailable`. Default: 15 times `failoverMillis`, so 30 seconds. At most half an hour, because servers keep results
-   * for an hour. An interrupted write waits this long for its result. An interrupted take waits until the server has
+   * for an hour. An interrupted write that was sent waits this long for its result. An interrupted take waits until the server has
    * requeued what it took. Both stop waiting if the caller loses its lock or lease.
    */
   readonly timeout?: Duration.Input | undefined
@@ -150,6 +150,13 @@ const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | u
   return sessions.length === 0 ? undefined : untilCutOff(sessions)
 }
 
+/** An interrupted write waits for its outcome. If it has not left the client, it ends at once, and is never sent. */
+const finishedOnceSent = <A, E>(write: Effect.Effect<A, E>, wasSent: () => boolean): Effect.Effect<A, E> =>
+  Effect.acquireUseRelease(Effect.forkDetach(write, { startImmediately: true }), Fiber.join, (fiber) => {
+    if (!wasSent()) fiber.interruptUnsafe()
+    return Fiber.await(fiber)
+  })
+
 /** Returns the function that sends calls with an id, so that they take effect once. */
 const writer = (
   { ask, retry, timeoutMillis }: Client,
@@ -208,7 +215,7 @@ const writer = (
     // A take that is interrupted while it waits for the snapshot is requeued, too.
     const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, (more) => {
       const copies = dated(id, mode === "await", more ? (own) => send({ ...own, ...more }) : send, lost)
-      return mode === "write" ? Effect.uninterruptible(copies) : copies
+      return mode === "write" ? finishedOnceSent(copies, () => wasSent) : copies
     })
     const asked = Effect.onExitPrimitive(sent, (exit) => {
       const isUndelivered =

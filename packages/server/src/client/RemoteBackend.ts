@@ -128,7 +128,6 @@ const committer = <E>(
       const call: Call = {
         tag: "Store.commit",
         maxMillis: unanswered.has(requests) ? resendMillis : undefined,
-        trustsDenial: true,
         onLoss: () => void (wasLost = true),
         unknown: (loss) => (unanswered.add(requests), unknownOutcome(requests, loss))
       }

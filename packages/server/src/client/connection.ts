@@ -8,7 +8,6 @@ import * as Clock from "effect/Clock"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as FiberSet from "effect/FiberSet"
 import * as Schedule from "effect/Schedule"
 import * as Scheduler from "effect/Scheduler"
 import * as Stream from "effect/Stream"
@@ -23,6 +22,7 @@ import { orderHeader } from "../protocol/callOrder.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { receivingPushes } from "../protocol/pushes.ts"
 import { identityHeader } from "../protocol/storeIdentity.ts"
+import { background } from "./background.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
 import { Outbox, type Place } from "./Outbox.ts"
 import { type Resumption, resuming } from "./resume.ts"
@@ -91,7 +91,7 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
   const failoverMillis = () => Math.max(options.failoverMillis ?? 0, servers.failoverMillis() ?? 0) || undefined
   const setMillis = options.timeout === undefined ? undefined : Duration.toMillis(options.timeout)
   const timeoutMillis = () => Math.min(setMillis ?? timeoutsOf(failoverMillis()).callMillis, maxTimeoutMillis)
-  const fork = yield* FiberSet.makeRuntime<never, unknown, never>()
+  const fork = yield* background
   const dispatcher = yield* Effect.withFiber((fiber) => Effect.succeed(fiber.currentDispatcher))
   const outbox: Outbox = new Outbox({
     isConnected: servers.isConnected,
@@ -190,18 +190,16 @@ const asking = ({ clock, leave, outbox, protocol, retry, start, timeoutMillis, w
       return outbox.hold(place)
     }
     if (first === undefined) outbox.hold(place)
-    return Effect.catchCause(
-      Retry.untilAnswered<A, unknown>(copy, {
-        ...call,
-        endCopy,
-        first,
-        leave,
-        millis,
-        retry,
-        waits: waits.has(tag)
-      }),
-      (cause) => Effect.failCause(withoutDefect(call, cause))
-    )
+    return Retry.untilAnswered<A, unknown>(copy, {
+      ...call,
+      endCopy,
+      explained: (cause) => withoutDefect(call, cause),
+      first,
+      leave,
+      millis,
+      retry,
+      waits: waits.has(tag)
+    })
   }
 
   return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>

@@ -64,8 +64,6 @@ export interface Retried {
    * one side could not read the message of the other.
    */
   readonly unknown?: ((loss: string, defect?: unknown) => StoreError) | undefined
-  /** Whether a server that denies a copy has ruled out all others, as it does for a commit. */
-  readonly trustsDenial?: boolean | undefined
   /** Called when a copy is lost that may have taken effect. */
   readonly onLoss?: (() => void) | undefined
   /** When this ends, the call ends as if its time were over. */
@@ -81,6 +79,8 @@ interface Retries<E> extends Retried {
   readonly waits: boolean
   /** If the server can't reach its store, the call is retried on another one (`Servers`). */
   readonly leave: Effect.Effect<void> | undefined
+  /** Turns the defect of a copy into an error. */
+  readonly explained: (cause: Cause.Cause<StoreError>) => Cause.Cause<StoreError>
   /** Called when a copy has failed, or the time is over. Returns whether that copy has left the client. */
   readonly endCopy: () => boolean
 }
@@ -90,7 +90,7 @@ interface Retries<E> extends Retried {
  * counts as a loss.
  */
 export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
-  const { cutOff, endCopy, first, leave, millis, onLoss, retry, tag, unknown, waits } = retries
+  const { cutOff, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown, waits } = retries
   let isLost = false
   let lastLoss: string | undefined
   /** The last response, if that was a refusal. */
@@ -105,9 +105,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       refusal = refusalForNow(cause)
       const leaving = hasLostStore(refusal) ? leave : undefined
       if (refusal === undefined || !(isLost || leaving !== undefined || awaitsStore(refusal)))
-        return Effect.succeed(
-          Effect.failCause(retries.trustsDenial ? cause : Cause.map<StoreError, StoreError>(cause, refused))
-        )
+        return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
       lastLoss = refusal.message
       return Effect.andThen(leaving ?? Effect.void, again)
     }

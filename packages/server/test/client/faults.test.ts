@@ -21,7 +21,17 @@ import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import { any } from "@weft/tuplespace/TupleSpace"
 import type * as StoreServer from "../../src/StoreServer.ts"
 import { ada, authority, eve, server } from "../support/certificates.ts"
-import { clients, desk, layerOf, lineTo, type Opened, serveDesk, simulated, when } from "../support/clients.ts"
+import {
+  clients,
+  desk,
+  layerOf,
+  lineTo,
+  type Opened,
+  serveDesk,
+  serveRecord,
+  simulated,
+  when
+} from "../support/clients.ts"
 import { run } from "../support/served.ts"
 
 const { failoverMillis, leaseMillis } = timeoutsOf()
@@ -201,8 +211,7 @@ describe.for(clients)("$name", ({ name, open }) => {
     )
   )
 
-  // A client of the whole store gets all these values in one response.
-  it.runIf(name.startsWith("typed"))("keeps its lock while the responses to its burst of reads cross a slow line", () =>
+  it("keeps its lock while the responses to its burst of reads cross a slow line", () =>
     simulated(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
@@ -217,8 +226,7 @@ describe.for(clients)("$name", ({ name, open }) => {
         expect(holder.pollUnsafe()).toBeUndefined()
       }),
       50
-    )
-  )
+    ))
 
   it.for([
     ["is unavailable", new StoreError.Unavailable({ message: "no leader" })],
@@ -255,6 +263,27 @@ describe.for(clients)("$name", ({ name, open }) => {
       })
     )
   )
+
+  it("a write whose response was lost is unknown if the next server does not offer it", () =>
+    simulated(
+      Effect.gen(function* () {
+        const store = MemoryBackend.make()
+        let afterCommit = () => {}
+        const commit: typeof store.commit = (requests) =>
+          Effect.tap(store.commit(requests), () => Effect.sync(() => requests.some(({ id }) => id) && afterCommit()))
+        const line = yield* lineTo(yield* serveDesk({ ...store, sync: undefined, commit }))
+        const { handles, use } = yield* open([line])
+        yield* use(handles.total.add(1))
+        afterCommit = () => void (line.losesResponses = true)
+        const adding = yield* Effect.forkChild(Effect.flip(use(handles.total.add(1))))
+        yield* when(() => line.losesResponses)
+        line.target = yield* serveRecord({ note: desk.note }, store, { rawStore: false })
+        line.cut()
+        expect((yield* Fiber.join(adding)).reason._tag).toBe("CommitUnknown")
+        expect(yield* Effect.provide(desk.total.get, Store.layer(layerOf(store)))).toBe(2)
+      }),
+      100
+    ))
 
   it("waiters for a lock and for a tuple keep their order when their connections break", () =>
     simulated(
@@ -325,6 +354,32 @@ describe.for(clients)("$name", ({ name, open }) => {
       }),
       50
     ))
+
+  // The engine has handed its commit over by then, and waits 5 seconds for it.
+  it.runIf(name.startsWith("typed"))("an interrupted write waits for its outcome only if it was sent", () =>
+    simulated(
+      Effect.gen(function* () {
+        const line = yield* lineTo(yield* serveDesk())
+        const { handles, use } = yield* open([line])
+        const add = (delta: number) => Effect.timeoutOption(use(handles.total.add(delta)), 500)
+        yield* use(handles.total.get)
+        line.isDown = true
+        yield* Effect.andThen(Effect.sync(line.cut), Effect.sleep(500))
+        expect(yield* millisOf(add(1))).toBeLessThan(1_000)
+        line.isDown = false
+        expect(yield* use(handles.total.addAndGet(10))).toBe(10)
+        line.isSilent = true
+        const sent = yield* Effect.forkChild(add(100))
+        yield* Effect.sleep(1_000)
+        expect(sent.pollUnsafe()).toBeUndefined()
+        line.isSilent = false
+        line.cut()
+        yield* Fiber.join(sent)
+        expect(yield* use(handles.total.get)).toBe(110)
+      }),
+      50
+    )
+  )
 
   it("counts each write once, and misses no change, while responses are lost and connections are cut", () =>
     simulated(

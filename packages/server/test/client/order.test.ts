@@ -42,7 +42,15 @@ const step = ServerFunction.make("step", {
   })
 })
 
-const record = { cells, draft, log, step }
+const wait = ServerFunction.make("wait", { payload: {}, success: Schema.Void, run: () => Tx.check(false) })
+
+const put = ServerFunction.make("put", {
+  payload: { n: Schema.Int },
+  success: Schema.Void,
+  run: ({ n }) => draft.set(n)
+})
+
+const record = { cells, draft, log, put, step, wait }
 const remote = Collections.remote(record)
 
 /** Two servers, whose store is 10 ms away. `onCommit` runs before each batch of the first that writes. */
@@ -147,6 +155,31 @@ it("after CommitUnknown, a write does not overtake a later one", () =>
         Effect.sleep(200)
       )
       expect(yield* local(draft.get)).toBe(3)
+    })
+  ))
+
+it("nor if a call in between has only got the outcome of its idempotency key", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { line, local, second, state, use } = yield* setUp({ timeout: 800 })
+      const keyed = remote.put({ n: 1 }, { idempotencyKey: "first" })
+      yield* use(keyed)
+      const stalled = Latch.makeUnsafe()
+      let hasGone = false
+      state.onCommit = Effect.map(stalled.await, () => void (hasGone = true))
+      expect((yield* Effect.flip(use(remote.put({ n: 2 })))).reason._tag).toBe("CommitUnknown")
+      line.target = second
+      line.cut()
+      // A call that waits keeps the series of the stalled one busy.
+      const waiting = yield* Effect.forkChild(use(remote.wait({})), { startImmediately: true })
+      yield* use(Effect.andThen(keyed, remote.put({ n: 3 })))
+      yield* stalled.open
+      yield* Effect.andThen(
+        when(() => hasGone),
+        Effect.sleep(200)
+      )
+      expect(yield* local(draft.get)).toBe(3)
+      yield* Fiber.interrupt(waiting)
     })
   ))
 

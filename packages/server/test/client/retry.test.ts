@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import { identity } from "effect/Function"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
@@ -22,6 +23,7 @@ const retries = (retry: Schedule.Schedule<unknown>, leave = Effect.void) => ({
   tag: "write",
   waits: false,
   endCopy: () => true,
+  explained: identity,
   unknown: (message: string) => StoreError.make(new StoreError.CommitUnknown({ message, client: "c", sequence: 1 }))
 })
 

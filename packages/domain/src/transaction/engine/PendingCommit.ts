@@ -19,7 +19,7 @@ import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { keyAndVersion, resolveTakes, sizeOf } from "../../core/commits/Writes.ts"
 import { commitUnknown, limitExceeded, unavailable } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import { typeId } from "../../core/typeId.ts"
 
 /** Why an attempt can't commit. */
@@ -288,7 +288,8 @@ export const unconfirmedReads = (cause: { readonly cause?: unknown }): StoreErro
 export const unknownCommit = (client: string, sequence: number, cause: { readonly cause?: unknown } = {}): StoreError =>
   commitUnknown(
     "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
-      `Before you retry it, ask Store.outcome with the client "${client}" and the sequence ${sequence}.`,
+      `Before you retry it, ask Store.outcome with the client "${client}" and the sequence ${sequence}.` +
+      (StoreError.is(cause.cause) ? ` The last attempt to learn it has failed with ${cause.cause.message}` : ""),
     { client, sequence, ...cause }
   )
 
