@@ -2,7 +2,14 @@
 export { mapClaims } from "./locks/internal/claims.ts"
 export { Guard } from "./locks/internal/Guard.ts"
 export { heldLocksOf, holdInScope, type Restore } from "./locks/internal/heldLocks.ts"
-export * as lockErrors from "./locks/internal/lockErrors.ts"
+// With a namespace, esbuild would keep the messages of all errors.
+export {
+  alwaysFailing,
+  countOption,
+  invalidModeRequest,
+  lost as lockLost,
+  timedOut as lockTimedOut
+} from "./locks/internal/lockErrors.ts"
 export {
   type CoordinationDescription,
   lockDescriptionOf,

@@ -1,9 +1,14 @@
 /** Makes the ids by which a server recognizes a retried call or request (`protocol/callId.ts`). */
-import * as Base64Url from "effect/encoding/Base64Url"
 import type { CallId } from "../protocol/callId.ts"
 
-/** 96 random bits in 16 characters. Up to 32 characters, an id is decoded several times as fast. */
-export const randomName = (): string => Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
+/**
+ * 96 random bits in 16 characters of base64url. Up to 32 characters, an id is decoded several times as fast. Effect's
+ * encoder would add half a kilobyte to a page.
+ */
+export const randomName = (): string =>
+  btoa(String.fromCharCode(...globalThis.crypto.getRandomValues(new Uint8Array(12))))
+    .replaceAll("+", "-")
+    .replaceAll("/", "_")
 
 /** Numbers the calls of one client. As many series are open as calls were ever in flight at once. */
 export class CallIds {

@@ -17,7 +17,8 @@ import {
   heldLocksOf,
   holdInScope,
   inMillis,
-  lockErrors,
+  lockLost,
+  lockTimedOut,
   ownerOf,
   type Restore,
   SessionLost
@@ -99,7 +100,7 @@ export const holdingOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientS
 
 /** Turns the end of the session into that of the lock. */
 export const asLockLost = <A, E, R>(label: string, self: Effect.Effect<A, E | SessionLost, R>) =>
-  Effect.mapError(self, (error) => (SessionLost.is(error) ? lockErrors.lost(label) : error))
+  Effect.mapError(self, (error) => (SessionLost.is(error) ? lockLost(label) : error))
 
 /**
  * The client keeps the time, because a retry would begin it anew on a server. When it is over, the request looks once
@@ -114,7 +115,7 @@ const askInTime = <A>(label: string, ask: Ask<A>, request: LockRequest, timeoutM
         (last) =>
           Option.isSome(Option.flatten(last))
             ? Effect.succeed(Option.flatten(last))
-            : Effect.fail(lockErrors.timedOut(label, timeoutMillis))
+            : Effect.fail(lockTimedOut(label, timeoutMillis))
       )
   })
 

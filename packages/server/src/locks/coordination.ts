@@ -8,7 +8,14 @@ import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type * as C from "@weft/domain/Coordination"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
-import { type CoordinationDescription, lockDescriptionOf, lockErrors, type Tool } from "@weft/domain/internal/client"
+import {
+  type CoordinationDescription,
+  lockDescriptionOf,
+  alwaysFailing,
+  countOption,
+  invalidModeRequest,
+  type Tool
+} from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type { Remote } from "../client/Remote.ts"
 import { type Caller, kind, type KindTypes, type Member, type Types } from "../collections/Kind.ts"
@@ -33,8 +40,8 @@ const modeLock = <M extends string>(
     name,
     lock: (mode, options = {}) => {
       const { weight = 1 } = options
-      const refused = lockErrors.invalidModeRequest(own.label, functions, mode, weight)
-      if (refused !== undefined) return lockErrors.alwaysFailing(refused)
+      const refused = invalidModeRequest(own.label, functions, mode, weight)
+      if (refused !== undefined) return alwaysFailing(refused)
       const askWith =
         (answers: ReadonlyArray<Answer>): Ask<Grant> =>
         (fields) =>
@@ -59,7 +66,7 @@ const barrier = ({ queue, send }: Calls, name: string, parties: number): C.Barri
   const arrive: Ask<C.Passage> = ({ id }) => Effect.asSome(send("arrive", { name, parties, id }))
   return {
     name,
-    parties: lockErrors.countOption("parties", name, parties),
+    parties: countOption("parties", name, parties),
     await: Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(request(own, arrive, { ifFree: false, restore }), (passed) => {
         const [passage, requester] = Option.getOrThrow(passed)
@@ -105,7 +112,7 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
     readWriteLock: (name, options) => ({ name, read: lock(name, true, options), write: lock(name, false, options) }),
     semaphore: (name, { permits }) => ({
       name,
-      permits: lockErrors.countOption("permits", name, permits),
+      permits: countOption("permits", name, permits),
       take: (weight = 1, options) =>
         anyLock(
           queue("modes", `semaphore "${name}"`),
@@ -118,7 +125,7 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
     latch: (name, { count }) => ({
       name,
       countDown: (by = 1) => send("countDown", { name, count, by }),
-      count: send("count", { name, count: lockErrors.countOption("count", name, count) }),
+      count: send("count", { name, count: countOption("count", name, count) }),
       await: send("awaitLatch", { name, count }),
       reset: send("resetLatch", { name, count })
     }),

@@ -8,7 +8,8 @@ import {
   chain,
   LockError,
   lockDescriptionOf,
-  lockErrors,
+  alwaysFailing,
+  lockLost,
   mapClaims,
   type Restore,
   type SessionLost,
@@ -112,7 +113,7 @@ class Changes {
   ): Effect.Effect<void, Failure> {
     const held = this.#held
     const run = Effect.uninterruptibleMask((restore) =>
-      Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : Effect.fail(lockErrors.lost(held.label))))
+      Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : Effect.fail(lockLost(held.label))))
     )
     const afterLast = Effect.suspend(() => Effect.andThen(this.#last, run))
     return asLockLost(held.label, this.#turn.withPermit(afterLast))
@@ -147,7 +148,7 @@ const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeD
   const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given)).at(-1)!)
   const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
     const keys = keysOf(claims)
-    if (StoreError.is(keys)) return lockErrors.alwaysFailing(keys)
+    if (StoreError.is(keys)) return alwaysFailing(keys)
     return lockOf(
       queue,
       (fields) => send("acquire", { ...keys, ...fields }),

@@ -30,20 +30,24 @@ type Typed<A> = Schema.Constraint & { readonly Type: A }
 /** Casts a Schema to one that decodes to `A`. */
 export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown as Wire<A> // one name for what `Schema.*` builds
 
-/** The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. */
-const Prefix: Wire<Part> = wire(
-  Schema.String.pipe(
-    Schema.decodeTo(
-      Schema.declare((input): input is Part => typeof input === "string" || Array.isArray(input), {
-        identifier: "Prefix"
-      }),
-      {
-        decode: SchemaGetter.transformEffect((text: string) => attempt(text, () => decode(text)[0]!)),
-        encode: SchemaGetter.transformEffect((prefix: Part) => attempt(prefix, (): Key => encode([prefix])))
-      }
+/**
+ * The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. A page without ranges
+ * needs no codec of keys, and a bundler leaves that out only if this is a function.
+ */
+const prefixSchema = (): Wire<Part> =>
+  wire(
+    Schema.String.pipe(
+      Schema.decodeTo(
+        Schema.declare((input): input is Part => typeof input === "string" || Array.isArray(input), {
+          identifier: "Prefix"
+        }),
+        {
+          decode: SchemaGetter.transformEffect((text: string) => attempt(text, () => decode(text)[0]!)),
+          encode: SchemaGetter.transformEffect((prefix: Part) => attempt(prefix, (): Key => encode([prefix])))
+        }
+      )
     )
   )
-)
 
 type StampTuple = readonly [version: number, index: number, tag?: number]
 
@@ -82,7 +86,7 @@ export const rangeOf = <K>(key: Typed<K>): Wire<Range<K>> => {
       after: bound,
       until: bound,
       through: bound,
-      prefix: Schema.optional(Prefix),
+      prefix: Schema.optional(prefixSchema()),
       limit: Schema.optional(Schema.Int),
       reverse: Schema.optional(Schema.Boolean)
     })

@@ -1,17 +1,24 @@
 /** The size of a typical page. */
+import { join } from "node:path"
 import { gzipSync } from "node:zlib"
 import { build } from "esbuild"
 import { expect, it } from "vitest"
 import { bundlePage } from "./bundle.ts"
 
-/** The guide promises 110 kB with any bundler. The output of esbuild is about 4 kB larger than this one. */
-const maxGzippedBytes = 105_000
+/** The guide promises this with any bundler. */
+const maxGzippedBytes = 100_000
 
-it("a typical page has nothing of the engine or the server, and stays below 110 kB", async () => {
+it("a typical page has nothing of the engine or the server, and stays below 100 kB", async () => {
   const { code, modules } = await bundlePage()
   const heavy = /\/transaction\/engine\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
   expect(modules.filter((id) => heavy.test(id))).toEqual([])
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
+})
+
+it("so does the output of esbuild, which is about 4 kB larger", async () => {
+  const entryPoints = [join(import.meta.dirname, "page.ts")]
+  const { outputFiles } = await build({ entryPoints, bundle: true, format: "esm", minify: true, write: false })
+  expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(maxGzippedBytes)
 })
 
 it("a page can import the main entry, although its Client needs Node", async () => {
