@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
 import * as AsyncResult from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import * as AtomRegistry from "effect/reactivity/AtomRegistry"
@@ -33,6 +34,13 @@ class Calls<A> {
   }
 }
 
+interface State<A> {
+  readonly calls: Calls<A>
+  /** Calls that begin without a client wait for the next one. */
+  readonly hasClient: boolean
+  readonly registry: AtomRegistry.AtomRegistry
+}
+
 export const mutationAtom = <P, A, E>(
   view: View,
   call: (payload: P) => Effect.Effect<A, E, Remote>,
@@ -40,12 +48,18 @@ export const mutationAtom = <P, A, E>(
 ): Atom.Writable<Result<A>, P> => {
   const send = (payload: P, { live, pending }: Client, registry: AtomRegistry.AtomRegistry) => {
     if (optimistic === undefined) return call(payload)
-    const box = { updates: optimistic(payload) }
+    const box = { updates: optimistic(payload), hasFailed: false }
     pending.add(box)
     Atom.batch(() => registry.refresh(view.snapshot))
-    return live.optimistic(call(payload), () => void pending.delete(box))
+    const sent = Effect.onError(call(payload), () => Effect.sync(() => (box.hasFailed = true)))
+    return live.optimistic(sent, () => void pending.delete(box))
   }
-  const state = Atom.readable(({ registry }) => ({ calls: new Calls<A>(), registry }))
+  const state = Atom.readable((get): State<A> => {
+    // After a refresh of the runtime, the next user must not see the results of the previous one.
+    const before = Option.getOrUndefined(get.self<State<A>>())
+    const calls = before?.hasClient === false ? before.calls : new Calls<A>()
+    return { calls, hasClient: get(view.client)._tag === "Success", registry: get.registry }
+  })
   return Atom.writable(
     (get) => get(state).calls.result,
     (context, payload) => {

@@ -8,6 +8,7 @@
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as AsyncResult from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -21,12 +22,21 @@ export type Updates = Readonly<Record<PropertyKey, Update | undefined>>
 
 export type Result<A> = AsyncResult.AsyncResult<A, unknown>
 
+/** Two calls may have the same updates, so each has an object of its own. */
+interface Call {
+  readonly updates: Updates
+  readonly hasFailed: boolean
+}
+
+/** The real result of a query, and the calls whose changes it lacks. */
+type Lacking<A> = readonly [Result<A>, ReadonlyArray<Call>]
+
 /** The connection of one registry, until its runtime is refreshed. */
 export interface Client {
   readonly context: Context.Context<Remote>
   readonly live: Live.LiveClient
-  /** In the order of their calls. Two calls may have the same object, so each has a box. */
-  readonly pending: Set<{ readonly updates: Updates }>
+  /** In the order in which they began. */
+  readonly pending: Set<Call>
 }
 
 export interface View {
@@ -68,14 +78,25 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
     return now()
   })
 
-  const withUpdates: View["withUpdates"] = (name, real, apply) => {
-    const updates = Atom.readable((get) => get(state)?.pending.flatMap(({ updates }) => updates[name] ?? []) ?? [])
-    const changedUpdates = Atom.withEquality(updates, isSame)
-    return Atom.transform(real, (get) => {
-      const [result, all] = [get(real), get(changedUpdates)]
+  const withUpdates = <A>(name: PropertyKey, real: Atom.Atom<Result<A>>, apply: (value: A, update: Update) => A) => {
+    const calls = Atom.readable((get) => get(state)?.pending.filter(({ updates }) => updates[name]) ?? [])
+    const changedCalls = Atom.withEquality(calls, isSame)
+    const lacking = Atom.readable((get): Lacking<A> => {
+      const [result, pending] = [get(real), get(changedCalls)]
+      const [before, earlier] = Option.getOrElse(get.self<Lacking<A>>(), (): Lacking<A> => [result, []])
+      // A call does not wait for a slow or blocked query. Without its update, that query would show the old state again.
+      const ended = real.equals(AsyncResult.waiting(before), result)
+        ? earlier.filter(({ hasFailed }) => !hasFailed)
+        : []
+      return [result, [...new Set([...ended, ...pending])]]
+    })
+    return Atom.transform(real, (get): Result<A> => {
+      const [result, all] = get(lacking)
       if (all.length === 0) return result
       try {
-        return AsyncResult.map(result, (value) => all.reduce((shown, update) => apply(shown, update), value))
+        return AsyncResult.map(result, (value) =>
+          all.reduce((shown, { updates }) => apply(shown, updates[name]!), value)
+        )
       } catch (defect) {
         // The exception would reach the connection, which serves all other queries, too.
         return AsyncResult.failure(Cause.die(defect))

@@ -27,6 +27,7 @@ const api = {
   me: Api.query("me", { payload: {}, success: Schema.String })
 }
 
+const blockingCount = 100
 const likes = DCounter.make("likes")
 const posts = DMap.make("posts", { key: Int, value: Int })
 const login = Login.make({
@@ -41,7 +42,9 @@ const served = Api.implement(api, {
   likes: ServerQuery.make("likes", {
     ...api.likes.options,
     run: ({ times }) =>
-      Effect.flatMap(likes.get, (count) => (count < 0 ? new Negative() : Effect.succeed(count * times)))
+      Effect.flatMap(likes.get, (count) =>
+        count < 0 ? new Negative() : Effect.as(Tx.check(count !== blockingCount), count * times)
+      )
   }),
   like: ServerFunction.make("like", {
     ...api.like.options,
@@ -128,6 +131,21 @@ it.live("a failure takes back only its own update, and a later success does not 
   })
 )
 
+it.live("an update stays on a query that is blocked, unless its call fails", () =>
+  Effect.gen(function* () {
+    const { client, like, local, registry, watch } = yield* start
+    const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
+    yield* count.shows("0")
+    registry.set(like, { by: blockingCount })
+    yield* result.shows("100")
+    registry.set(like, { by: -1 })
+    yield* result.shows("Negative")
+    yield* local(likes.add(1))
+    yield* count.shows("101")
+    assert.deepStrictEqual(count.texts, ["…", "0", "100", "100…", "99…", "100…", "101"])
+  })
+)
+
 it.live("a query recovers from its error, and from an update that throws", () =>
   Effect.gen(function* () {
     const { client, local, registry, watch } = yield* start
@@ -172,12 +190,15 @@ it.live("a list loads more, stays live, and shows an optimistic entry once", () 
 
 it.live("a refresh of the runtime logs in again, and forgets what the previous user saw", () =>
   Effect.gen(function* () {
-    const { client, registry, user, watch } = yield* start
+    const { client, like, registry, user, watch } = yield* start
+    const result = watch(like, textOf)
+    registry.set(like, { by: 1 })
+    yield* result.shows("1")
     const [me, connection] = [watch(client.query("me", {}), textOf), watch(client.connection, String)]
     const logIn = (name: string) => {
       user.token = name
       registry.refresh(client.runtime)
-      assert.strictEqual(me.texts.at(-1), "…")
+      assert.deepStrictEqual([me.texts.at(-1), result.texts.at(-1)], ["…", ""])
     }
     yield* me.shows(`"ada"`)
     logIn("")
