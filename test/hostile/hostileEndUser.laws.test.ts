@@ -18,7 +18,7 @@ import { liveTag } from "../../packages/server/src/protocol/liveFrames.ts"
 import { run } from "../../packages/server/test/support/served.ts"
 import { byWebSocket, HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
 import { RawRequests } from "./rawRequests.ts"
-import { functions, login, notes, ofVictim, queries, tick, victim } from "./webApp.ts"
+import { emails, functions, login, notes, ofVictim, queries, tick, victim } from "./webApp.ts"
 import { canary, fill, makeWorld } from "./world.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
@@ -43,7 +43,7 @@ const start = Effect.gen(function* () {
     { length: victim.count },
     (_, i) => [["bob", i], { text: canary, cents: i === victim.count - 1 ? victim.sum : 0 }] as const
   )
-  yield* locally(Effect.all([fill(world.known), fill(world.hidden), notes.setMany(ofBob)]))
+  yield* locally(Effect.all([fill(world.known), fill(world.hidden), notes.setMany(ofBob), emails.set(canary, "taken")]))
   yield* locally(notes.totals.ofUser.get("bob"))
   // Even this option must not open the raw store to end users.
   const server = StoreServer.layerWith(served, { port: 0, login, rawStore: true })
@@ -76,7 +76,7 @@ const webCalls = (prng: Prng.Prng, cursors: ReadonlyArray<string | undefined>) =
       () => [open, { ...stream(), running: [], minVersion: -1 }],
       () => [change, { ...stream(), removed: [prng.below(20)] }],
       () => ((tag) => [`${tag}.call`, { args: argsOf(tag) }])(prng.pick(tags)),
-      () => [prng.chance(0.8) ? "save.call" : "crash.call", save()],
+      () => [prng.chance(0.7) ? "save.call" : prng.pick(["crash.call", "clash.call"]), save()],
       () => ["save.callWithKey", { idempotencyKey: sharedName, args: { id: 0, cents: 0 } }]
     ])()
 }

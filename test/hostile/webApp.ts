@@ -42,6 +42,13 @@ export const notes = DMap.indexed("notes", {
   totals: { ofUser: { key: Schema.String, of: (_, [user]) => [user], sum: ({ cents }) => cents } }
 })
 
+/** The victim's key is the canary. An error of this map would name it. */
+export const emails = DMap.indexed("emails", {
+  key: Schema.String,
+  value: Schema.String,
+  indexes: { email: { key: Schema.String, of: (email) => [email], unique: true } }
+})
+
 /** It rises all the time. Some queries read the identity only while it is odd. */
 export const tick = DRef.make("tick", { value: Schema.Int, initial: 0 })
 
@@ -88,6 +95,10 @@ export const queries = {
     "web misfit",
     Effect.map(anyText, (found) => found.repeat(10))
   ),
+  refused: text(
+    "web refused",
+    Effect.flatMap(anyText, (found) => Effect.as(emails.set(found, 0 as never), ""))
+  ),
   staff: text("staff text", anyText),
   total: ServerQuery.make("web total", {
     payload: {},
@@ -115,6 +126,7 @@ export const functions = {
       return yield* secret
     })
   }),
+  clash: ServerFunction.make("web clash", { payload: {}, success: Schema.Void, run: () => emails.set("eve", "taken") }),
   crash: ServerFunction.make("web crash", {
     payload: {},
     success: Schema.Void,

@@ -25,7 +25,9 @@ export { beginSavepoint, endSavepoint, transactExternally } from "./transaction/
 export type { Attempt } from "./transaction/run/Attempt.ts"
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
 export {
-  holdsUntil,
+  hasExpired,
+  holdsAt,
+  isUntouched,
   type InTurn,
   liveQuery,
   type QueryResult,

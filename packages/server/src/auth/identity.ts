@@ -86,6 +86,10 @@ export const currentCaller: Effect.Effect<Caller> = Effect.withFiber((fiber) =>
   Effect.as(fiber.getRef(OnIdentityRead), { user: fiber.getRef(User), endUser: fiber.getRef(LoggedIn) })
 )
 
+/** Calls `onRead` if an effect asks for its caller. */
+export const noticingIdentity = <A, E, R>(self: Effect.Effect<A, E, R>, onRead: () => void): Effect.Effect<A, E, R> =>
+  Effect.provideService(self, OnIdentityRead, Effect.sync(onRead))
+
 /** Returns the context of a run that has no caller. `onRead` runs if the application asks for one. */
 export const withoutIdentity = (onRead: Effect.Effect<void>): Context.Context<never> =>
   Context.add(contextOfCaller({ user: nobody }), OnIdentityRead, onRead)

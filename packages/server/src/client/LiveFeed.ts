@@ -82,6 +82,7 @@ export class LiveFeed {
       this.#drop(entry)
       entry.id = this.#nextId++
       entry.isTold = false
+      entry.shown = { exit: entry.shown.exit, isCurrent: false }
     }
     this.entries.set(query.key, entry)
     this.#byId.set(entry.id, entry)

@@ -13,6 +13,7 @@ import { pusher } from "../protocol/pushes.ts"
 import type { Call, Guards } from "../serve/middleware.ts"
 import { Upgraded } from "../serve/Upgraded.ts"
 import { behindError, JointRuns } from "./agreement.ts"
+import { Backlogs } from "./Backlogs.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
@@ -63,13 +64,15 @@ export class LiveQueries {
   readonly #readers = new Map<string, Reader>()
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
+  readonly #backlogs = new Backlogs()
   #opened = 0
 
-  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>) {
+  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
     this.#guard = guard
     this.#context = context
     for (const [tag, { query, store }] of members)
-      if (query !== undefined) this.#served.set(tag, { query: new ServedQuery(tag, query), store: store!.key })
+      if (query !== undefined)
+        this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })
   }
 
   /** Streams the frames of a new reader. */
@@ -135,6 +138,7 @@ export class LiveQueries {
     return {
       user,
       inTurn,
+      backlogs: this.#backlogs,
       present: presentOf(Context.getUnsafe(own, store)),
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
       checkOf: ({ name }) => (user === undefined ? undefined : requireRights([{ kind: "function", name }])),

@@ -19,6 +19,7 @@ import {
   type Wanted
 } from "../protocol/liveFrames.ts"
 import { agree, type Agreement } from "./agreement.ts"
+import type { Backlogs, Holder } from "./Backlogs.ts"
 import { OwnCalls } from "./OwnCalls.ts"
 import type { ResultText } from "./ResultText.ts"
 import { failureText, type Outcome, type ServedQuery } from "./ServedQuery.ts"
@@ -30,6 +31,7 @@ type Body = Effect.Effect<Outcome, StoreError, any>
 export interface Surroundings {
   readonly user: string | undefined
   readonly inTurn: (label: string) => InTurn
+  readonly backlogs: Backlogs
   /** Runs `follow` in a fiber of its own, for as long as the user has the right. It counts as a call that waits. */
   readonly admit: (
     wanted: Wanted,
@@ -80,18 +82,18 @@ class Subscription implements Follower {
     return isSame ? [this.id, Number(isCurrent)] : [this.id, Number(isCurrent), ...text.patchFrom(earlier)]
   }
 
-  updateBy({ results, version }: Agreement): Update | undefined {
+  updateBy({ behind, results, version }: Agreement): Update | undefined {
     const result = results.get(this.query!)
     const minVersion = (this.minVersion ??= version)
     if (result === undefined) return this.update(undefined, false)
-    const holds = result.until >= version
+    const holds = !behind.includes(this.query!)
     if (!holds && result.until < minVersion) return this.update(undefined, false)
     this.minVersion = holds ? version : result.until
     return this.update(result.text, holds && result.text !== undefined)
   }
 }
 
-export class Reader {
+export class Reader implements Holder {
   readonly calls: OwnCalls
   readonly #around: Surroundings
   readonly #subscriptions = new Map<number, Subscription>()
@@ -104,6 +106,10 @@ export class Reader {
   #isAfterOthers = false
   #needsGreeting: boolean
   #failure: StoreError | undefined
+  /** The refused queries that the client has not heard of. */
+  #refusals = 0
+  /** What `Backlogs` knows. */
+  #backlog = 0
 
   constructor(opening: Opening, around: Surroundings) {
     this.#around = around
@@ -122,9 +128,19 @@ export class Reader {
 
   #catchUp(): void {
     this.#needsPresent = true
-    // A client that reads no frames must not fill the memory. Its stream opens again.
-    if (this.calls.unreported > 2 * maxLiveQueries) this.#end(unavailable("The client reads no live queries"))
+    this.#countBacklog()
     this.#wake()
+  }
+
+  #countBacklog(): void {
+    if (this.#failure !== undefined) this.calls.take()
+    const items = this.#refusals + this.calls.unreported
+    if (items !== this.#backlog) this.#around.backlogs.set(this, (this.#backlog = items))
+  }
+
+  /** The client then opens its stream again. */
+  endForBacklog(): void {
+    this.#end(unavailable("The client reads no live queries"))
   }
 
   #end(failure: StoreError): void {
@@ -152,12 +168,14 @@ export class Reader {
     this.#failure ??= unavailable("The stream of live queries has ended")
     for (const id of this.#subscriptions.keys()) this.#remove(id)
     this.calls.close()
+    this.#countBacklog()
   }
 
   #remove(id: number): void {
     const subscription = this.#subscriptions.get(id)
     if (subscription === undefined) return
     this.#subscriptions.delete(id)
+    if (subscription.refusal !== undefined) this.#refusals--
     this.#leave(subscription)
     subscription.fiber?.interruptUnsafe()
     subscription.admitted.openUnsafe()
@@ -199,9 +217,12 @@ export class Reader {
   /** An outage ends the stream instead, so that the client tries again, perhaps at another server. */
   #refuse(subscription: Subscription, error: StoreError): void {
     if (error.reason._tag === "Unavailable" && error.isRetryable) return this.#end(error)
-    subscription.refusal ??= error
+    if (subscription.refusal !== undefined || this.#subscriptions.get(subscription.id) !== subscription) return
+    subscription.refusal = error
+    this.#refusals++
     this.#leave(subscription)
     subscription.admitted.openUnsafe()
+    this.#countBacklog()
     this.#wake()
   }
 
@@ -229,7 +250,7 @@ export class Reader {
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
       const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
       this.#version = agreement.version
-      if (agreement.isJoint) this.#wake()
+      if (agreement.isOutdated) this.#wake()
       const alone = subscriptions.filter(({ query }) => query?.readsIdentity === true)
       for (const subscription of alone) subscription.runAlone!()
       if (alone.length > 0) continue
@@ -247,6 +268,7 @@ export class Reader {
             : [id, 1, (yield* failureText(refusal)).text]
         if (update !== undefined) updates.push(update)
       }
+      this.#countBacklog()
       this.calls.resume()
       return [agreement.version, updates, calls]
     }

@@ -8,12 +8,14 @@ import { JsonCodec, readOnly } from "@weft/domain/internal"
 import { limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { currentCaller, noticingIdentity } from "../auth/identity.ts"
 import type { QueryBody } from "../collections/Kind.ts"
 import { errorMark, valueMark } from "../protocol/liveFrames.ts"
 import { maxFrameBytes } from "../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
 import { reportingDefects } from "../serve/defects.ts"
+import { withoutData } from "../serve/withoutData.ts"
 import { ResultText } from "./ResultText.ts"
 
 /** How a run has ended. `None`: it would wait, by `Tx.retry`. */
@@ -46,13 +48,16 @@ export class ServedQuery {
   readonly #valueText: (value: unknown) => Effect.Effect<ResultText>
   readonly #errorText: (error: unknown) => Effect.Effect<ResultText>
 
-  constructor(tag: string, query: QueryBody<unknown, unknown, unknown>) {
+  /** `hasEndUsers`: any result may be shared with one of them. */
+  constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, hasEndUsers: boolean) {
     this.label = `${tag}.live`
     this.name = query.name
     this.#query = query
     this.#decode = Schema.decodeUnknownEffect(Schema.fromJsonString(JsonCodec.of(wire(Schema.Struct(query.payload)))))
     this.#valueText = encoderOf("result", valueMark, query.success)
-    this.#errorText = encoderOf("error", errorMark, failuresOf(query.error))
+    const errorText = encoderOf("error", errorMark, failuresOf(query.error))
+    const shown = withoutData(this.label)
+    this.#errorText = hasEndUsers ? (error) => Effect.flatMap(shown(error), errorText) : errorText
   }
 
   /**
@@ -60,10 +65,14 @@ export class ServedQuery {
    * the query, so each outcome has a version and a read set. Only an outage fails it.
    */
   bodyOf(payload: string): Effect.Effect<Effect.Effect<Outcome, StoreError, any>, StoreError> {
-    return Effect.mapBoth(this.#decode(payload), {
+    // The Schema may have put the caller into the input. The body then asks for the caller, too, so nobody shares it.
+    let isPersonal = false
+    const decoded = noticingIdentity(this.#decode(payload), () => (isPersonal = true))
+    return Effect.mapBoth(decoded, {
       onFailure: (error) => protocolError(this.label, error),
       onSuccess: (input) => {
-        const run = Effect.asSome(readOnly(this.#query.body(input), this.name))
+        const body = this.#query.body(input)
+        const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(currentCaller, body) : body, this.name))
         return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
           const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
           return isOutage(error) ? Effect.fail(error) : Effect.succeed(outcome)

@@ -9,7 +9,15 @@ import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Schedule from "effect/Schedule"
 import type { StoreKey } from "@weft/domain/extension"
-import { holdsUntil, type InTurn, type QueryResult, runQuery, untilOutdated } from "@weft/domain/internal"
+import {
+  hasExpired,
+  holdsAt,
+  type InTurn,
+  isUntouched,
+  type QueryResult,
+  runQuery,
+  untilOutdated
+} from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { withoutIdentity } from "../auth/identity.ts"
 import { errorMark, maxHoldMillis } from "../protocol/liveFrames.ts"
@@ -18,8 +26,10 @@ import { isOutage, type Outcome, type ServedQuery } from "./ServedQuery.ts"
 
 /** What a query gives at each version from `from` to `until`. */
 export class Result {
-  readonly from: number
+  from: number
   until: number
+  /** The store's time as the run has read it, or -1. Entries expire without a commit. */
+  readonly atMillis: number
   /** `undefined`: the query would wait. */
   readonly text: ResultText | undefined
   /** Whether a commit after `until` has changed what the run has read. */
@@ -30,11 +40,16 @@ export class Result {
   asked: Latch.Latch | undefined
 
   /** `version` is -1 if the result does not depend on the store. */
-  constructor(text: ResultText | undefined, version: number, run?: QueryResult<unknown>) {
+  constructor(text: ResultText | undefined, version: number, atMillis = -1, run?: QueryResult<unknown>) {
     this.text = text
+    this.atMillis = atMillis
     this.from = version
     this.until = version < 0 ? Number.POSITIVE_INFINITY : version
     this.run = run
+  }
+
+  hasExpired(millis: number): boolean {
+    return this.run !== undefined && hasExpired(this.run, millis)
   }
 }
 
@@ -102,19 +117,25 @@ export class SharedQuery {
   }
 
   /**
-   * Finds out whether a result of this query holds at a later version. Returns the wait for the store's response, or
-   * `undefined` if this process knows the answer. All readers share one question.
+   * Finds out whether a result of this query holds at a later version and time. Returns the wait for the store's response,
+   * or `undefined` if this process knows the answer. All readers share one question. The store answers only for its present
+   * version, so `from` may rise beyond `version`.
    */
-  extend(result: Result, version: number): Effect.Effect<void> | undefined {
+  extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {
+    if (result.hasExpired(millis)) return void this.#outdate(result)
     const { run } = result
     if (run === undefined || result.asked !== undefined) return result.asked?.await
-    const learn = (exit: Exit.Exit<number | undefined, StoreError>) => {
-      if (Exit.isSuccess(exit) && exit.value !== undefined)
-        return void (result.until = Math.max(result.until, exit.value))
+    const hasChanged = () => {
       result.run = undefined
       this.#outdate(result)
     }
-    const answer = holdsUntil(run, result.until, version)
+    const holds = isUntouched(run, result.until, version)
+    if (holds !== undefined) return void (holds ? (result.until = version) : hasChanged())
+    const learn = (exit: Exit.Exit<number | undefined, StoreError>) => {
+      if (Exit.isFailure(exit) || exit.value === undefined) hasChanged()
+      else if (exit.value > result.until) result.from = result.until = exit.value
+    }
+    const answer = holdsAt(run)
     if (Exit.isExit(answer)) return (learn(answer as Exit.Exit<number | undefined>), undefined) // it can't have failed
     const asked = (result.asked = Latch.makeUnsafe())
     this.#fork(answer).addObserver((exit) => {
@@ -173,7 +194,12 @@ export class SharedQuery {
         timer?.interruptUnsafe()
         // The readers of an equal text keep sharing their patches.
         const earlier = this.result?.text
-        const result = new Result(text?.text === earlier?.text ? earlier : text, run?.version ?? -1, run)
+        const result = new Result(
+          text?.text === earlier?.text ? earlier : text,
+          run?.version ?? -1,
+          run?.attempt.clockMillis,
+          run
+        )
         this.result = this.readsIdentity ? undefined : result
         this.#inTime = undefined
         if (!inTime.openUnsafe()) this.#wakeAll()

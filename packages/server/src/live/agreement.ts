@@ -19,8 +19,10 @@ export interface Agreement {
   readonly version: number
   /** A query that is late has no result, or one that does not hold at `version`. */
   readonly results: ReadonlyMap<SharedQuery, Result>
-  /** Whether the queries themselves don't have these results, and won't tell when they change. */
-  readonly isJoint: boolean
+  /** The queries whose results don't hold at `version`. */
+  readonly behind: ReadonlyArray<SharedQuery>
+  /** Whether some query is outdated and not running, so it won't tell when its result changes again. */
+  readonly isOutdated: boolean
 }
 
 type Results = ReadonlyArray<Result>
@@ -36,8 +38,12 @@ export class JointRuns {
     if (known !== undefined) return Fiber.join(known)
     const { context, store } = queries[0]!.setting
     const bodies = Effect.forEach(queries, ({ body }) => body, { concurrency: "unbounded" })
-    const results = Effect.flatMap(inTurn(runQuery(bodies, store, { label: "live queries" })), ({ value, version }) =>
-      Effect.forEach(queries, (query, i) => Effect.map(query.textOf(value[i]!), (text) => new Result(text, version)))
+    const results = Effect.flatMap(
+      inTurn(runQuery(bodies, store, { label: "live queries" })),
+      ({ attempt, value, version }) =>
+        Effect.forEach(queries, (query, i) =>
+          Effect.map(query.textOf(value[i]!), (text) => new Result(text, version, attempt.clockMillis))
+        )
     )
     const limited = Effect.catchCause(Effect.timeout(results, maxHoldMillis), () => Effect.undefined)
     const fiber = Effect.runForkWith(context as Context.Context<any>)(limited)
@@ -74,7 +80,18 @@ export function* agree(
   let busy: Array<SharedQuery> = []
   let missing: Iterable<SharedQuery> = queries
   let version = minVersion
-  const isBehind = (query: SharedQuery) => (results.get(query)?.until ?? version) < version
+  let millis = -1
+  let hasFailed = false
+  const isBehind = (query: SharedQuery) => {
+    const result = results.get(query)
+    return result !== undefined && (result.until < version || result.hasExpired(millis))
+  }
+  const moveToNewest = () => {
+    for (const { atMillis, from } of results.values()) {
+      version = Math.max(version, from)
+      millis = Math.max(millis, atMillis)
+    }
+  }
   for (let round = 0; round < queries.size + spareRounds; round++) {
     if (round < 2) {
       for (const wait of waitsOf(missing, (query) => query.refresh())) yield* wait
@@ -85,18 +102,28 @@ export function* agree(
     } else {
       busy = [...new Set([...busy, ...missing])].toSorted(byKey)
       const joint = yield* runJointly([...busy])
+      hasFailed ||= joint === undefined
       if (joint === undefined) late.push(...busy.splice(0))
       else for (const [i, query] of busy.entries()) results.set(query, joint[i]!)
     }
-    for (const { from } of results.values()) version = Math.max(version, from)
+    moveToNewest()
+    const wanted = version
     // A question that another reader has asked earlier may get an older version. The second one can't.
     for (let asks = 0; asks < 2 && all.some(isBehind); asks++) {
-      const extend = (query: SharedQuery) => (isBehind(query) ? query.extend(results.get(query)!, version) : undefined)
+      const extend = (query: SharedQuery) =>
+        isBehind(query) ? query.extend(results.get(query)!, version, millis) : undefined
       for (const wait of waitsOf(queries, extend)) yield* wait
+      moveToNewest()
     }
-    const behind = all.filter((query) => isBehind(query) && !late.includes(query))
-    if (behind.length === 0) return { version, results, isJoint: round >= 2 }
-    missing = behind
+    const behind = all.filter(isBehind)
+    if (behind.every((query) => late.includes(query))) {
+      const isOutdated = hasFailed || busy.some(({ result }) => result?.isOutdated !== false)
+      return { version, results, behind, isOutdated }
+    }
+    // A result that the store had to compare would outrun the others again, so its query joins them.
+    missing = all.filter(
+      (query) => !late.includes(query) && (behind.includes(query) || (results.get(query)?.from ?? -1) > wanted)
+    )
   }
   return yield* behindError(version)
 }

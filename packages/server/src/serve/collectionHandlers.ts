@@ -11,7 +11,7 @@ import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { type AnyLogin, callerOf, contextOfCaller } from "../auth/identity.ts"
+import { type AnyLogin, callerOf, contextOfCaller, LoggedIn } from "../auth/identity.ts"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
@@ -31,6 +31,7 @@ import * as idempotency from "./idempotency.ts"
 import { inOrder, type Place } from "./Lines.ts"
 import { type Call as Request, guards, type Guards } from "./middleware.ts"
 import { atStore } from "./storeRefusal.ts"
+import { withoutData } from "./withoutData.ts"
 import { withPositions } from "./withPositions.ts"
 import { type Done, RecentCalls } from "./RecentCalls.ts"
 import type { WorkLimits } from "./Workload.ts"
@@ -222,6 +223,9 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
   const conform = conforming(member, operation)
   const around = wrapperOf(label, member, store, operation)
   const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
+  const shown = withoutData(label)
+  const forCaller = (error: unknown) =>
+    Effect.flatMap(LoggedIn, (endUser) => (endUser === undefined ? Effect.fail(error) : Effect.flip(shown(error))))
   return guard.call(label, target, (payload, request, permit) => {
     const { headers, place } = request
     const id = writes(mode) ? fromHeaders(headers) : undefined
@@ -239,7 +243,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const handled = others.live.reporting(request, (onAttempt) =>
       inOrder(place, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) => around(checked, call))
     )
-    const reported = isUpkeep === true ? handled : reportingDefects(label, handled)
+    const discreet = ordered.isFunction && refusal === undefined ? Effect.catch(handled, forCaller) : handled
+    const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })
 }
@@ -256,8 +261,9 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
   const named = (name: string) => served.flatMap(([tag, member]) => (member.name === name ? [collections[tag]] : []))
   const locks = new Map(Array.from(stores, ([key, store]) => [key, locksIn(store, Object.values(collections))]))
   const guard = guards(limits)
+  const { login } = limits
   const handlers = Effect.map(Effect.context<never>(), (context) => {
-    const others = { stores, locks, named, live: new LiveQueries(members, guard, context) }
+    const others = { stores, locks, named, live: new LiveQueries(members, guard, context, login !== undefined) }
     return served.flatMap(([tag, member]) =>
       Object.entries(member.table).map(([name, operation]) => {
         const label = `${tag}.${name}`
@@ -267,7 +273,6 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
   })
   // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.
   const layer = group.toLayer(Effect.map(handlers, Object.fromEntries) as never) as Layer.Layer<any, never, any>
-  const { login } = limits
   // The context of a connection overrides that of the handlers.
   return login === undefined
     ? layer

@@ -177,9 +177,13 @@ type Run<A> = Effect.Effect<A, unknown, any>
 
 const isDenied = (error: unknown): boolean => StoreError.is(error) && error.reason._tag === "Denied"
 
+/** The `key` of the error for an idempotency key that had another payload. */
+export const usedKeyMark = "idempotencyKey"
+
 const usedKey = (name: string): StoreError =>
   invalidInput(
-    `An earlier call of ${JSON.stringify(name)} had the same idempotency key and another payload. Its outcome stands, and this call did nothing. Use a new key for each thing that is to happen`
+    `An earlier call of ${JSON.stringify(name)} had the same idempotency key and another payload. Its outcome stands, and this call did nothing. Use a new key for each thing that is to happen`,
+    { key: usedKeyMark }
   )
 
 /** Returns a function that runs calls, and stores their outcomes in the store. */

@@ -118,6 +118,11 @@ it.live("a query needs the right to its name before it runs, and shows nothing o
       assert.deepStrictEqual(yield* next, [])
       yield* Tx.transact(Effect.andThen(scores.set("secret", 1), rights.remove("ada")))
       assert.include(String(yield* Effect.flip(next)), "Denied")
+      // Rights are checked outside of a run, so that commit may have caused one more. No later one does.
+      const denied = runs
+      yield* scores.set("secret", 2)
+      yield* remote.scores.size.pipe(Effect.ignore)
+      assert.strictEqual(runs, denied)
     }),
     "ada"
   )

@@ -12,7 +12,9 @@ import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
 import { DMap, Store, Tx } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
+import { currentRemote } from "../../src/client/Remote.ts"
 import * as Collections from "../../src/Collections.ts"
+import { liveTag, maxLiveQueries } from "../../src/protocol/liveFrames.ts"
 import { maxPushes } from "../../src/protocol/pushes.ts"
 import { rights, User } from "../../src/Rights.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
@@ -106,6 +108,52 @@ it("a shared query that begins to read the identity runs for each reader from th
       yield* until(() => seen.every(({ size }) => size > 1))
       yield* Effect.forEach([users.bob, users.ada], join)
       expect(seen.map((own) => [...own])).toEqual([[0, 1], [0, 2], [2], [1]])
+    })
+  ))
+
+it("a query whose payload Schema reads the identity runs for each reader", () =>
+  run(
+    Effect.gen(function* () {
+      const decode = SchemaGetter.transformEffect((name: string) =>
+        name === "me" ? Effect.orDie(User) : Effect.succeed(name)
+      )
+      const owner = Schema.String.pipe(Schema.decodeTo(Schema.String, { decode, encode: SchemaGetter.passthrough() }))
+      const run = (payload: { owner: string }) => Effect.succeed(payload.owner)
+      const all = { whose: ServerQuery.make("whose", { payload: { owner }, success: Schema.String, run }) }
+      const { client, local } = yield* world(all, { users })
+      const mine = Collections.remote(all).whose.with({ owner: "me" })
+      for (const [user, token] of Object.entries(users)) {
+        yield* local(rights.set(user, { functions: ["*"] }))
+        const { follow, valueOf } = yield* client({ token })
+        yield* follow(mine)
+        expect(valueOf(mine)).toBe(user)
+      }
+    })
+  ))
+
+it("what the readers of a user have not been told is bounded, and the reader that lags longest ends", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, hall, local } = yield* chat({ users })
+      const { follow, use, valueOf } = yield* client({ token: users.ada })
+      yield* follow(hall)
+      const { feed } = yield* use(currentRemote)
+      const ended: Array<string> = []
+      // The optimistic call never ends, so such a stream has only its greeting.
+      const stall = Effect.fnUntraced(function* (name: string, calls: number, refusals: number) {
+        const answered = Array.from({ length: calls }, (_, i) => i)
+        const added = Array.from({ length: refusals }, (_, id) => ({ id, tag: "unknown", payload: "{}" }))
+        const opening = { name, added, answered, running: [-1], minVersion: -1 }
+        const next = yield* Stream.toPull(feed(`${liveTag(Store.key)}.open`, opening))
+        yield* next
+        yield* Effect.forkScoped(Effect.catch(next, () => Effect.sync(() => ended.push(name))))
+      })
+      yield* stall("first", 0, 10)
+      yield* stall("second", maxLiveQueries, 0)
+      yield* stall("third", maxLiveQueries, 0)
+      yield* local(say("hall", 50))
+      yield* until(() => valueOf(hall)?.[0]?.n === 50 && ended.length > 0)
+      expect(ended).toEqual(["first"])
     })
   ))
 

@@ -1,4 +1,5 @@
 /** A client's snapshot is of one version, and has the client's own writes. */
+import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -160,6 +161,90 @@ it("queries agree although every commit changes them before they can be checked"
     })
   ))
 
+/** Its stream of changes lags for ever. */
+const deaf = (store: Backend["Service"]) => ({ ...FarStore.remote(store), changes: () => Stream.never })
+
+it("queries agree although an entry comes and goes between two looks at it", () =>
+  run(
+    Effect.gen(function* () {
+      const afterRuns: Array<Effect.Effect<unknown, unknown>> = []
+      const then = Effect.promise(() => Effect.runPromise(afterRuns.pop() ?? Effect.void))
+      const other = ServerQuery.make("other", { ...named, run: ({ name }) => Effect.tap(balanceOf(name), then) })
+      const { client, local } = yield* world({ ...bank, other }, { viewOf: deaf })
+      const { follow, valueOf } = yield* client()
+      yield* local(accounts.set("bob", 0))
+      yield* follow(ada)
+      yield* local(Tx.transact(Effect.andThen(add("ada", 1), add("bob", -1))))
+      afterRuns.push(local(Tx.transact(Effect.andThen(accounts.remove("ada"), add("bob", 1)))))
+      const bob = Collections.remote({ other }).other.with({ name: "bob" })
+      yield* follow(bob)
+      expect([valueOf(ada), valueOf(bob)]).toEqual([0, 0])
+    })
+  ))
+
+it("quiet queries agree, and then rest, although the version rises with each look at the store", () =>
+  run(
+    Effect.gen(function* () {
+      let commit: Effect.Effect<unknown, unknown> = Effect.void
+      let reads = 0
+      const before = Effect.promise(() => (reads++, Effect.runPromise(commit)))
+      const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
+        ...deaf(store),
+        read: (request) => Effect.andThen(before, store.read(request))
+      })
+      const { client, local } = yield* world(bank, { viewOf })
+      commit = local(detour.add(1))
+      const { follow, use } = yield* client()
+      for (const name of ["a", "b", "c", "d"]) yield* follow(remote.balance.with({ name }))
+      const known = reads
+      yield* Effect.replicateEffect(use(remote.balance({ name: "a" })), 20)
+      expect(reads - known).toBeLessThan(25)
+    })
+  ))
+
+it("an entry expires in all queries at once", () =>
+  run(
+    Effect.gen(function* () {
+      const real = yield* Clock.Clock
+      let skipped = 0
+      // No timer notices this jump.
+      const currentTimeMillisUnsafe = () => real.currentTimeMillisUnsafe() + skipped
+      const clock: Clock.Clock = Object.assign(Object.create(real), { currentTimeMillisUnsafe })
+      const { client, local } = yield* Effect.provideService(world(bank), Clock.Clock, clock)
+      const { follow, live, valueOf } = yield* client()
+      yield* local(accounts.set("ada", 1, { timeToLive: "1 hour" }))
+      const again = remote.slowBalance.with({ name: "ada" })
+      yield* follow(ada, again)
+      const seen = new Set<string>()
+      live.onSnapshot(() => seen.add(`${valueOf(ada)} ${valueOf(again)}`))
+      skipped = 7_200_000
+      yield* local(detour.add(1))
+      yield* until(() => valueOf(again) === 0)
+      expect([...seen]).toEqual(["0 0"])
+    })
+  ))
+
+it("a new subscriber of a failed query leaves no old error in the snapshot", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local } = yield* world(bank)
+      const { follow, line, live, valueOf } = yield* client()
+      const even = remote.whenEven.with({ name: "ada" })
+      yield* local(accounts.set("ada", -1))
+      yield* follow(ada, even)
+      const seen = new Set<unknown>()
+      live.onSnapshot((snapshot) => valueOf(ada) === 2 && seen.add(snapshot.get(even)?._tag))
+      const [upstream] = line.upstreams
+      upstream!.pause()
+      yield* local(accounts.set("ada", 2))
+      yield* until(() => upstream!.readableLength > 0)
+      live.subscribe(even)
+      upstream!.resume()
+      yield* until(() => valueOf(even) === 2)
+      expect(seen).not.toContain("Failure")
+    })
+  ))
+
 it("a stream has a write when its call returns, and the call waits for no consumer", () =>
   run(
     Effect.gen(function* () {
@@ -179,7 +264,6 @@ it("a stream has a write when its call returns, and the call waits for no consum
 it("a new stream begins with what others have committed, although the snapshot has its query", () =>
   run(
     Effect.gen(function* () {
-      const deaf = (store: Backend["Service"]) => ({ ...FarStore.remote(store), changes: () => Stream.never })
       const { client, local } = yield* world(bank, { viewOf: deaf })
       const { follow, use } = yield* client()
       yield* follow(ada)

@@ -8,6 +8,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { invalidInput, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
+import { storeMillis } from "../../backend/storeTime.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { AsyncReader } from "../engine/AsyncReader.ts"
 import { isBatchRefused } from "../engine/PendingCommit.ts"
@@ -98,21 +99,34 @@ export const isCurrent = ({ attempt }: QueryResult<unknown>): Effect.Effect<bool
 }
 
 /**
- * Finds out whether a result that holds at version `known` still holds at `wanted`, which the store must have reached.
- * Returns a version up to which it holds, or `undefined` if what it has read has changed. If this process knows the keys
- * of the commits in between, the effect is an `Exit`.
+ * Tells whether the commits after version `known`, up to `wanted`, have left alone what a query has read. Returns
+ * `undefined` if this process does not know their keys.
  */
-export const holdsUntil = (
+export const isUntouched = (
   { attempt }: QueryResult<unknown>,
   known: Version,
   wanted: Version
-): Effect.Effect<Version | undefined, StoreError> => {
-  const { backend, reader, sync } = attempt.engine
+): boolean | undefined => {
+  const { backend, sync } = attempt.engine
   const commits = (backend.readCache ?? sync)?.recentKeys?.(known, wanted, [...attempt.journal.readChannels()]) ?? []
-  if (commits.length > 0) return Effect.succeed(attempt.readsAmong(commits.flat()) === undefined ? wanted : undefined)
+  return commits.length === 0 ? undefined : attempt.readsAmong(commits.flat()) === undefined
+}
+
+/**
+ * Compares what a query has read with the store. Returns the store's version, or `undefined` if something differs. That
+ * says nothing of the versions in between: an entry may have come and gone. For a store in memory, the effect is an `Exit`.
+ */
+export const holdsAt = ({ attempt }: QueryResult<unknown>): Effect.Effect<Version | undefined, StoreError> => {
+  const { reader, sync } = attempt.engine
   if (AsyncReader.is(reader)) return reader.fetcher.check(attempt)
   return Effect.succeed(SyncReader.is(reader) && !reader.isChanged(attempt) ? sync!.version : undefined)
 }
+
+/** Whether time alone has outdated a result by `millis`, and still has if the store's clock was set back since. */
+export const hasExpired = (
+  { attempt: { engine, transaction, wakeMillis } }: QueryResult<unknown>,
+  millis: number
+): boolean => wakeMillis <= millis && wakeMillis <= storeMillis(engine.backend.capabilities, transaction.clock())
 
 /**
  * Refuses a result that is older than `minVersion`, if the store's reads may lag. A retry will see a newer state. Any

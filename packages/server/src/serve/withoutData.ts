@@ -1,0 +1,52 @@
+/**
+ * A function or a query runs with the server's rights. So its `StoreError` may quote the keys and values of other users,
+ * such as the entry that has a unique key already. An end user gets only the reason, and the server's log the message.
+ */
+import * as Effect from "effect/Effect"
+import {
+  corrupt,
+  invalidInput,
+  limitExceeded,
+  notUnique,
+  schemaMismatch,
+  undecodable
+} from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import { usedKeyMark } from "./idempotency.ts"
+import { refusals } from "./refusals.ts"
+
+/** Returns `undefined` for a reason that is about the caller or the server, and not about data. */
+const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
+  const message = `${label} has failed. Nothing was changed. The details may be about other users, so only the log of the server has them`
+  switch (reason._tag) {
+    case "NotUnique":
+      return notUnique(message, { index: reason.index, key: "" })
+    case "InvalidInput":
+      return reason.key === usedKeyMark ? undefined : invalidInput(message)
+    case "LimitExceeded":
+      return limitExceeded(message, { limit: reason.limit, max: reason.max, actual: reason.actual })
+    case "Undecodable":
+      return undecodable(message, { key: "" })
+    case "Corrupt":
+      return corrupt(message)
+    case "SchemaMismatch":
+      return schemaMismatch(message, { collection: reason.collection })
+    default:
+      return undefined
+  }
+}
+
+/** Returns the error that an end user gets for a failure of a function or a query. */
+export type WithoutData = (error: unknown) => Effect.Effect<unknown>
+
+/** Users can cause such errors at any speed, so the result logs only some of each reason. */
+export const withoutData = (label: string): WithoutData => {
+  const refused = refusals()
+  return (error) => {
+    if (!StoreError.is(error)) return Effect.succeed(error)
+    const shown = hidden(label, error)
+    if (shown === undefined) return Effect.succeed(error)
+    const { _tag, message } = error.reason
+    return Effect.as(refused({ what: "call", reason: _tag, who: label, message }), shown)
+  }
+}
