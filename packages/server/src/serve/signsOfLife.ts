@@ -9,6 +9,7 @@ import type { ServerState } from "../protocol/handshake.ts"
 import { frameOf } from "../protocol/pings.ts"
 import { layerSerialization } from "../protocol/StoreRpcs.ts"
 import { layerJsonLines } from "../protocol/webSocketFrames.ts"
+import type { MessageStream } from "./webSockets.ts"
 
 /**
  * Returns a function for each connection. While the store is late, the connection answers no pings. If it sends other
@@ -38,7 +39,12 @@ export const signsOfLife = Effect.fnUntraced(function* (state: () => ServerState
   const isWithheld = (chunk: unknown) =>
     (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&
     state().isLate === true
-  return (connection: Socket.Socket, socket: net.Socket, stream: Duplex): Socket.Socket => {
+  // Each idle page pings about once a second. With many pages, the way through `effect/rpc` would be most of the work.
+  const [jsonPing, response] = [Buffer.from(pings[1]), String(jsonPong)]
+  const respondAtOnce = (message: Buffer) =>
+    jsonPing.equals(message) && state().isLate !== true ? response : undefined
+  return (connection: Socket.Socket, socket: net.Socket, stream: MessageStream): Socket.Socket => {
+    if (stream !== socket) stream.respondAtOnce = respondAtOnce
     if (!socket.closed) counted.set(socket, { read: socket.bytesRead, written: socket.bytesWritten, stream })
     socket.once("close", () => counted.delete(socket))
     return Socket.make({

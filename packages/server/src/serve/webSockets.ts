@@ -66,8 +66,27 @@ const limitLines = (webSocket: WebSocket, maxBytes: number, onExcess: () => void
   })
 }
 
-const streamOf = (webSocket: WebSocket): Duplex => {
-  const stream = new Duplex({
+/** The readers of one query get the same line one after the other, and share its bytes. */
+let lastSent = { line: "", bytes: Buffer.alloc(0) }
+
+/** See `Upgraded`. */
+const sendNow = (webSocket: WebSocket, line: string): boolean => {
+  if (webSocket.readyState !== webSocket.OPEN || webSocket.bufferedAmount > 0) return false
+  if (line !== lastSent.line) lastSent = { line, bytes: Buffer.from(line) }
+  webSocket.send(lastSent.bytes)
+  return true
+}
+
+const newline = "\n".charCodeAt(0)
+
+/** The bytes of a WebSocket. */
+export interface MessageStream extends Duplex {
+  /** May return the response to a message, which then passes no stream and no fiber. It overtakes nothing. */
+  respondAtOnce?: (message: Buffer) => string | undefined
+}
+
+const streamOf = (webSocket: WebSocket): MessageStream => {
+  const stream: MessageStream = new Duplex({
     allowHalfOpen: false,
     read: () => webSocket.resume(),
     writev: (writes, done) => {
@@ -84,7 +103,15 @@ const streamOf = (webSocket: WebSocket): Duplex => {
       done(error)
     }
   })
-  webSocket.on("message", (bytes) => void (stream.push(bytes) || webSocket.pause()))
+  // A message within a line must reach the parser. Otherwise the line would go on, and `limitLines` would count anew.
+  let isWithinLine = false
+  webSocket.on("message", (bytes: Buffer) => {
+    const isIdle = !isWithinLine && stream.readableLength + stream.writableLength === 0
+    const response = isIdle ? stream.respondAtOnce?.(bytes) : undefined
+    if (bytes.length > 0) isWithinLine = bytes.at(-1) !== newline
+    if (response !== undefined && sendNow(webSocket, response)) return
+    if (!stream.push(bytes)) webSocket.pause()
+  })
   webSocket.on("error", (error) => stream.destroy(error)).on("close", () => stream.destroy())
   // An error that nobody listens to ends the process.
   return stream.on("error", () => {})
@@ -165,12 +192,14 @@ export const acceptWebSockets = (
           }
           const { request, stream, webSocket } = result
           const limit = (maxBytes: number) => limitLines(webSocket, maxBytes, () => stream.destroy())
-          const sendNow = (line: string) =>
-            webSocket.readyState === webSocket.OPEN && webSocket.bufferedAmount === 0 && (webSocket.send(line), true)
           const upgraded = yield* NodeSocket.fromDuplex(Effect.succeed(stream), { disableReconnects: true })
           return yield* handler(upgraded).pipe(
             Effect.provideService(WebSocketStream, stream),
-            Effect.provideService(Upgraded, { request, limitLines: limit, sendNow }),
+            Effect.provideService(Upgraded, {
+              request,
+              limitLines: limit,
+              sendNow: (line) => sendNow(webSocket, line)
+            }),
             Effect.ensuring(Effect.sync(() => stream.end(() => stream.destroy())))
           )
         })

@@ -356,6 +356,23 @@ describe("the limits of end users", () => {
       })
     ))
 
+  it("a ping within a line ends that line, so that no line can grow beyond maxRequestBytes", () =>
+    run(
+      Effect.gen(function* () {
+        const webSocket = new WebSocket(`ws://127.0.0.1:${(yield* start({})).port}`)
+        const link = new WebSocketLink(webSocket)
+        yield* link.opened
+        const read = Effect.orDie(Effect.map(link.pull, (lines) => Buffer.concat(lines).toString()))
+        yield* introduceOver({ write: (text) => link.write(text), read }, undefined)
+        link.write("[")
+        // After this round trip, the server has passed that byte on.
+        yield* Effect.callback((resume) => webSocket.once("pong", () => resume(Effect.void)).ping())
+        link.write('{"_tag":"Ping"}\n')
+        yield* Effect.repeat(read, { until: (lines) => lines.includes("Defect") })
+        link.destroy()
+      })
+    ))
+
   it("the limit of a user holds while 100,000 others come and go", () =>
     run(
       Effect.gen(function* () {
