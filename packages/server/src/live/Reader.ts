@@ -75,7 +75,7 @@ class Subscription implements Follower {
   /** Returns what the client must learn, if anything. */
   update(text: ResultText | undefined, isCurrent: boolean): Update | undefined {
     const earlier = this.text
-    const isSame = text === undefined || text === earlier || text.text === earlier?.text
+    const isSame = text === undefined || text.equals(earlier)
     if (isSame && isCurrent === this.isCurrent) return undefined
     this.text = text ?? earlier
     this.isCurrent = isCurrent

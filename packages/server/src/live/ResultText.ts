@@ -11,16 +11,16 @@ const maxItemLength = 1024
 /** A shorter part of the earlier text costs more as two numbers than as a string. */
 const minCopyLength = 12
 
-const split = (json: unknown, pieces: Array<string>): void => {
+const split = (json: unknown, pieces: Array<string>, texts?: Items["texts"]): void => {
   if (typeof json !== "object" || json === null) return void pieces.push(JSON.stringify(json))
   const isList = Array.isArray(json)
   const start = pieces.push(isList ? "[" : "{")
   if (isList) {
-    for (const item of json) {
+    for (let i = 0; i < json.length; i++) {
       if (pieces.length > start) pieces.push(",")
-      const text = JSON.stringify(item) ?? "null"
+      const text = texts?.[i] ?? JSON.stringify(json[i]) ?? "null"
       if (text.length <= maxItemLength) pieces.push(text)
-      else split(item, pieces)
+      else split(json[i], pieces)
     }
   } else {
     for (const [name, value] of Object.entries(json)) {
@@ -33,44 +33,92 @@ const split = (json: unknown, pieces: Array<string>): void => {
   pieces.push(isList ? "]" : "}")
 }
 
+/** So many searches of a list cost less than an index of it. */
+const maxSearches = 8
+
+/** Returns a function that finds the index of a value, or -1 if the list has it more than once or not at all. */
+const finderOf = <A>(list: ReadonlyArray<A>): ((value: A) => number) => {
+  let searches = 0
+  let indexes: Map<A, number> | undefined
+  return (value) => {
+    if (++searches <= maxSearches) {
+      const index = list.indexOf(value)
+      return index < 0 || list.includes(value, index + 1) ? -1 : index
+    }
+    if (indexes === undefined) {
+      indexes = new Map()
+      for (const [i, each] of list.entries()) indexes.set(each, indexes.has(each) ? -1 : i)
+    }
+    return indexes.get(value) ?? -1
+  }
+}
+
+/** What is known of the items of a result that is a list. */
+export interface Items {
+  /** Each item before its encoding, or `undefined` if it could change. */
+  readonly values: ReadonlyArray<unknown>
+  /** The text of each item, or `undefined` if the JSON of the result has that item. */
+  readonly texts: ReadonlyArray<string | undefined>
+}
+
+/** Numbers the texts of this module. */
+let made = 0
+
 export class ResultText {
-  readonly text: string
+  readonly #number = made++
+  /** Texts share the pieces of unchanged items. So a new text needs little memory, and is compared quickly. */
+  readonly #pieces: Array<string>
   /** Where each piece begins, and then the length of the text. */
   readonly #starts: Array<number> = [0]
-  /** Readers that have the same earlier text share one patch. */
-  #patches: WeakMap<ResultText, Patch> | undefined
+  /** `Items.values`, if each item is one piece. */
+  readonly #values: ReadonlyArray<unknown>
+  /** By the numbers of earlier texts. Readers that have the same earlier text share one patch. */
+  #patches: Map<number, Patch> | undefined
 
-  constructor(mark: string, json: unknown) {
-    const pieces = [mark]
-    split(json, pieces)
-    this.text = pieces.join("")
+  constructor(mark: string, json: unknown, items?: Items) {
+    const pieces = (this.#pieces = [mark])
+    split(json, pieces, items?.texts)
+    this.#values = items !== undefined && pieces.length === pieceOfItem(items.values.length) ? items.values : []
     let length = 0
     for (const piece of pieces) this.#starts.push((length += piece.length))
   }
 
-  get #count(): number {
-    return this.#starts.length - 1
+  get mark(): string {
+    return this.#pieces[0]!
   }
 
-  #piece(index: number): string | undefined {
-    return index < 0 || index >= this.#count ? undefined : this.text.slice(this.#starts[index], this.#starts[index + 1])
+  get length(): number {
+    return this.#starts.at(-1)!
   }
 
-  /** The index of each piece, or -1 if the text has it more than once. */
-  #indexes(): ReadonlyMap<string, number> {
-    const indexes = new Map<string, number>()
-    for (let i = 0; i < this.#count; i++) {
-      const piece = this.#piece(i)!
-      indexes.set(piece, indexes.has(piece) ? -1 : i)
-    }
-    return indexes
+  /** Costs O(n) each time. */
+  get text(): string {
+    return this.#pieces.join("")
+  }
+
+  equals(other: ResultText | undefined): boolean {
+    if (other === undefined || other.length !== this.length) return false
+    return other === this || this.#pieces.every((piece, i) => piece === other.#pieces[i])
+  }
+
+  /** Returns the text of each object that is an item of this result, too. */
+  textsOf(values: ReadonlyArray<unknown>): Items["texts"] {
+    const own = this.#values
+    const find = finderOf(own)
+    let next = 0
+    return values.map((value) => {
+      const index = value === undefined ? -1 : own[next] === value ? next : find(value)
+      if (index < 0) return undefined
+      next = index + 1
+      return this.#pieces[pieceOfItem(index)]
+    })
   }
 
   /** Returns the patch that makes this text of an earlier one. It costs O(n) for n characters, once for each pair. */
   patchFrom(earlier: ResultText | undefined): Patch {
     if (earlier === undefined) return [this.text]
-    const patch = this.#patches?.get(earlier) ?? this.#compare(earlier)
-    ;(this.#patches ??= new WeakMap()).set(earlier, patch)
+    let patch = this.#patches?.get(earlier.#number)
+    if (patch === undefined) (this.#patches ??= new Map()).set(earlier.#number, (patch = this.#compare(earlier)))
     return patch
   }
 
@@ -79,50 +127,51 @@ export class ResultText {
    * list of a few different values, such as the states of seats, would fall into many short copies.
    */
   #compare(earlier: ResultText): Patch {
-    const growth = this.#count - earlier.#count
-    let tail = this.#count
-    while (tail > 0 && this.#piece(tail - 1) === earlier.#piece(tail - 1 - growth)) tail--
-    const builder = new PatchBuilder(earlier.text)
-    let indexes: ReadonlyMap<string, number> | undefined
+    const [pieces, old] = [this.#pieces, earlier.#pieces]
+    const growth = pieces.length - old.length
+    let tail = pieces.length
+    while (tail > 0 && pieces[tail - 1] === old[tail - 1 - growth]) tail--
+    const builder = new PatchBuilder()
+    const find = finderOf(old)
     let shift = 0
-    for (let i = 0; i < tail; i++) {
-      const piece = this.#piece(i)!
-      const found =
-        piece === earlier.#piece(i + shift) ? i + shift : ((indexes ??= earlier.#indexes()).get(piece) ?? -1)
+    for (let i = 0; i < pieces.length; i++) {
+      const piece = pieces[i]!
+      const found = i >= tail ? i - growth : piece === old[i + shift] ? i + shift : find(piece)
       if (found < 0) builder.add(piece)
       else {
         shift = found - i
-        builder.copy(earlier.#starts[found]!, earlier.#starts[found + 1]!)
+        builder.copy(piece, earlier.#starts[found]!)
       }
     }
-    builder.copy(earlier.#starts[tail - growth]!, earlier.text.length)
     return builder.end()
   }
 }
 
+/** The mark and the bracket come first, and a comma or a bracket follows each item. */
+const pieceOfItem = (index: number): number => 2 + 2 * index
+
 /** Joins neighbouring copies, and neighbouring strings. */
 class PatchBuilder {
-  readonly #earlier: string
   readonly #patch: Array<number | string> = []
   #added = ""
+  /** The text of the present copy, while that is short. */
+  #copied = ""
   #start = 0
   #end = 0
-
-  constructor(earlier: string) {
-    this.#earlier = earlier
-  }
 
   add(piece: string): void {
     this.#endCopy()
     this.#added += piece
   }
 
-  copy(start: number, end: number): void {
+  /** `start`: where the earlier text has the piece. */
+  copy(piece: string, start: number): void {
     if (start !== this.#end) {
       this.#endCopy()
       this.#start = start
     }
-    this.#end = end
+    this.#end = start + piece.length
+    if (this.#end - this.#start < minCopyLength) this.#copied += piece
   }
 
   end(): Patch {
@@ -131,12 +180,13 @@ class PatchBuilder {
   }
 
   #endCopy(): void {
-    if (this.#end - this.#start < minCopyLength) this.#added += this.#earlier.slice(this.#start, this.#end)
+    if (this.#end - this.#start < minCopyLength) this.#added += this.#copied
     else {
       if (this.#added !== "") this.#patch.push(this.#added)
       this.#patch.push(this.#start, this.#end)
       this.#added = ""
     }
+    this.#copied = ""
     this.#start = this.#end
   }
 }

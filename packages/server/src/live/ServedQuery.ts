@@ -16,7 +16,8 @@ import { failuresOf, protocolError } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
 import { reportingDefects } from "../serve/defects.ts"
 import { withoutData } from "../serve/withoutData.ts"
-import { ResultText } from "./ResultText.ts"
+import { type Encoder, encoderOf } from "./encodeResult.ts"
+import type { ResultText } from "./ResultText.ts"
 
 /** How a run has ended. `None`: it would wait, by `Tx.retry`. */
 export type Outcome = Exit.Exit<Option.Option<unknown>, unknown>
@@ -24,17 +25,12 @@ export type Outcome = Exit.Exit<Option.Option<unknown>, unknown>
 /** A frame escapes the text, which can double it. A frame that is too long would end all queries of its client. */
 const maxTextLength = maxFrameBytes / 2
 
-const encoderOf = (what: string, mark: string, schema: Schema.Constraint) => {
-  const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
-  return (value: unknown): Effect.Effect<ResultText> =>
-    Effect.matchEffect(encode(value), {
-      onSuccess: (json) => Effect.succeed(new ResultText(mark, json)),
-      onFailure: ({ message }) => Effect.die(new TypeError(`its ${what} does not fit its Schema: ${message}`))
-    })
-}
-
 /** The text of an error that every query can have. */
-export const failureText = encoderOf("error", errorMark, failuresOf(undefined))
+export const failureText: (error: unknown) => Effect.Effect<ResultText> = encoderOf(
+  "error",
+  errorMark,
+  failuresOf(undefined)
+)
 
 export const isOutage = (error: unknown): error is StoreError => StoreError.is(error) && error.isRetryable
 
@@ -45,7 +41,7 @@ export class ServedQuery {
   readonly name: string
   readonly #query: QueryBody<unknown, unknown, unknown>
   readonly #decode: (json: string) => Effect.Effect<unknown, Schema.SchemaError>
-  readonly #valueText: (value: unknown) => Effect.Effect<ResultText>
+  readonly #valueText: Encoder
   readonly #errorText: (error: unknown) => Effect.Effect<ResultText>
 
   /** `hasEndUsers`: any result may be shared with one of them. */
@@ -81,18 +77,21 @@ export class ServedQuery {
     })
   }
 
-  /** Returns `undefined` for a query that would wait. Logs a defect. */
-  textOf(outcome: Outcome): Effect.Effect<ResultText | undefined> {
+  /** Returns `undefined` for a query that would wait. Logs a defect. `earlier` is an earlier text of this query. */
+  textOf(outcome: Outcome, earlier: ResultText | undefined): Effect.Effect<ResultText | undefined> {
     const encoded = Exit.isSuccess(outcome)
-      ? Option.match(outcome.value, { onNone: () => Effect.undefined, onSome: this.#valueText })
+      ? Option.match(outcome.value, {
+          onNone: () => Effect.undefined,
+          onSome: (value) => this.#valueText(value, earlier)
+        })
       : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
         ? this.#errorText(Cause.squash(outcome.cause))
         : Effect.die(Cause.squash(outcome.cause))
     return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, encoded), {
       onFailure: failureText,
       onSuccess: (result) =>
-        result !== undefined && result.text.length > maxTextLength
-          ? failureText(tooLong(this.label, result.text.length))
+        result !== undefined && result.length > maxTextLength
+          ? failureText(tooLong(this.label, result.length))
           : Effect.succeed(result)
     })
   }

@@ -113,7 +113,7 @@ export class SharedQuery {
 
   /** A new reader must not get an error whose cause was outside of the store, and may have passed. */
   forgetFailure(): void {
-    if (this.result?.text?.text.startsWith(errorMark) === true) this.#outdate(this.result)
+    if (this.result?.text?.mark === errorMark) this.#outdate(this.result)
   }
 
   /**
@@ -147,7 +147,9 @@ export class SharedQuery {
   }
 
   textOf(outcome: Outcome): Effect.Effect<ResultText | undefined> {
-    return this.readsIdentity ? Effect.undefined : Effect.provideContext(this.served.textOf(outcome), this.#identity)
+    return this.readsIdentity
+      ? Effect.undefined
+      : Effect.provideContext(this.served.textOf(outcome, this.result?.text), this.#identity)
   }
 
   /** Called when the last reader has left. */
@@ -195,7 +197,7 @@ export class SharedQuery {
         // The readers of an equal text keep sharing their patches.
         const earlier = this.result?.text
         const result = new Result(
-          text?.text === earlier?.text ? earlier : text,
+          text?.equals(earlier) === true ? earlier : text,
           run?.version ?? -1,
           run?.attempt.clockMillis,
           run

@@ -1,6 +1,9 @@
 /** The difference between two results makes the second of the first, and is about as long as what has changed. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
+import { encoderOf } from "../../src/live/encodeResult.ts"
 import { ResultText } from "../../src/live/ResultText.ts"
 import { applyPatch } from "../../src/protocol/liveFrames.ts"
 
@@ -55,4 +58,41 @@ it.each<[string, unknown, unknown]>([
   ["a new one among equal values", seats, seats.toSpliced(1000, 0, "mine")]
 ])("%s costs less than two entries", (_, before, after) => {
   expect(lengthOfPatch(before, after)).toBeLessThan(150)
+})
+
+it(`a list that keeps the texts of its items has the text of a fresh one (WEFT_SEED=${seed})`, () => {
+  const random = Prng.make(seed)
+  const Item = Schema.Struct({ n: Schema.Number, text: Schema.String, tags: Schema.Array(Schema.Int) })
+  const encode = encoderOf("result", "v", Schema.Array(Item))
+  const tags = [0]
+  const frozen = (n: number, text = "") => Object.freeze({ n, text, tags: Object.freeze([]), secret: n })
+  const open = { n: 0, text: "", tags: [] }
+  const changing = [
+    open,
+    Object.freeze({ ...frozen(0), tags }),
+    Object.freeze(Object.defineProperty({ ...frozen(0) }, "n", { get: () => open.n }))
+  ]
+  const items = [...changing, frozen(-0), frozen(1, "x".repeat(2000)), ...rows.slice(0, 30).map(({ n }) => frozen(n))]
+  let earlier: ResultText | undefined
+  for (let i = 0; i < 500; i++) {
+    open.n = tags[0] = i
+    const list = Array.from({ length: random.below(20) }, () => items[random.below(items.length)])
+    const text = Effect.runSync(encode(list, earlier))
+    expect(applyPatch(earlier?.text ?? "", text.patchFrom(earlier))).toBe(Effect.runSync(encode(list)).text)
+    expect(text.text).not.toContain("secret")
+    earlier = text
+  }
+})
+
+it("only the new items of a list pass through its Schema, and a defect names the position of a wrong one", () => {
+  let checks = 0
+  const n = Schema.Number.check(Schema.makeFilter((value) => (checks++, value >= 0)))
+  const encode = encoderOf("result", "v", Schema.Array(Schema.Struct({ n, text: Schema.String })))
+  const list = rows.map((each) => Object.freeze({ ...each }))
+  const earlier = Effect.runSync(encode(list))
+  const perItem = checks / list.length
+  checks = 0
+  Effect.runSync(encode([row(200), ...list.slice(0, -1)], earlier))
+  expect(checks).toBe(perItem)
+  expect(() => Effect.runSync(encode([...list, row(-1)], earlier))).toThrow("[200]")
 })
