@@ -44,6 +44,7 @@ it.effect.each([
   Effect.gen(function* () {
     const mebibyte = "x".repeat(2 ** 20)
     const socket = Object.assign(new EventEmitter(), { writableLength: 0 })
+    // The cast is right, because only the events and `writableLength` of the socket are used.
     const untilRead = untilReadOf(socket as unknown as Duplex)
     for (let round = 0; round < 2; round++) {
       const commit = Latch.makeUnsafe()
