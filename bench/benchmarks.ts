@@ -47,6 +47,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/requests.ts"))
   },
+  workflows: {
+    title: "durable workflows on PostgreSQL, beside DBOS",
+    needs: [postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/workflows.ts"))
+  },
   retwis: {
     title: "timelines of a clone of Twitter, beside ioredis and SQLite",
     needs: [redis],

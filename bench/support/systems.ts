@@ -14,9 +14,16 @@ import { withProxy } from "./proxy.ts"
 export type WeftSystem = "file" | "Redis" | "served" | "served from PostgreSQL" | "Weft on PostgreSQL"
 /** Job queues on PostgreSQL. */
 export const postgresQueues = ["graphile-worker", "graphile-worker with batches", "pg-boss"] as const
-export type System = WeftSystem | "SQLite" | "PostgreSQL" | "ioredis" | "BullMQ" | (typeof postgresQueues)[number]
+export type System =
+  | WeftSystem
+  | "SQLite"
+  | "PostgreSQL"
+  | "ioredis"
+  | "BullMQ"
+  | "DBOS"
+  | (typeof postgresQueues)[number]
 
-const onPostgres = new Set<System>(["PostgreSQL", "Weft on PostgreSQL", ...postgresQueues])
+const onPostgres = new Set<System>(["PostgreSQL", "Weft on PostgreSQL", "DBOS", ...postgresQueues])
 
 /** Where a child process finds its system: in a file or at a port of loopback. */
 export interface Address {
