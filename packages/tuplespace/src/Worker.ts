@@ -12,6 +12,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import type { NoPromise } from "@weft/domain/Tx"
 
 /** The worker's thread or process ended before the worker did: by a signal, an exit, or lack of memory. */
 export class WorkerDied extends Schema.TaggedError<WorkerDied>()("WorkerDied", {
@@ -62,12 +63,12 @@ export type ServicesOf<W> = W extends Worker<string, any, any, infer R> ? R : ne
  * Defines a worker. `errors` lists the classes of all errors of `run`. They are sent by their Schemas, so the error of
  * a worker in another process arrives as an instance of its class.
  */
-export const make = <const Name extends string, In, R, const Errors extends ReadonlyArray<ErrorClass> = readonly []>(
+export const make = <const Name extends string, In, R, const Errors extends ReadonlyArray<ErrorClass> = readonly [], A = unknown>(
   name: Name,
   options: {
     readonly input: Schema.Codec<In, any>
     readonly errors?: Errors
-    readonly run: (input: NoInfer<In>) => Effect.Effect<unknown, Errors[number]["Type"], R>
+    readonly run: (input: NoInfer<In>) => Effect.Effect<A, Errors[number]["Type"], R> & NoPromise<A>
   }
 ): Worker<Name, In, Errors[number]["Type"], R> => ({
   name,

@@ -12,6 +12,7 @@ import type * as Stream from "effect/Stream"
 import type { Compatible } from "../core/locks/ModeRules.ts"
 import type { AnyLock, LockError, RequestOptions } from "../locks/LockTree.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import type { NoPromise } from "../transaction/run/promises.ts"
 
 export type { Compatible, Holds } from "../core/locks/ModeRules.ts"
 
@@ -211,7 +212,7 @@ export interface Election<out R = never> {
    * ```
    */
   readonly lead: <A, E, R2>(
-    self: (term: Term) => Effect.Effect<A, E, R2>,
+    self: (term: Term) => Effect.Effect<A, E, R2> & NoPromise<A>,
     options?: RequestOptions
   ) => Effect.Effect<A, E | LockError | StoreError, R | R2>
   /**

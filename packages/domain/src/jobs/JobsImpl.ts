@@ -60,10 +60,11 @@ import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { events } from "./operations/events.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
-import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { loggingItsEnd, runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { runOf } from "./worker/runOf.ts"
 import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
+import { withoutPromise } from "../transaction/run/promises.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -457,7 +458,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {
     return this.#observer.observe(
       observedOf(job),
-      () => withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis),
+      () => withTimeLimit(withoutPromise("handler", handler(job.value, this.#runOf(job))), job.id, job.timeoutMillis),
       () => job.isPostponed
     )
   }
@@ -472,7 +473,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   }
 
   readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
-    Effect.flatMap(Batches.make(this.#observer, handler, options), (batches) => {
+    Effect.flatMap(loggingItsEnd(this.#label, Batches.make<A, B, JobTypes.Run<B, any, any>>(this.#observer, handler, options)), (batches) => {
       const inBatch = (job: ActiveJob<A>) => () => batches.run(job.value, this.#runOf(job), job.timeoutMillis)
       const run = (job: ActiveJob<A>) =>
         this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))

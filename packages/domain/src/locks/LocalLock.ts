@@ -22,6 +22,7 @@ import * as lockErrors from "./internal/lockErrors.ts"
 import * as Lock from "./LockTree.ts"
 import { invalidInput } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
+import { withoutPromise } from "../transaction/run/promises.ts"
 
 export interface Options<P> {
   /** Schema of the paths. Default: strings split at `/`, and tuples of key parts. */
@@ -312,7 +313,7 @@ class LocalLock<P> implements Lock.Lock<P> {
 
 /** Adds the request to what the caller holds. */
 const runAsHolder = <A, E, R>(request: Request, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.updateContext(self, (context: Context.Context<R>) =>
+  Effect.updateContext(withoutPromise("lock", self), (context: Context.Context<R>) =>
     Context.add(context, Lock.Holding, [...Context.get(context, Lock.Holding), request])
   )
 

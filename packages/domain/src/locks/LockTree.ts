@@ -17,6 +17,7 @@ import { pathSteps } from "../core/locks/pathSteps.ts"
 import type { NodePath } from "../core/locks/LockRules.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { typeId } from "../core/typeId.ts"
+import type { NoPromise } from "../transaction/run/promises.ts"
 
 /** The lock is no longer held: its session ended, or it was released. Work that ran under it is interrupted. */
 export class LockLost extends Schema.TaggedError<LockLost>()("LockLost", { message: Schema.String }) {}
@@ -73,7 +74,7 @@ export interface Hold<out R = never> {
    * - Conflicts: a transaction of the work can't commit once the lock is lost.
    * - Cost: 1 more read in each transaction of the work.
    */
-  readonly guard: <A, E, R2>(self: Effect.Effect<A, E, R2>) => Effect.Effect<A, E | LockError, R | R2>
+  readonly guard: <A, E, R2>(self: Effect.Effect<A, E, R2> & NoPromise<A>) => Effect.Effect<A, E | LockError, R | R2>
 }
 
 /**
@@ -152,7 +153,7 @@ export interface AnyLock<out R = never> {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly withLock: <A, E, R2>(self: Effect.Effect<A, E, R2>) => Effect.Effect<A, E | LockError | StoreError, R | R2>
+  readonly withLock: <A, E, R2>(self: Effect.Effect<A, E, R2> & NoPromise<A>) => Effect.Effect<A, E | LockError | StoreError, R | R2>
   /**
    * Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it.
    *
@@ -160,7 +161,7 @@ export interface AnyLock<out R = never> {
    * - Cost: as `withLock` for a free lock.
    */
   readonly withLockIfFree: <A, E, R2>(
-    self: Effect.Effect<A, E, R2>
+    self: Effect.Effect<A, E, R2> & NoPromise<A>
   ) => Effect.Effect<Option.Option<A>, E | LockError | StoreError, R | R2>
   /**
    * Holds the lock until the scope closes. Meanwhile it counts as held by the fiber that took it, in this scope.

@@ -29,6 +29,7 @@ import { wholeNumber, wholeOption } from "../transaction/run/numbers.ts"
 import { Store, type StoreOptions } from "../transaction/Store.ts"
 import * as PartitionStores from "./PartitionStores.ts"
 import { outboxOf, Relay } from "./Relay.ts"
+import type { NoPromise } from "../transaction/run/promises.ts"
 
 /** What chooses a partition, such as the id of a customer. A number counts as its decimal digits. */
 export type PartitionKey = string | number | bigint
@@ -117,9 +118,9 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
    *
    * - Cost: a worker in each partition.
    */
-  readonly worker: <A, B, R2, X, R3, C = unknown>(
+  readonly worker: <A, B, R2, X, R3, C = unknown, B2 extends B = B>(
     jobs: DJobs<A, B, R2, unknown, C>,
-    handler: (value: A, run: Run<B, R2, C>) => Effect.Effect<NoInfer<B>, X, R3>,
+    handler: (value: A, run: Run<B, R2, C>) => Effect.Effect<B2, X, R3> & NoPromise<B2>,
     options?: WorkerOptions
   ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store>>
 }

@@ -20,6 +20,7 @@ import * as MemoryBackend from "../backend/MemoryBackend.ts"
 import type { Needs } from "./Needs.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { sharedByCopies } from "../backend/copies.ts"
+import type { NoPromise } from "./run/promises.ts"
 
 /** Options of a store's engine in this process. Each name says its unit. */
 export type StoreOptions = Partial<EngineOptions>
@@ -122,7 +123,7 @@ export interface StoreStatics<Id> {
    * - Conflicts: none while the others wait.
    * - Cost: that of the transaction, and round trips to stop the others and let them go on.
    */
-  readonly runLocked: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E | StoreError, Id | Needs<R, Id>>
+  readonly runLocked: <A, E, R>(self: Effect.Effect<A, E, R> & NoPromise<A>) => Effect.Effect<A, E | StoreError, Id | Needs<R, Id>>
 }
 
 /** A store with its own name and type, beside the default one. */

@@ -29,8 +29,10 @@ import { Store } from "./Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { Transaction } from "./Transaction.ts"
 import type { RetriesExhausted, TransactionTimeout } from "./TxError.ts"
+import type { NoPromise } from "./run/promises.ts"
 
 export type { NamespaceMismatch, Needs } from "./Needs.ts"
+export type { NoPromise } from "./run/promises.ts"
 export { RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 export { Transaction } from "./Transaction.ts"
 
@@ -105,7 +107,7 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  * ```
  */
 export const transact = <A, E, R>(
-  self: Effect.Effect<A, E, R>
+  self: Effect.Effect<A, E, R> & NoPromise<A>
 ): Effect.Effect<A, E | StoreError, Store | Needs<R, Store>> => run(self, Store, noOptions)
 
 const noOptions = {}
@@ -138,13 +140,13 @@ export const transactWith: {
    * ```
    */
   <A, E, R, const O extends Options>(
-    self: Effect.Effect<A, E, R>,
+    self: Effect.Effect<A, E, R> & NoPromise<A>,
     options: O
   ): Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
   <const O extends Options>(
     options: O
   ): <A, E, R>(
-    self: Effect.Effect<A, E, R>
+    self: Effect.Effect<A, E, R> & NoPromise<A>
   ) => Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
 } = dual(2, (self: Effect.Effect<any, any, any>, options: Options) => run(self, options.store ?? Store, options))
 
@@ -163,7 +165,7 @@ export const transactWith: {
  * - Cost: as `transact`.
  */
 export const versioned = <A, E, R, const O extends Options = {}>(
-  self: Effect.Effect<A, E, R>,
+  self: Effect.Effect<A, E, R> & NoPromise<A>,
   options?: O
 ): Effect.Effect<
   { readonly value: A; readonly version: Version },
@@ -227,7 +229,7 @@ export interface LiveOptions<A, Id = Store> {
  * ```
  */
 export const live = <A, E, R, Id = Store>(
-  self: Effect.Effect<A, E, R>,
+  self: Effect.Effect<A, E, R> & NoPromise<A>,
   options: LiveOptions<NoInfer<A>, Id> = {}
 ): Stream.Stream<A, E | StoreError, Id | Needs<R, Id>> => {
   const results: Stream.Stream<{ readonly value: A }, E | StoreError, any> = liveQuery(
@@ -241,19 +243,19 @@ export const live = <A, E, R, Id = Store>(
 /** A function that runs each call as one transaction. What follows the body changes its effect, as for `Effect.fn`. */
 export interface Fn<O> {
   <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>>(
-    body: (...args: Args) => Generator<Eff, A, never>
+    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>
   ): (...args: Args) => CallOf<O, Eff, A>
   <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>, B>(
-    body: (...args: Args) => Generator<Eff, A, never>,
+    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>,
     b: (call: CallOf<O, Eff, A>, ...args: Args) => B
   ): (...args: Args) => B
   <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>, B, C>(
-    body: (...args: Args) => Generator<Eff, A, never>,
+    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>,
     b: (call: CallOf<O, Eff, A>, ...args: Args) => B,
     c: (call: B, ...args: Args) => C
   ): (...args: Args) => C
   <Eff extends Effect.Effect<any, any, any>, A, Args extends Array<any>, B, C, D>(
-    body: (...args: Args) => Generator<Eff, A, never>,
+    body: (...args: Args) => Generator<Eff, A, never> & NoPromise<A>,
     b: (call: CallOf<O, Eff, A>, ...args: Args) => B,
     c: (call: B, ...args: Args) => C,
     d: (call: C, ...args: Args) => D

@@ -29,8 +29,7 @@ import {
   RunObserver,
   runWorker,
   searchOf,
-  withTimeLimit
-} from "@weft/domain/internal/client"
+  withTimeLimit, loggingItsEnd, type NoPromise, withoutPromise } from "@weft/domain/internal/client"
 import type { JobsForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
@@ -184,23 +183,23 @@ export interface RemoteRun<in out B, out C = unknown> extends Run<B, Remote, C> 
   readonly lease: typeof JobLease.Type
 }
 
-type Handler<A, B, B2, E, R, C = any> = (value: A, run: RemoteRun<B, C>) => Effect.Effect<B2, E, R>
+type Handler<A, B, B2, E, R, C = any> = (value: A, run: RemoteRun<B, C>) => Effect.Effect<B2, E, R> & NoPromise<B2>
 
 export interface RemoteJobs<in out A, in out B, out F = unknown, out C = unknown> extends Omit<
   DJobs<A, B, Remote, F, C>,
   "batchWorker" | "process" | "worker"
 > {
   /** As `DJobs.worker`. The handlers run here. */
-  readonly worker: <E, R>(
-    handler: Handler<A, B, B, E, R, C>,
+  readonly worker: <E, R, B2 extends B = B>(
+    handler: Handler<A, B, B2, E, R, C>,
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, Remote | R>
   /**
    * As `DJobs.batchWorker`. The handler runs here. A client takes each job by a call of its own, so give it a `wait`. While
    * a call that is not full runs, the client takes jobs for the next one.
    */
-  readonly batchWorker: <E, R>(
-    handler: BatchHandler<A, B, RemoteRun<B, C>, E, R>,
+  readonly batchWorker: <E, R, B2 extends B = B>(
+    handler: BatchHandler<A, B2, RemoteRun<B, C>, E, R>,
     options: BatchOptions
   ) => Effect.Effect<never, StoreError, Remote | R>
   /** As `DJobs.process`. The handler runs here. */
@@ -227,7 +226,7 @@ const runOf = ({ item, session }: Lease<Taken<unknown>, any>) => ({ session, id:
 const timed =
   <A, B, B2, E, R>(handler: Handler<A, B, B2, E, R>) =>
   ({ id, timeoutMillis, value }: Taken<A>, run: RemoteRun<B, any>) =>
-    withTimeLimit(handler(value, run), id, timeoutMillis)
+    withTimeLimit(withoutPromise("handler", handler(value, run)), id, timeoutMillis)
 
 const workersOf = <A, B>(
   { name, send, store }: Caller<JobsTable<A, B>>,
@@ -291,7 +290,7 @@ const workersOf = <A, B>(
     process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease)), isKept),
     worker: (handler, options) => work(timed(handler), options),
     batchWorker: (handler, options) =>
-      Effect.flatMap(Batches.make(observer, handler, options), (batches) =>
+      Effect.flatMap(loggingItsEnd(label, Batches.make<A, B, RemoteRun<B, any>>(observer, handler, options)), (batches) =>
         work((item, run) => batches.run(item.value, run, item.timeoutMillis), {
           ...options,
           concurrency: batches.limits.size * batches.limits.calls

@@ -21,6 +21,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
+import { withoutPromise } from "@weft/domain/internal/client"
 
 /** Converts options from the wire to `PriorityOptions`. */
 const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({
@@ -134,7 +135,7 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     isFull: send("isFull", {}),
     clear: send("clear", {}),
     stream: Stream.fromEffectRepeat(take),
-    process: (handler) => handle(({ item }) => handler(item.value, item)),
+    process: (handler) => handle(({ item }) => withoutPromise("handler", handler(item.value, item))),
     takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
     delayed: (page) => send("delayed", { limit: page?.limit }),
     deadLetters: ({ after, limit } = {}) => send("deadLetters", { after, limit }),

@@ -8,6 +8,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { withoutPromise } from "@weft/domain/internal/client"
 
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
@@ -81,7 +82,7 @@ const topicHandle = <A>({ listen, name, send }: Caller<TopicTable<A>>): RemoteTo
     process: (handler) =>
       Effect.flatMap(send("next", { name }), (message) =>
         Effect.tap(
-          Effect.suspend(() => handler(message)),
+          Effect.suspend(() => withoutPromise("handler", handler(message))),
           send("done", { name, position: message.position })
         )
       ),

@@ -30,6 +30,7 @@ import { ClientLeases } from "./leases/ClientLeases.ts"
 import { LeasedHandlers } from "./leases/LeasedHandlers.ts"
 import { invalidInput, limitExceeded, undecodable } from "../../backend/errors.ts"
 import type { StoreError, Undecodable } from "../../backend/StoreError.ts"
+import { withoutPromise } from "../../transaction/run/promises.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -346,7 +347,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   // Acknowledged takes -----------------------------------------------------------------------------------------------
 
   readonly process = <B, E, R2>(handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>) => {
-    const run = ({ delivery }: Deliveries.InFlight<A>) => handler(delivery.value, delivery)
+    const run = ({ delivery }: Deliveries.InFlight<A>) => withoutPromise("handler", handler(delivery.value, delivery))
     return this.#handlers.handle(run, this.#endDelivery)
   }
 

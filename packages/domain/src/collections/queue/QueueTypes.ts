@@ -14,6 +14,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
 import type { Store } from "../../transaction/Store.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { NoPromise } from "../../transaction/run/promises.ts"
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly value: S
@@ -294,7 +295,7 @@ export interface DQueue<in out A, out R = Store> {
    * ```
    */
   readonly process: <B, E, R2>(
-    handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>
+    handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2> & NoPromise<B>
   ) => Effect.Effect<B, E | StoreError, R | R2>
   /**
    * Takes an item until the scope closes. If the scope closes with success, the item is removed permanently. Otherwise

@@ -32,6 +32,7 @@ import { encodeStamp, KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
 import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf, tagOf } from "./Cursor.ts"
 import { maxPageMessages, Retention } from "./Retention.ts"
+import { type NoPromise, withoutPromise } from "../../transaction/run/promises.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -80,7 +81,7 @@ export interface Subscription<out A, out R = Store> {
    * - Cost: 2 transactions.
    */
   readonly process: <B, E, R2>(
-    handler: (message: Message<A>) => Effect.Effect<B, E, R2>
+    handler: (message: Message<A>) => Effect.Effect<B, E, R2> & NoPromise<B>
   ) => Effect.Effect<B, E | StoreError, R | R2>
   /**
    * Moves to another position.
@@ -541,7 +542,7 @@ class Impl<A> implements DTopic<A, any> {
           }),
           ({ cursor, epoch, message }) =>
             Effect.tap(
-              Effect.suspend(() => handler(message)),
+              Effect.suspend(() => withoutPromise("handler", handler(message))),
               this.#base.operation("process.acknowledge", (tx) => {
                 // While the handler ran, another reader may have moved or removed the subscription. Its position is
                 // then left alone.

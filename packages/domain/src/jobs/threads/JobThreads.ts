@@ -35,6 +35,7 @@ import { inMillis } from "../../transaction/run/durations.ts"
 import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
 import { type DJobs, JobLost, type Run } from "../types/JobTypes.ts"
 import { type Call, codecsOf, type Ending, type FromThread, type Json, type ToThread } from "./messages.ts"
+import { type NoPromise, withoutPromise } from "../../transaction/run/promises.ts"
 
 /** What a handler in a thread has of its `Run`. It has no store, so each call is a transaction of its own. */
 export type ThreadRun<R = never, C = unknown> = Pick<
@@ -224,9 +225,9 @@ const methodsOf = <C>(
  * Runs the jobs that `handler` sends to this thread, until the worker's process ends the thread. Call it in the file of
  * the thread. Provide it the services of `run`, and those that the queue's Schemas need.
  */
-export const serve = <A, B, C, E, R>(
+export const serve = <A, B, C, E, R, B2 extends B = B>(
   queue: DJobs<A, B, any, any, C>,
-  run: (value: A, run: ThreadRun<never, C>) => Effect.Effect<NoInfer<B>, E, R>
+  run: (value: A, run: ThreadRun<never, C>) => Effect.Effect<B2, E, R> & NoPromise<B2>
 ): Effect.Effect<void, WorkerError, R | WorkerRunner.WorkerRunnerPlatform> =>
   Effect.gen(function* () {
     const codecs = codecsOf(queue)
@@ -252,13 +253,14 @@ export const serve = <A, B, C, E, R>(
       const succeeded = Effect.gen(function* () {
         if (name !== queue.name)
           return yield* Effect.die(new Error(`This thread serves the job queue "${queue.name}", and not "${name}"`))
-        const result = yield* run(yield* decode(codecs.value, value), {
+        const handled = run(yield* decode(codecs.value, value), {
           queue: name,
           id,
           attempts,
           scheduledMillis,
           ...methodsOf<C>(call, codecs.checkpoint)
         })
+        const result = yield* withoutPromise("handler", handled)
         const json = codecs.result && (yield* Schema.encodeEffect(codecs.result)(result))
         return { _tag: "Succeeded", result: json } satisfies Ending
       })

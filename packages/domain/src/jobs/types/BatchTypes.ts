@@ -2,6 +2,7 @@
 import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
+import type { NoPromise } from "../../transaction/run/promises.ts"
 
 export interface BatchOptions {
   /** Most jobs of one call, up to 1,000. */
@@ -20,4 +21,4 @@ export interface BatchOptions {
 /** Gets at least one job, and returns an `Exit` for each, in the same order. `Run` is the type of a job's run. */
 export type BatchHandler<A, B, Run, E, R> = (
   jobs: ReadonlyArray<{ readonly value: A; readonly run: Run }>
-) => Effect.Effect<ReadonlyArray<Exit.Exit<B, unknown>>, E, R>
+) => Effect.Effect<ReadonlyArray<Exit.Exit<B, unknown>>, E, R> & NoPromise<B>

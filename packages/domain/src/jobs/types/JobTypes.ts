@@ -19,6 +19,7 @@ import type { BatchHandler, BatchOptions } from "./BatchTypes.ts"
 import type { NoJobResult } from "./NoJobResult.ts"
 import type * as JobSchemas from "./JobSchemas.ts"
 import type { DeclaredSchedule, JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
+import type { NoPromise } from "../../transaction/run/promises.ts"
 
 /**
  * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, for
@@ -401,8 +402,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly worker: <E, R2>(
-    handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B, E, R2>,
+  readonly worker: <E, R2, B2 extends B = B>(
+    handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2> & NoPromise<B2>,
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
@@ -416,8 +417,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Conflicts: as `worker`.
    * - Cost: as `worker`. One commit takes or completes up to 128 jobs, and each failure has a commit of its own.
    */
-  readonly batchWorker: <E, R2>(
-    handler: BatchHandler<A, B, Run<B, R, C>, E, R2>,
+  readonly batchWorker: <E, R2, B2 extends B = B>(
+    handler: BatchHandler<A, B2, Run<B, R, C>, E, R2>,
     options: BatchOptions
   ) => Effect.Effect<never, StoreError, R | R2>
   /**
@@ -446,7 +447,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * ```
    */
   readonly process: <B2 extends B, E, R2>(
-    handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2>
+    handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2> & NoPromise<B2>
   ) => Effect.Effect<B2, E | JobLost | JobTimedOut | StoreError, R | R2>
   /**
    * Returns the newest job with an id, or `None` if there is none. `View.make(jobs.get(id))` follows it.

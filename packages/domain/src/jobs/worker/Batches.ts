@@ -18,6 +18,7 @@ import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
 import type { RunObserver } from "./observeRun.ts"
 import { SharedSlots } from "./SharedSlots.ts"
 import { withTimeLimit } from "./timeLimit.ts"
+import { isPromise, returnedPromise, withoutPromise } from "../../transaction/run/promises.ts"
 
 /** Most jobs of one call. The active list has them all, and `counts` reads that list. */
 const maxBatchJobs = 1_000
@@ -47,7 +48,9 @@ const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unkn
   if (Exit.isFailure(exit)) return Exit.failCause(exit.cause)
   const { value } = exit
   if (value?.length !== count) return noOutcome(`it returned ${value?.length ?? "none"} for ${count}`)
-  return Exit.isExit(value[index]) ? value[index] : noOutcome(`its outcome at index ${index} is none`)
+  const outcome = value[index]
+  if (!Exit.isExit(outcome)) return noOutcome(`its outcome at index ${index} is none`)
+  return Exit.isSuccess(outcome) && isPromise(outcome.value) ? returnedPromise.handler() : outcome
 }
 
 export class Batches<A, B, Run extends { readonly id: string }> {
@@ -80,7 +83,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     const observed: typeof handler = (jobs) =>
       observer.observeBatch(
         jobs.length,
-        Effect.suspend(() => handler(jobs))
+        Effect.suspend(() => withoutPromise("handler", handler(jobs)))
       )
     return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
   })

@@ -2,6 +2,7 @@
  * Runs the jobs of a `DJobs` queue until the worker is interrupted. Several jobs can run at the same time. If the store
  * does not answer, the worker waits and tries again.
  */
+import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -47,6 +48,14 @@ interface WorkerSteps {
    */
   readonly scheduler: () => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
+
+/** Logs a failure that ends a worker. Workers usually run in fibers that nothing waits for, so it would go unnoticed. */
+export const loggingItsEnd = <A, E, R>(label: string, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.tapCause(self, (cause) =>
+    Cause.hasInterruptsOnly(cause)
+      ? Effect.void
+      : Effect.logError(`${label}: a worker has ended by an error, and runs no more jobs. Start it again.`, cause)
+  )
 
 /**
  * Runs jobs until it is interrupted, or the store is closed or has stopped permanently. Survives failing handlers, and
@@ -109,4 +118,4 @@ export const runWorker = ({
         return yield* exit
       })
     )
-  })
+  }).pipe((worker) => loggingItsEnd(label, worker))

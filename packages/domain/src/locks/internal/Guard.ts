@@ -11,6 +11,7 @@ import { addHolderSession } from "../../transaction/run/cutOff.ts"
 import * as Lock from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
 import { lost, notHeld } from "./lockErrors.ts"
+import { withoutPromise } from "../../transaction/run/promises.ts"
 
 /** `R` is what the release needs. */
 export abstract class Guard<R> {
@@ -83,7 +84,7 @@ export abstract class Guard<R> {
             child.interruptUnsafe()
           })
         )
-        return Effect.updateContext(inTurns(self), (context: Context.Context<R2>) =>
+        return Effect.updateContext(inTurns(withoutPromise("lock", self)), (context: Context.Context<R2>) =>
           Context.add(addHolderSession(this.fence(context), this.session), Lock.Holding, [
             ...Context.get(context, Lock.Holding),
             this

@@ -11,6 +11,7 @@ import { Transaction } from "../Transaction.ts"
 import { Attempt } from "./Attempt.ts"
 import { restart, restartExit, retryExit } from "../engine/signals.ts"
 import { isPauseNear } from "./withoutYield.ts"
+import { isPromise, returnedPromise } from "./promises.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -36,7 +37,7 @@ export const branch = (
     attempt = new Attempt(parent.engine, parent.transaction, parent)
     fiber.setContext(Context.add(external?.contextOfBranch(context, attempt) ?? context, Transaction, attempt))
     return Effect.matchCauseEffect(self, {
-      onSuccess: (value) => end(Exit.succeed(value)),
+      onSuccess: (value) => end(isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
       onFailure: (cause) => end(Exit.failCause(cause))
     })
   }

@@ -36,6 +36,7 @@ import { isPauseNear } from "./withoutYield.ts"
 import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
 import { otherVersion, weftVersion } from "../../backend/copies.ts"
+import { isPromise, returnedPromise } from "./promises.ts"
 
 type AnyFiber = Fiber.Fiber<any, any>
 type AnyEffect = Effect.Effect<any, any, any>
@@ -271,7 +272,8 @@ const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffe
     body = attempt.perform(operationOrLabel.run, fiber, operationOrLabel.opening)
   else fiber.setContext(Context.add(transaction.context, Transaction, attempt))
   return Effect.matchCauseEffect(body, {
-    onSuccess: (value) => handleBodyEnd(transaction, attempt, self, Exit.succeed(value)),
+    onSuccess: (value) =>
+      handleBodyEnd(transaction, attempt, self, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
     onFailure: (cause) => handleBodyEnd(transaction, attempt, self, Exit.failCause(cause))
   })
 }

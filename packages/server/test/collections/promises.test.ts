@@ -1,0 +1,110 @@
+/** A handler or a body that returns a promise does not compile, and dies. So nothing counts as done before its work is. */
+import { Cause, Context, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effect"
+import { SocketServer } from "effect/socket/SocketServer"
+import { describe, expect, it } from "vitest"
+import { DCounter, DJobs, DQueue, DTopic, Lock, Store, Tx } from "@weft/domain"
+import * as LocalLock from "@weft/domain/LocalLock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { until } from "../../../domain/testing/until.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { run } from "../support/served.ts"
+
+const value = Schema.String
+const local = {
+  jobs: DJobs.make("jobs", { value }),
+  queue: DQueue.make("queue", { value }),
+  topic: DTopic.make("topic", { value })
+}
+
+const send = async (): Promise<void> => {}
+const sent = Effect.sync(send)
+
+const dies = <R>(self: Effect.Effect<unknown, unknown, R>) =>
+  Effect.map(Effect.exit(self), (exit) =>
+    expect(Exit.isFailure(exit) && Cause.pretty(exit.cause)).toMatch(/has returned a promise.*Effect.tryPromise/)
+  )
+
+const asClient = Effect.fnUntraced(function* <A, E>(self: Effect.Effect<A, E, any>) {
+  const served = yield* Layer.build(Layer.provide(StoreServer.layerWith(local, { port: 0 }), MemoryBackend.layer()))
+  const { address } = Context.get(served, SocketServer)
+  return yield* Effect.provide(self, Client.layer(local, `weft://127.0.0.1:${"port" in address ? address.port : 0}`))
+})
+
+describe.each(["in a process", "on a client"])("handlers %s", (where) => {
+  // The casts hide only which service the handles need.
+  const { jobs, queue, topic } = where === "on a client" ? (Collections.remote(local) as unknown as typeof local) : local
+  const test = (name: string, body: () => Generator<Effect.Effect<any, unknown, Store>, void, any>) =>
+    it(name, () => {
+      const self = Effect.gen(body)
+      return run((where === "on a client" ? asClient(self) : Effect.provide(self, Store.layerMemory)) as Effect.Effect<void>)
+    })
+
+  test("a promise fails the attempt of a job, by process and by each kind of worker", function* () {
+    // @ts-expect-error the result is a promise
+    const worker = jobs.worker(() => sent)
+    // @ts-expect-error each outcome is a promise
+    const batches = jobs.batchWorker((all) => Effect.succeed(all.map(() => Exit.succeed(send()))), { size: 2 })
+    // @ts-expect-error the handler is async
+    const asyncWorker = jobs.worker(send)
+    // @ts-expect-error the result is a promise
+    const once = jobs.process(() => sent)
+    const ways: ReadonlyArray<Effect.Effect<unknown, unknown, Store>> = [worker, batches, asyncWorker, once] as any
+    for (const way of ways) {
+      const id = yield* jobs.add("ada", { maxAttempts: 1 })
+      const fiber = yield* Effect.forkChild(way)
+      yield* until(Effect.map(jobs.get(id), (job) => !["waiting", "active"].includes(Option.getOrUndefined(job)?.state ?? "gone")))
+      expect((yield* jobs.failures(id))[0]?.message).toMatch(/has returned a promise/)
+      yield* Fiber.interrupt(fiber)
+    }
+  })
+
+  test("a promise leaves the item in its queue, and the message in its subscription", function* () {
+    const subscription = yield* topic.subscribe("mail")
+    yield* Effect.all([queue.offer("ada"), topic.publish("ada")])
+    // @ts-expect-error the result is a promise
+    yield* dies(queue.process(() => sent))
+    // @ts-expect-error the result is a promise
+    yield* dies(subscription.process(() => sent))
+    expect(yield* queue.process(Effect.succeed)).toBe("ada")
+    expect((yield* subscription.process(Effect.succeed)).value).toBe("ada")
+  })
+})
+
+it("a transaction that returns a promise writes nothing, and work under a lock dies", () =>
+  Effect.gen(function* () {
+    const count = DCounter.make("count")
+    const body = Effect.andThen(count.increment, sent)
+    // As a query of Drizzle or Prisma, which is no Promise.
+    const query: PromiseLike<void> = { then: (...next) => send().then(...next) }
+    // @ts-expect-error the result is a promise
+    yield* dies(Tx.transact(body))
+    // @ts-expect-error the result is a promise
+    yield* Tx.transact(dies(Tx.transact(body)))
+    // @ts-expect-error the result is a promise
+    const fn = Tx.fn("fn")(function* () { return yield* Effect.as(count.increment, query) })
+    yield* dies(fn())
+    expect(yield* count.get).toBe(0)
+    // @ts-expect-error the result is a promise
+    yield* dies(Lock.write("/a").withLock(sent))
+    // @ts-expect-error the result is a promise
+    yield* dies(LocalLock.make("tree").write("/a").withLock(sent))
+  }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
+it("a worker that ends by an error says so in the log, and one that is interrupted does not", async () => {
+  const log: Array<string> = []
+  const logger = Logger.make(({ cause, logLevel, message }) => log.push(`${logLevel} ${String(message)} ${Cause.pretty(cause)}`))
+  await Effect.gen(function* () {
+    yield* local.jobs.add("ada")
+    const worker = yield* Effect.forkChild(local.jobs.worker(() => Effect.void))
+    yield* until(Effect.map(local.jobs.counts, ({ active, waiting }) => active + waiting === 0))
+    yield* Fiber.interrupt(worker)
+    yield* Effect.exit(DJobs.make("jobs", { value: Schema.Int }).worker(() => Effect.void))
+    yield* Effect.exit(local.jobs.batchWorker(() => Effect.succeed([]), { size: 0 }))
+  }).pipe(Effect.provide([Store.layerMemory, Logger.layer([logger])]), Effect.runPromise)
+  expect(log).toEqual([
+    expect.stringMatching(/^Error Job queue "jobs": a worker has ended by an error.*incompatible schema/s),
+    expect.stringMatching(/^Error Job queue "jobs": a worker has ended by an error.*size of a batch/s)
+  ])
+})
