@@ -84,6 +84,13 @@ const listOf = (lines: ReadonlyArray<string>): string => lines.map((line) => `  
 
 export const mismatchOf = (collection: string, message: string): StoreError => schemaMismatch(message, { collection })
 
+const howToDrop = (name: string): string =>
+  `To delete it with its data, call Migrations.drop or run \`weft drop ${/^[\w.:/-]+$/.test(name) ? name : "NAME"} --yes\``
+
+/** The ways out for a developer who needs none of the stored values. */
+export const withoutValues = (name: string): string =>
+  `If it is empty, Migrations.migrate gives it this Schema. ${howToDrop(name)}`
+
 /** Names a collection, or a part of it, at the start of a message. */
 export const labelOf = ({ name, part }: Pick<Declared, "name" | "part">): string =>
   `${part === undefined ? "Collection" : `The \`${part}\` of`} ${JSON.stringify(name)}`
@@ -292,7 +299,7 @@ export class Comparison {
       return this.#fatal(
         number,
         `${this.#label} is stored as another kind: it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}. ` +
-          "Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name"
+          `Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name. ${howToDrop(this.#declared.name)}`
       )
     }
     const keys = incompatibilities(stored.key, own.key, "key")
@@ -300,7 +307,7 @@ export class Comparison {
       return this.#fatal(
         number,
         this.#incompatible(number, [...keys, ...incompatibilities(stored.value, own.value, "value")]) +
-          "Nothing was read or written. No migration can change keys. Copy the entries to a collection with another name"
+          `Nothing was read or written. No migration can change keys. Copy the entries to a collection with another name. ${withoutValues(this.#declared.name)}`
       )
     }
     const verdict = stored.value === undefined ? { number, reading: undefined } : this.#onValues(number, stored)
@@ -392,7 +399,7 @@ export class Comparison {
       details === ""
         ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
-    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}`
+    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}. ${withoutValues(this.#declared.name)}`
     // If a later schema exists that this application can read, a process with the migration has written before. It may
     // have replaced all old values. The mismatch then counts only if an old value is left.
     const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
@@ -445,6 +452,11 @@ export class Comparison {
       const report = `${this.#label} has a migration that matches no stored schema.\n${details}`
       return [{ report, isSuspect: others.some(isReadUnconverted) }]
     })
+  }
+
+  /** Whether the collection is stored as the kind that the application declares. */
+  get isSameKind(): boolean {
+    return this.#records.map(descriptionOf).every(({ format, kind }) => format === 1 && kind === this.#declared.description.kind)
   }
 
   /** Whether the store knows the application's own schema. */

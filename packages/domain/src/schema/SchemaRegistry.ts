@@ -28,7 +28,7 @@ import type { TxView } from "../transaction/run/TxView.ts"
 import { cellsOf, hasValueOf, type ValuePlaces } from "./valueCells.ts"
 import { Codec } from "./Codec.ts"
 import { Comparison, labelOf, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
-import { generationKey, isFenced, isSuccessor, lifted, usedSince, wasDropped, wasMigrated } from "./generation.ts"
+import { generationKey, isFenced, isSuccessor, lifted, raiseGeneration, usedSince, wasDropped, wasMigrated } from "./generation.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
 import type { ValueReader } from "./newerValues.ts"
 import * as Records from "./SchemaRecords.ts"
@@ -424,21 +424,49 @@ export class Registration {
       const { dependsOnValues, mismatch } = this.#verdictOn(comparison, record)
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(record.number))) throw mismatch
     }
-    const number = comparison.own?.number ?? (records.at(-1)?.number ?? 0) + 1
-    if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
+    const { own } = comparison
+    const { number } = own ?? (schemas.registered = this.#addRecord(tx, records))
     const next = this.#historyAfterWrite(history, number)
     if (next !== history || isFreed(comparison.stored)) this.writeHistory(tx, next)
-    if (comparison.own === undefined) {
-      const key = Records.recordKey(this.name, number, this.part)
-      const value = Records.jsonValue(this.text)
-      tx.set(key, value)
-      schemas.registered = { tx, key, value, number }
-    } else if (this.#isCommitted(tx, comparison.own.key)) {
+    if (own !== undefined && this.#isCommitted(tx, own.key)) {
       schemas.number = number
       schemas.registered = undefined
       schemas.fence.firstSchema = undefined
     }
     return number
+  }
+
+  /**
+   * Whether stored schemas of the same kind keep this Schema out, whichever values there are: it can't read one of them,
+   * or `migrate` has fenced it off.
+   */
+  isKeptOut(tx: TxView): boolean {
+    const comparison = this.#compare(tx)
+    if (this.isAdopted || comparison.stored.history.isDropping || !comparison.isSameKind) return false
+    const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
+    const { fence } = comparison
+    if (fence !== undefined && fence.isLifted !== true && !isSuccessor(comparison, verdicts, true)) return true
+    return verdicts.some(({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true)
+  }
+
+  /** Marks all stored schemas as dropped, and registers this one. Returns the generation that begins. */
+  replaceSchemas(tx: TxView): number {
+    const { records } = this.readStored(tx)
+    const droppedIn = raiseGeneration(tx, this.name)
+    const own = records.find(({ text }) => text === this.text)?.number
+    const dropped = records.map(({ number }) => number).filter((number) => number !== own)
+    if (own === undefined) this.#addRecord(tx, records)
+    this.writeHistory(tx, { ...Records.noHistory, droppedIn, dropped })
+    return droppedIn
+  }
+
+  #addRecord(tx: TxView, records: ReadonlyArray<Records.SchemaRecord>) {
+    const number = (records.at(-1)?.number ?? 0) + 1
+    if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
+    const key = Records.recordKey(this.name, number, this.part)
+    const value = Records.jsonValue(this.text)
+    tx.set(key, value)
+    return { tx, key, value, number }
   }
 
   /**

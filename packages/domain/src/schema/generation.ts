@@ -12,7 +12,7 @@ import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { fromCounter } from "../core/values/Value.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
-import { type Comparison, mismatchOf, type Verdict } from "./Comparison.ts"
+import { type Comparison, mismatchOf, type Verdict, withoutValues } from "./Comparison.ts"
 import type { FencedSchema, History } from "./SchemaRecords.ts"
 
 /** The first key of a collection. Each commit contains it, so it is as short as possible. */
@@ -65,7 +65,7 @@ export const isSuccessor = ({ stored }: Comparison, verdicts: ReadonlyArray<Verd
 export const wasDropped = (name: string): StoreError =>
   mismatchOf(
     name,
-    `Collection ${JSON.stringify(name)} was dropped after this process opened it, and its name may belong to another one now. ` +
+    `Collection ${JSON.stringify(name)} was dropped after this process opened it, or got another Schema while it was empty. Its name may belong to another one now. ` +
       "Nothing was written. Stop this process, or start it again if it should use the new collection"
   )
 
@@ -73,5 +73,5 @@ export const wasMigrated = (name: string): StoreError =>
   mismatchOf(
     name,
     `Migrations.migrate has converted ${JSON.stringify(name)} from this process's Schema to another one, so this process must not write to it, or build one of its indexes. ` +
-      "Nothing was written. Deploy the release with the new Schema. To go back, run migrate with a migrationBack, and then start this process again"
+      `Nothing was written. Deploy the release with the new Schema. To go back, run migrate with a migrationBack, and then start this process again. ${withoutValues(name)}`
   )

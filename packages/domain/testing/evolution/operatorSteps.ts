@@ -110,6 +110,8 @@ const migrate = Effect.fnUntraced(function* (world: World) {
   const { model, random } = world
   const process = random.chance(0.8) ? world.processes.at(-1)! : random.pick(world.processes)
   const { handle, release } = process
+  // It would give an empty collection any Schema, which is a new beginning. The laws of migrations have that case.
+  if (model.entries.size === 0 && !model.promisesToMigrate(release)) return
   const stopsAfter = random.chance(0.3) ? random.between(1, 2) : Infinity
   const call = Migrations.migrate(handle.collection as DMap.DMap<string, unknown>, {
     valuesPerStep: random.between(1, 3),

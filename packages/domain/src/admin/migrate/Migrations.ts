@@ -27,6 +27,7 @@ import * as Description from "../../collections/base/Description.ts"
 import { type Proof, type ProofOptions, thenYield } from "../../collections/map/indexProof.ts"
 import { dropInSteps, type DropProgress } from "./drop.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
+import { replaceIfEmpty } from "./replaceIfEmpty.ts"
 import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 
@@ -86,6 +87,10 @@ export interface MigrateOptions<E, R> extends ProofOptions<E, R> {
  * migration fails with `SchemaMismatch`, also in processes that start later. So stop these processes first. A process
  * whose values need no migration goes on.
  *
+ * **An empty collection needs no migration.** It gets any Schema of values and keys, also an earlier one, and processes
+ * that have it open are fenced off. A pause, limits, subscriptions and used ids stay. Kept jobs and schedules count as values, and so
+ * do more than 10,000 used ids. Merely opening a collection never does this, because queues are often empty during a deploy.
+ *
  * Errors, after which you keep the migrations and call it again:
  * - `SchemaMismatch`: a migration is missing or does not match, and no value was written. Or an index's `of` gives other
  *   keys each time.
@@ -127,6 +132,7 @@ export const migrate = <C extends Named, E = never, R = never>(
       return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)
     }
     const base = yield* baseOf(collection)
+    yield* replaceIfEmpty(base)
     const indexes = Description.of(collection)?.indexUpkeep
     if (indexes !== undefined) yield* indexes.complete
     let done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run

@@ -1,0 +1,50 @@
+/**
+ * Gives an empty collection the Schema of this process, if it would refuse that Schema otherwise.
+ *
+ * One transaction finds no value, marks the stored schemas as dropped, and registers the new one. So no value of an old
+ * process can slip in between, and these processes are fenced off as after a drop. Unlike a drop, it removes no cell: a
+ * pause, limits, used ids and subscriptions stay.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import { successor } from "../../core/keys/Key.ts"
+import { toCounter } from "../../core/values/Value.ts"
+import { noteOwnDrop } from "../../schema/generation.ts"
+import { keysOf } from "../../schema/valueCells.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+
+/** With more cells that are no values, such as used ids of jobs, one transaction can't prove that there is no value. */
+const maxOtherCells = 10_000
+
+const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean => {
+  // The elements of a set are only keys, so they have no schema number. An empty set has only its size.
+  const isData = (item: Item) =>
+    registration.description.value === undefined ? toCounter(item.value) !== 0 : registration.places.tagIn(item) !== 0
+  const { end, start: first } = keysOf(name)
+  // The first pages are small, because a collection with values has one early, and they may be large.
+  for (let [start, limit, count] = [first, 8, 0]; count < maxOtherCells; count += limit, limit = Math.min(2 * limit, 256)) {
+    const items = tx.range({ start, end, limit })
+    if (items.some(isData)) return false
+    if (items.length < limit) return true
+    start = successor(items.at(-1)!.key)
+  }
+  return false
+}
+
+export const replaceIfEmpty = (base: Collection<any>): Effect.Effect<void, StoreError, any> =>
+  Effect.gen(function* () {
+    const { name, registration, store } = base
+    const generation = yield* Operation.make(store, `${name}.migrate`, (tx) =>
+      registration.isKeptOut(tx) && isEmpty(tx, base) ? registration.replaceSchemas(tx) : undefined
+    )
+    if (generation === undefined) return
+    const { engine }: StoreShape = yield* store
+    noteOwnDrop(engine, name, generation)
+    engine.forgetOpened()
+    yield* Effect.logInfo(
+      `Collection ${JSON.stringify(name)} was empty, and has the Schema of this process now. Processes with an earlier one can no longer write to it`
+    )
+  })
