@@ -8,7 +8,6 @@
  * Needs the package `@effect/sql-pg` and PostgreSQL 15 or later, but no superuser and no extension.
  * docs/internals/POSTGRES.md says how it works.
  */
-import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -22,6 +21,7 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
+import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
 import { install } from "./internal/postgres/install.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
@@ -29,7 +29,7 @@ import { isMissing } from "./internal/postgres/postgresError.ts"
 import { PostgresStore } from "./internal/postgres/PostgresStore.ts"
 import { installSql } from "./internal/postgres/schemaSql.ts"
 import * as Server from "./internal/postgres/Server.ts"
-import { driverUrl, postgresFromText, PostgresSettings, SchemaName } from "./internal/postgres/settings.ts"
+import { PostgresSettings, SchemaName } from "./internal/postgres/settings.ts"
 import { makeStoreInDatabase } from "./internal/postgres/withSql/commitOn.ts"
 import { inTime } from "./internal/postgres/withSql/inTime.ts"
 import { isSqlId, sqlOutcome } from "./internal/postgres/withSql/sqlIds.ts"
@@ -40,8 +40,9 @@ import { outcome } from "./internal/shared/storeMethods.ts"
 /** Give either `url` or `client`. */
 export interface Options {
   /**
-   * `postgres://user:password@host:5432/database`, with the usual parameters such as `sslmode=require`. The options below
-   * may follow, except `client`: `?namespace=desk`. An option beside the address overrides it.
+   * `postgres://user:password@host:5432/database`, as your provider prints it. `sslmode` means what it means in libpq.
+   * The options below may follow, except `client`: `?namespace=desk`. There, `schema` is called `weftSchema`, because
+   * Prisma uses that name. An option beside the address overrides it.
    */
   readonly url?: string | undefined
   /**
@@ -56,7 +57,7 @@ export interface Options {
   /** Whether to create and upgrade the schema. With `false`, run `migrationSql` yourself. Default: `true`. */
   readonly migrate?: boolean | undefined
   /**
-   * Turns on TLS, with these certificates as PEM text. Set `ca` if Node does not trust the issuer of the server's
+   * Certificates as PEM text. Without an `sslmode`, they mean `verify-full`. Set `ca` if Node does not trust the issuer of the server's
    * certificate, and `cert` and `key` if the server asks for a certificate.
    */
   readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: string } | undefined
@@ -220,6 +221,22 @@ const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened
 const defined = (options: object): object =>
   Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 
+/** Returns the settings of the driver for each way to connect that an address allows. */
+const configsOf = (address: string, tls: Options["tls"]): Effect.Effect<Server.Configs, StoreError> => {
+  const url = urlOf(address)
+  if (url === undefined)
+    return Effect.fail(invalid("This is not the address of a PostgreSQL server. Use postgres://user:password@host:5432/database."))
+  const ways = waysOf(url, tls)
+  if (ways === undefined)
+    return Effect.fail(invalid("The sslmode of the address is unknown. Use disable, allow, prefer, require, verify-ca or verify-full."))
+  // The driver has meanings of its own for the modes.
+  const common = {
+    url: Redacted.make(url.href.replaceAll(/(?<=[?&])sslmode=[^&]*/g, "")),
+    ...(!url.searchParams.has("application_name") && { applicationName: "weft" })
+  }
+  return Effect.succeed(ways.map((ssl) => ({ ...common, ssl })))
+}
+
 /** Checks the options, and adds those of the address and the defaults. */
 const resolve = Effect.fnUntraced(function* ({ client, url: address, ...beside }: Options) {
   if ((address === undefined) === (client === undefined))
@@ -229,10 +246,12 @@ const resolve = Effect.fnUntraced(function* ({ client, url: address, ...beside }
     invalid(`The options of the PostgreSQL store are invalid: ${why}.`)
   )
   const url = address === undefined ? undefined : settings.url
-  if ([url, settings.listenUrl].some((each) => each !== undefined && driverUrl(each) === undefined)) {
-    const problem = "This is not the address of a PostgreSQL server. Use postgres://user:password@host:5432/database."
-    return yield* Effect.fail(invalid(problem))
-  }
+  for (const each of [url, settings.listenUrl]) if (each !== undefined) yield* configsOf(each, settings.tls)
+  const prismas = url === undefined ? null : urlOf(url)!.searchParams.get("schema")
+  if (prismas !== null && prismas !== "public" && settings.schema === undefined && settings.namespace === undefined)
+    yield* Effect.logWarning(
+      `Weft ignores schema=${prismas} in its address, and keeps its tables in the schema "${defaults.schema}". Addresses that differ only there share one store. Add weftSchema or namespace to say which store you mean.`
+    )
   return { ...defaults, ...settings, url, config: client?.config }
 })
 
@@ -249,18 +268,12 @@ const openSchema = Effect.fnUntraced(function* (
   place: string
 ) {
   const { listenUrl, pollMillis, schema, tls, url } = options
-  const ssl = tls === undefined ? {} : { ssl: tls }
-  const configOf = (address: string): PgConnection.Config => ({
-    url: Redacted.make(driverUrl(address)!),
-    ...(!address.includes("application_name=") && { applicationName: "weft" }),
-    ...ssl
-  })
-  const config = url === undefined ? { ...options.config, ...ssl } : configOf(url)
-  const server = yield* Server.make({ ...options, config })
+  const configs = url === undefined ? [{ ...options.config, ...(tls && { ssl: tls }) }] : yield* configsOf(url, tls)
+  const server = yield* Server.make({ ...options, configs })
   yield* install(server, schema, options.migrate, place)
   const { isDirect, isDurable } = server.session()!
   if (!isDurable)
     yield* Effect.logWarning(`The server of ${place} has fsync off, so a power cut can destroy the store. Turn it on.`)
-  const listenConfig = listenUrl === undefined ? (isDirect ? config : undefined) : configOf(listenUrl)
-  return { server, notifier: yield* Notifier.make({ server, schema, listenConfig, pollMillis }) }
+  const listenConfigs = listenUrl === undefined ? (isDirect ? configs : undefined) : yield* configsOf(listenUrl, tls)
+  return { server, notifier: yield* Notifier.make({ server, schema, listenConfigs, pollMillis }) }
 })

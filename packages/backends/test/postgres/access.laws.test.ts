@@ -6,7 +6,7 @@ import { Effect, Layer } from "effect"
 import * as Backends from "../../src/Backends.ts"
 import { certificate, withoutOpenssl } from "../services/certificate.ts"
 import { describeUnless } from "../services/describeUnless.ts"
-import { handOver, startPostgres, withoutPostgres } from "../services/postgres.ts"
+import { handOver, runProgram, startPostgres, withoutPostgres } from "../services/postgres.ts"
 
 const open = (address: string) =>
   Effect.match(Effect.scoped(Layer.build(Backends.layer(address))), {
@@ -14,17 +14,24 @@ const open = (address: string) =>
     onFailure: ({ reason }) => `${reason._tag}: ${reason.message}`
   })
 
+const started = Effect.map(
+  Effect.acquireRelease(
+    Effect.promise(() => startPostgres()),
+    (server) => Effect.promise(() => server.remove())
+  ),
+  (server) => ({
+    server,
+    write: (name: string, text: string): void => {
+      fs.writeFileSync(path.join(server.data, name), text, { mode: 0o600 })
+      handOver(path.join(server.data, name))
+    }
+  })
+)
+
 describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and passwords", () => {
   it.live("the server's certificate and the user's password are checked, and no message shows the password", () =>
     Effect.gen(function* () {
-      const server = yield* Effect.acquireRelease(
-        Effect.promise(() => startPostgres()),
-        (started) => Effect.promise(() => started.remove())
-      )
-      const write = (name: string, text: string): void => {
-        fs.writeFileSync(path.join(server.data, name), text, { mode: 0o600 })
-        handOver(path.join(server.data, name))
-      }
+      const { server, write } = yield* started
       const { cert, certFile, key } = yield* certificate
       const url = server.url.replace("//weft@", "//weft:s3c/ret#@")
       const trusting = `sslmode=verify-full&sslrootcert=${certFile}`
@@ -38,8 +45,8 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and p
       yield* Effect.promise(() => server.start({ ssl: "on" }))
       assert.strictEqual(yield* open(`${url}?${trusting}`), "opened")
       for (const [address, expected] of [
-        [url, /no encryption/],
-        [`${url}?sslmode=require`, /certificate/],
+        [`${url}?sslmode=disable`, /no encryption/],
+        [`${url}?sslmode=verify-full`, /certificate/],
         [`${url.replace("s3c", "s3cc")}?${trusting}`, /password authentication failed/],
         [`${url}s?${trusting}`, /wefts/]
       ] as const) {
@@ -48,6 +55,60 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and p
         assert.match(message, expected)
         assert.notInclude(message, "s3c")
       }
+    })
+  )
+
+  it.live("each sslmode connects as psql does: with TLS, without it, or not at all", () =>
+    Effect.gen(function* () {
+      const { server, write } = yield* started
+      const [own, other] = [yield* certificate, yield* certificate]
+      write("server.crt", own.cert)
+      write("server.key", own.key)
+      write("other.crt", other.cert)
+      const roles = "create role tls_only login in role weft; create role plain_only login in role weft"
+      yield* Effect.promise(() => server.ask(roles))
+      write("pg_hba.conf", "local all all trust\nhostssl all tls_only all trust\nhostnossl all plain_only all trust\nhost all postgres,weft all trust\n")
+      let connections = 0
+      const compare = Effect.fnUntraced(function* (address: string) {
+        const name = `test${++connections}`
+        const usesTls = `select distinct ssl::text from pg_stat_ssl join pg_stat_activity using (pid) where application_name = '${name}'`
+        const named = `${address}&application_name=${name}`
+        const ofWeft = yield* Effect.promise(() => server.ask(usesTls)).pipe(
+          Effect.provide(Backends.layer(named)),
+          Effect.match({ onSuccess: (rows) => rows.map(({ ssl }) => ssl).join(), onFailure: ({ reason }) => reason._tag })
+        )
+        const ownTls = "select ssl::text from pg_stat_ssl where pid = pg_backend_pid()"
+        // Otherwise psql looks for a certificate in a home that it may not read.
+        const forPsql = `${named}&sslcert=/no-such-file`
+        const ofPsql = yield* Effect.promise(() => runProgram("psql", ["-XAtc", ownTls, forPsql]).catch(() => "Denied"))
+        assert.strictEqual(ofWeft, ofPsql.trim(), address)
+        return ofWeft
+      })
+      const inEachMode = (address: string, more = "") =>
+        Effect.forEach(["disable", "allow", "prefer", "require", "verify-ca", "verify-full"], (mode) =>
+          compare(`${address}?sslmode=${mode}${more}`)
+        )
+      const { url } = server
+      const trusting = `&sslrootcert=${path.join(server.data, "server.crt")}`
+      yield* inEachMode(url)
+
+      yield* Effect.promise(() => server.stop())
+      yield* Effect.promise(() => server.start({ ssl: "on", unix_socket_directories: server.directory }))
+      assert.deepStrictEqual(yield* inEachMode(url), ["false", "false", "true", "true", "Denied", "Denied"])
+      // The certificate is not for this name.
+      yield* inEachMode(url.replace("127.0.0.1", "localhost"), trusting)
+      yield* inEachMode(url, `&sslrootcert=${path.join(server.data, "other.crt")}`)
+      for (const role of ["tls_only", "plain_only"]) yield* inEachMode(url.replace("//weft@", `//${role}@`), trusting)
+      // Heroku prints no mode, and Cloud SQL a socket.
+      assert.strictEqual(yield* compare(`${url.replace("//weft@", "//tls_only@")}?connect_timeout=30`), "true")
+      yield* compare(`postgres://weft@/weft?host=${server.directory}&port=${server.port}&sslmode=require`)
+      yield* compare(`${url}?ssl=true`)
+
+      // These ask for more than encryption, in the words of Neon, Prisma and libpq 16.
+      for (const query of ["sslmode=require&channel_binding=require", "sslaccept=strict", "sslrootcert=system"])
+        assert.match(yield* open(`${url}?${query}`), /^Denied.*certificate/)
+      for (const query of ["sslmode=no-verify", `sslmode=require&sslaccept=strict&sslcert=${own.certFile}`])
+        assert.strictEqual(yield* open(`${url.replace("//weft@", "//tls_only@")}?${query}`), "opened")
     })
   )
 })

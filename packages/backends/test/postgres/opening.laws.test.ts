@@ -1,7 +1,7 @@
 /** How a PostgreSQL store gets its tables, reads its options, and what its calls cost. */
 import { PgClient } from "@effect/sql-pg"
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Redacted, Schema } from "effect"
+import { Effect, Layer, Logger, Redacted, Schema } from "effect"
 import { DRef, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -28,7 +28,11 @@ const refusal = (backend: Layer.Layer<Backend, StoreError>) =>
 
 it.live.each([
   ["postgres://ada:s3cret@h/db?namespce=a", /namespce.*The settings are .*namespace/s],
-  ["postgres://ada:s3cret@h/db?schema=a;b", /at most 63 letters/],
+  ["postgres://ada:s3cret@h/db?weftSchema=a;b", /at most 63 letters/],
+  ["postgres://ada:s3cret@h/db?weft_schema=a", /weft_schema/],
+  ["postgres://ada:s3cret@h/db?sslmode=strict", /sslmode of the address is unknown/],
+  ["postgres://ada:s3cret@h/db?sslcrl=revoked.pem", /sslcrl/],
+  ["postgres://ada:s3cret@h/db?require_auth=scram-sha-256", /require_auth/],
   ["postgres://ada:s3cret@h/db?namespace=%00", /zero character/],
   ["postgres://ada:s3cret@h:port/db", /not the address of a PostgreSQL server/],
   ["postgres://h/db?listenUrl=redis://ada:s3cret%40h", /not the address of a PostgreSQL server/]
@@ -52,7 +56,29 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
       // Each client is another pool, as in another process.
       const backends = Array.from({ length: 8 }, () => PostgresBackend.layer({ ...new Wiretap(url()).options, schema }))
       yield* Effect.forEach(backends, visit, { concurrency: "unbounded" })
-      assert.strictEqual(yield* visit(Backends.layer(`${url()}?sslmode=disable&schema=${schema}`)), 9)
+      assert.strictEqual(yield* visit(Backends.layer(`${url()}?sslmode=disable&weftSchema=${schema}`)), 9)
+    })
+  )
+
+  it.live("the parameters of other tools name no other store, and Prisma's schema gets no table", () =>
+    Effect.gen(function* () {
+      const queries = [
+        "schema=public",
+        "schema=public&connection_limit=1&pool_timeout=0&socket_timeout=5&statement_cache_size=0&pgbouncer=true",
+        "sslmode=prefer&supa=base-pooler.x&workaround=supabase-pooler.vercel",
+        "connect_timeout=15&options=-c%20search_path%3Dpublic&target_session_attrs=read-write&",
+        "serverVersion=16&charset=utf8&uselibpqcompat=true&keepalives_idle=30",
+        "schema=shop"
+      ]
+      const log: Array<string> = []
+      const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
+      for (const [i, query] of queries.entries()) {
+        const backend = i % 2 === 0 ? PostgresBackend.layer({ url: `${url()}?${query}` }) : Backends.layer(`${url()}?${query}`)
+        assert.strictEqual(yield* Effect.provide(visit(backend), logger), i + 1)
+      }
+      assert.isEmpty(yield* ask("select tablename from pg_tables where schemaname in ('public', 'shop')"))
+      const warnings = log.filter((line) => line.includes("ignores"))
+      assert.deepStrictEqual(warnings.map((line) => /ignores schema=shop.*weftSchema/.test(line)), [true])
     })
   )
 

@@ -32,7 +32,7 @@ const withServer = (isPooled: boolean, register: (on: OnPostgres) => void) => ()
     server: () => server!,
     url,
     fresh: () => ({ url: url(), schema: `test${++schemas}` }),
-    address: () => `${url()}?schema=test${++schemas}`
+    address: () => `${url()}?weftSchema=test${++schemas}`
   })
 }
 

@@ -21,14 +21,14 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import type { Channel } from "@weft/domain/core/keys/Channels"
 import { callFailed } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
-import { type Server, withRealClock } from "./Server.ts"
+import { type Configs, type Server, withRealClock } from "./Server.ts"
 import { listenNameOf, tagOf } from "./tags.ts"
 
 export interface Options {
   readonly server: Server
   readonly schema: string
   /** How to connect for `LISTEN`. `undefined`: only poll. */
-  readonly listenConfig: PgConnection.Config | undefined
+  readonly listenConfigs: Configs | undefined
   readonly pollMillis: number
 }
 
@@ -150,10 +150,11 @@ const listenToChannels = Effect.fnUntraced(function* (connection: PgConnection.P
   return yield* Effect.raceFirst(Effect.forever(update), FiberMap.join(fibers))
 })
 
-const listen = ({ schema, server }: Options, config: PgConnection.Config, watchers: Watchers) => {
+const listen = ({ schema, server }: Options, configs: Configs, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
-    const connection = yield* (yield* server.connect({ ...config, applicationName: listenerName })).pin
+    const named = configs.map((config) => ({ ...config, applicationName: listenerName }))
+    const connection = yield* (yield* server.connect(named)).pin
     const notifications = yield* connection.listen(schema)
     watchers.setListening(true)
     hasWarned = false
@@ -242,10 +243,10 @@ const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) 
 
 /** Sends nothing while nobody commits or watches. */
 export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Return<Notifier, never, Scope.Scope> {
-  const { listenConfig } = options
+  const { listenConfigs } = options
   const watchers = new Watchers()
   const start = Effect.gen(function* () {
-    if (listenConfig !== undefined) yield* Effect.forkScoped(listen(options, listenConfig, watchers))
+    if (listenConfigs !== undefined) yield* Effect.forkScoped(listen(options, listenConfigs, watchers))
     yield* Effect.forkScoped(Effect.forever(poll(options, watchers)))
   })
   const running = yield* withRealClock(RcRef.make({ acquire: withRealClock(start), idleTimeToLive: lingerMillis }))

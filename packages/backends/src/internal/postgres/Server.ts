@@ -10,10 +10,13 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import { unavailable } from "@weft/domain/internal/errors"
-import { CallFailed, callFailed, maxRowBytes, transientMillis } from "./postgresError.ts"
+import { CallFailed, callFailed, maxRowBytes, transientMillis, wantsOtherTls } from "./postgresError.ts"
+
+/** One way to connect, or two if TLS is optional. The second is for a server that refuses the first. */
+export type Configs = ReadonlyArray<PgConnection.Config>
 
 export interface Options {
-  readonly config: PgConnection.Config
+  readonly configs: Configs
   readonly maxConnections: number
   readonly replyMillis: number
   readonly patienceMillis: number
@@ -45,7 +48,7 @@ export interface Server {
     isOpening?: boolean
   ) => Effect.Effect<Response<Row>, CallFailed>
   /** Opens a connection outside the pool. */
-  readonly connect: (config: PgConnection.Config) => Effect.Effect<PgConnection.PgConnection, SqlError, Scope.Scope>
+  readonly connect: (configs: Configs) => Effect.Effect<PgConnection.PgConnection, SqlError, Scope.Scope>
   /** Of the newest connection. `undefined` before the first. */
   readonly session: () => Session | undefined
 }
@@ -105,6 +108,18 @@ const send = (connection: PgConnection.PgConnection, session: Session, sql: stri
     (error) => callFailed(error, true)
   )
 
+/** Connects in the first of `ways`, or in the second if the server wants that. The one that has worked is then the first. */
+const inEitherWay = <Way, A, E extends SqlError | CallFailed, R>(ways: Array<Way>, use: (way: Way) => Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.suspend(() => {
+    const [first, second] = ways
+    if (second === undefined) return use(first!)
+    return Effect.catch(use(first!), (error) =>
+      error._tag === "SqlError" && wantsOtherTls(error)
+        ? Effect.tap(use(second), () => Effect.sync(() => ways.splice(0, 2, second, first!)))
+        : Effect.fail(error)
+    )
+  })
+
 type Attempt = (sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<PgConnection.Result, CallFailed>
 
 /** Makes the pool. It connects at the first call. */
@@ -113,7 +128,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const driver = yield* loadDriver
   const own = { multiplex: false, types: undefined, maxMessageSize: maxRowBytes }
   const configOf = (config: PgConnection.Config) => ({ keepAlive: "10 seconds" as const, ...config, ...own })
-  const pool = yield* Effect.orDie(withRealClock(driver.pool.make({ ...configOf(options.config), maxConnections })))
+  const pools = yield* Effect.forEach(options.configs, (config) => Effect.orDie(withRealClock(driver.pool.make({ ...configOf(config), maxConnections }))))
   const sessions = new WeakMap<PgConnection.PgConnection, Session & { readonly sinceMillis: number }>()
   let newest: Session | undefined
   /** When a call last had no response in time. The connections from before may all lead to a server that is gone. */
@@ -134,14 +149,14 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     return Effect.fail(new CallFailed({ kind: "unreachable", message: "it has stopped to answer", mayHaveRun: false }))
   }
   const attempt: Attempt = (sql, params) =>
-    pool
+    inEitherWay(pools, (pool) => pool
       .use((connection) =>
         sendOn(connection, sql, params).pipe(
           Effect.timeoutOrElse({ duration: replyMillis, orElse: () => timedOut }),
           // It may be within a failed transaction, or lead to a server that is no longer the primary.
           Effect.tapError(() => pool.invalidate(connection))
         )
-      )
+      ))
       .pipe(Effect.mapError((error) => (error._tag === "SqlError" ? callFailed(error, false) : error)))
   const server: Server = {
     query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
@@ -150,7 +165,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
         const patienceMillis = (failure: CallFailed) => Math.min(maxMillis, transientMillis(failure, isOpening))
         return withRealClock(retried<Row>(attempt(sql, params), patienceMillis))
       }),
-    connect: (config) => driver.connection.make(configOf(config)),
+    connect: (configs) => inEitherWay(configs.map(configOf), driver.connection.make),
     session: () => newest
   }
   return server

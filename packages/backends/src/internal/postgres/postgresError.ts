@@ -66,6 +66,12 @@ const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
 const refusal =
   /authentication failed|no such (user|database)|certificate|does not support (SSL|TLS)|refused (SSL|TLS)/i
 
+/** What a server without TLS, `pg_hba.conf`, PgBouncer, Neon and Node say to a connection that has TLS, or lacks it. */
+const otherTls = /does not support TLS|(SSL|no) encryption|SSL required|insecure|certificate/i
+
+/** Whether a server may accept a connection with TLS that it has refused without, or the other way round. */
+export const wantsOtherTls = ({ reason }: SqlError): boolean => otherTls.test(Object(reason.cause).message)
+
 /** Classifies an error of the driver. `isSent`: whether the statement had a connection. */
 export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   const { _tag, cause } = error.reason

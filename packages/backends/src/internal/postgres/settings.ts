@@ -1,7 +1,6 @@
-/** The settings of a PostgreSQL store that an address or a configuration can give, and how an address is read. */
+/** The settings of a PostgreSQL store that an address or a configuration can give. */
 import * as Schema from "effect/Schema"
 import * as Settings from "../../Settings.ts"
-import { encodeCredentials, splitAddress } from "../shared/addressSecrets.ts"
 
 /** The name of a schema. It becomes part of SQL and the name of a channel, so it has no special characters. */
 export const SchemaName = Schema.String.check(
@@ -37,37 +36,3 @@ export const PostgresSettings = Schema.Struct({
     limits: Settings.StoreLimits
   })
 })
-
-/** The parameters of libpq that stay in the address, for the driver. Hosted services put the last two into theirs. */
-const driverParameter =
-  /^(host|port|user|password|dbname|application_name|options|connect_timeout|sslmode|channel_binding|pgbouncer)=/
-
-/** The parameters of libpq that are settings here. */
-const certificateSettings: Readonly<Record<string, string>> = {
-  sslrootcert: "tls.ca",
-  sslcert: "tls.cert",
-  sslkey: "tls.key"
-}
-
-/** Reads `postgres://host/database?sslmode=require&namespace=desk`. `PostgresSettings` checks the result. */
-export const postgresFromText = (address: string): object => {
-  const { query } = splitAddress(address)
-  if (query === undefined) return { url: address }
-  const parameters = query.split("&")
-  const forDriver = parameters.filter((parameter) => driverParameter.test(parameter)).join("&")
-  const own = parameters
-    .filter((parameter) => !driverParameter.test(parameter))
-    .map((parameter) => parameter.replace(/^ssl\w+/, (name) => certificateSettings[name] ?? name))
-  const url = address.slice(0, -query.length - 1) + (forDriver === "" ? "" : `?${forDriver}`)
-  return { ...Settings.fromQuery(own.join("&")), url }
-}
-
-/** Returns an address as the driver reads it, or `undefined` if it is none of PostgreSQL. */
-export const driverUrl = (address: string): string | undefined => {
-  const { credentials, place, query, start } = splitAddress(address)
-  const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
-  // A URL with a user needs a host. The parameter `host` overrides it, as with a Unix socket.
-  const host = user !== "" && /^(\/|$)/.test(place) ? "localhost" : ""
-  const url = `${start}${user}${host}${place}${query === undefined ? "" : `?${query}`}`
-  return /^postgres(ql)?:/.test(start) && URL.canParse(url) ? url : undefined
-}
