@@ -225,10 +225,14 @@ const defined = (options: object): object =>
 const configsOf = (address: string, tls: Options["tls"]): Effect.Effect<Server.Configs, StoreError> => {
   const url = urlOf(address)
   if (url === undefined)
-    return Effect.fail(invalid("This is not the address of a PostgreSQL server. Use postgres://user:password@host:5432/database."))
+    return Effect.fail(
+      invalid("This is not the address of a PostgreSQL server. Use postgres://user:password@host:5432/database.")
+    )
   const ways = waysOf(url, tls)
   if (ways === undefined)
-    return Effect.fail(invalid("The sslmode of the address is unknown. Use disable, allow, prefer, require, verify-ca or verify-full."))
+    return Effect.fail(
+      invalid("The sslmode of the address is unknown. Use disable, allow, prefer, require, verify-ca or verify-full.")
+    )
   // The driver has meanings of its own for the modes.
   const common = {
     url: Redacted.make(url.href.replaceAll(/(?<=[?&])sslmode=[^&]*/g, "")),

@@ -63,7 +63,13 @@ export type ServicesOf<W> = W extends Worker<string, any, any, infer R> ? R : ne
  * Defines a worker. `errors` lists the classes of all errors of `run`. They are sent by their Schemas, so the error of
  * a worker in another process arrives as an instance of its class.
  */
-export const make = <const Name extends string, In, R, const Errors extends ReadonlyArray<ErrorClass> = readonly [], A = unknown>(
+export const make = <
+  const Name extends string,
+  In,
+  R,
+  const Errors extends ReadonlyArray<ErrorClass> = readonly [],
+  A = unknown
+>(
   name: Name,
   options: {
     readonly input: Schema.Codec<In, any>

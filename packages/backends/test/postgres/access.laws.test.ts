@@ -67,7 +67,10 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and p
       write("other.crt", other.cert)
       const roles = "create role tls_only login in role weft; create role plain_only login in role weft"
       yield* Effect.promise(() => server.ask(roles))
-      write("pg_hba.conf", "local all all trust\nhostssl all tls_only all trust\nhostnossl all plain_only all trust\nhost all postgres,weft all trust\n")
+      write(
+        "pg_hba.conf",
+        "local all all trust\nhostssl all tls_only all trust\nhostnossl all plain_only all trust\nhost all postgres,weft all trust\n"
+      )
       let connections = 0
       const compare = Effect.fnUntraced(function* (address: string) {
         const name = `test${++connections}`
@@ -75,7 +78,10 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and p
         const named = `${address}&application_name=${name}`
         const ofWeft = yield* Effect.promise(() => server.ask(usesTls)).pipe(
           Effect.provide(Backends.layer(named)),
-          Effect.match({ onSuccess: (rows) => rows.map(({ ssl }) => ssl).join(), onFailure: ({ reason }) => reason._tag })
+          Effect.match({
+            onSuccess: (rows) => rows.map(({ ssl }) => ssl).join(),
+            onFailure: ({ reason }) => reason._tag
+          })
         )
         const ownTls = "select ssl::text from pg_stat_ssl where pid = pg_backend_pid()"
         // Otherwise psql looks for a certificate in a home that it may not read.

@@ -73,12 +73,16 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
       const log: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => log.push(String(message)))])
       for (const [i, query] of queries.entries()) {
-        const backend = i % 2 === 0 ? PostgresBackend.layer({ url: `${url()}?${query}` }) : Backends.layer(`${url()}?${query}`)
+        const backend =
+          i % 2 === 0 ? PostgresBackend.layer({ url: `${url()}?${query}` }) : Backends.layer(`${url()}?${query}`)
         assert.strictEqual(yield* Effect.provide(visit(backend), logger), i + 1)
       }
       assert.isEmpty(yield* ask("select tablename from pg_tables where schemaname in ('public', 'shop')"))
       const warnings = log.filter((line) => line.includes("ignores"))
-      assert.deepStrictEqual(warnings.map((line) => /ignores schema=shop.*weftSchema/.test(line)), [true])
+      assert.deepStrictEqual(
+        warnings.map((line) => /ignores schema=shop.*weftSchema/.test(line)),
+        [true]
+      )
     })
   )
 

@@ -169,7 +169,9 @@ export class PostgresServer {
   /** Returns when the server admits clients. */
   async start(more: Settings = {}): Promise<void> {
     const place = { port: this.port, listen_addresses: "127.0.0.1" }
-    const args = Object.entries({ unix_socket_directories: "", ...this.settings, ...more, ...place }).map(([name, value]) => `--${name}=${value}`)
+    const args = Object.entries({ unix_socket_directories: "", ...this.settings, ...more, ...place }).map(
+      ([name, value]) => `--${name}=${value}`
+    )
     this.running = runServer(postgres.program, ["-D", this.data, ...args], this.directory)
     await this.admits()
   }

@@ -153,7 +153,9 @@ export interface AnyLock<out R = never> {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly withLock: <A, E, R2>(self: Effect.Effect<A, E, R2> & NoPromise<A>) => Effect.Effect<A, E | LockError | StoreError, R | R2>
+  readonly withLock: <A, E, R2>(
+    self: Effect.Effect<A, E, R2> & NoPromise<A>
+  ) => Effect.Effect<A, E | LockError | StoreError, R | R2>
   /**
    * Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it.
    *

@@ -456,7 +456,9 @@ export class Comparison {
 
   /** Whether the collection is stored as the kind that the application declares. */
   get isSameKind(): boolean {
-    return this.#records.map(descriptionOf).every(({ format, kind }) => format === 1 && kind === this.#declared.description.kind)
+    return this.#records
+      .map(descriptionOf)
+      .every(({ format, kind }) => format === 1 && kind === this.#declared.description.kind)
   }
 
   /** Whether the store knows the application's own schema. */

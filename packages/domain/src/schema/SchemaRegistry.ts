@@ -28,7 +28,16 @@ import type { TxView } from "../transaction/run/TxView.ts"
 import { cellsOf, hasValueOf, type ValuePlaces } from "./valueCells.ts"
 import { Codec } from "./Codec.ts"
 import { Comparison, labelOf, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
-import { generationKey, isFenced, isSuccessor, lifted, raiseGeneration, usedSince, wasDropped, wasMigrated } from "./generation.ts"
+import {
+  generationKey,
+  isFenced,
+  isSuccessor,
+  lifted,
+  raiseGeneration,
+  usedSince,
+  wasDropped,
+  wasMigrated
+} from "./generation.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
 import type { ValueReader } from "./newerValues.ts"
 import * as Records from "./SchemaRecords.ts"

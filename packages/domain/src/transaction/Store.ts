@@ -123,7 +123,9 @@ export interface StoreStatics<Id> {
    * - Conflicts: none while the others wait.
    * - Cost: that of the transaction, and round trips to stop the others and let them go on.
    */
-  readonly runLocked: <A, E, R>(self: Effect.Effect<A, E, R> & NoPromise<A>) => Effect.Effect<A, E | StoreError, Id | Needs<R, Id>>
+  readonly runLocked: <A, E, R>(
+    self: Effect.Effect<A, E, R> & NoPromise<A>
+  ) => Effect.Effect<A, E | StoreError, Id | Needs<R, Id>>
 }
 
 /** A store with its own name and type, beside the default one. */

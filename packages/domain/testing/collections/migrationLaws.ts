@@ -603,15 +603,24 @@ const emptyLaws: ReadonlyArray<Law> = [
       yield* first.clear
       yield* Migrations.migrate(mails)
       yield* mails.set(1, mail)
-      yield* gives(Effect.map(mails.by.to.entries(), ({ length }) => length), 1)
+      yield* gives(
+        Effect.map(mails.by.to.entries(), ({ length }) => length),
+        1
+      )
       yield* mails.clear
       const renamed = { to: { key: Schema.Int, of: ({ price }: typeof Euros.Type) => [price] } }
       const prices = DMap.indexed("law-empty-map", { key, ...before, indexes: renamed })
       yield* Migrations.migrate(prices)
       yield* prices.set("a", { price: 3 })
-      yield* gives(Effect.map(prices.by.to.entries(), ({ length }) => length), 1)
+      yield* gives(
+        Effect.map(prices.by.to.entries(), ({ length }) => length),
+        1
+      )
 
-      const [names, ids] = [DSet.make("law-empty-set", { value: key }), DSet.make("law-empty-set", { value: Schema.Int })]
+      const [names, ids] = [
+        DSet.make("law-empty-set", { value: key }),
+        DSet.make("law-empty-set", { value: Schema.Int })
+      ]
       yield* names.add("ada")
       yield* fails(Migrations.migrate(ids), "SchemaMismatch")
       yield* names.remove("ada")

@@ -29,7 +29,11 @@ import {
   RunObserver,
   runWorker,
   searchOf,
-  withTimeLimit, loggingItsEnd, type NoPromise, withoutPromise } from "@weft/domain/internal/client"
+  withTimeLimit,
+  loggingItsEnd,
+  type NoPromise,
+  withoutPromise
+} from "@weft/domain/internal/client"
 import type { JobsForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
@@ -290,11 +294,13 @@ const workersOf = <A, B>(
     process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease)), isKept),
     worker: (handler, options) => work(timed(handler), options),
     batchWorker: (handler, options) =>
-      Effect.flatMap(loggingItsEnd(label, Batches.make<A, B, RemoteRun<B, any>>(observer, handler, options)), (batches) =>
-        work((item, run) => batches.run(item.value, run, item.timeoutMillis), {
-          ...options,
-          concurrency: batches.limits.size * batches.limits.calls
-        })
+      Effect.flatMap(
+        loggingItsEnd(label, Batches.make<A, B, RemoteRun<B, any>>(observer, handler, options)),
+        (batches) =>
+          work((item, run) => batches.run(item.value, run, item.timeoutMillis), {
+            ...options,
+            concurrency: batches.limits.size * batches.limits.calls
+          })
       )
   }
 }

@@ -34,11 +34,14 @@ const asClient = Effect.fnUntraced(function* <A, E>(self: Effect.Effect<A, E, an
 
 describe.each(["in a process", "on a client"])("handlers %s", (where) => {
   // The casts hide only which service the handles need.
-  const { jobs, queue, topic } = where === "on a client" ? (Collections.remote(local) as unknown as typeof local) : local
+  const { jobs, queue, topic } =
+    where === "on a client" ? (Collections.remote(local) as unknown as typeof local) : local
   const test = (name: string, body: () => Generator<Effect.Effect<any, unknown, Store>, void, any>) =>
     it(name, () => {
       const self = Effect.gen(body)
-      return run((where === "on a client" ? asClient(self) : Effect.provide(self, Store.layerMemory)) as Effect.Effect<void>)
+      return run(
+        (where === "on a client" ? asClient(self) : Effect.provide(self, Store.layerMemory)) as Effect.Effect<void>
+      )
     })
 
   test("a promise fails the attempt of a job, by process and by each kind of worker", function* () {
@@ -54,7 +57,9 @@ describe.each(["in a process", "on a client"])("handlers %s", (where) => {
     for (const way of ways) {
       const id = yield* jobs.add("ada", { maxAttempts: 1 })
       const fiber = yield* Effect.forkChild(way)
-      yield* until(Effect.map(jobs.get(id), (job) => !["waiting", "active"].includes(Option.getOrUndefined(job)?.state ?? "gone")))
+      yield* until(
+        Effect.map(jobs.get(id), (job) => !["waiting", "active"].includes(Option.getOrUndefined(job)?.state ?? "gone"))
+      )
       expect((yield* jobs.failures(id))[0]?.message).toMatch(/has returned a promise/)
       yield* Fiber.interrupt(fiber)
     }
@@ -83,7 +88,9 @@ it("a transaction that returns a promise writes nothing, and work under a lock d
     // @ts-expect-error the result is a promise
     yield* Tx.transact(dies(Tx.transact(body)))
     // @ts-expect-error the result is a promise
-    const fn = Tx.fn("fn")(function* () { return yield* Effect.as(count.increment, query) })
+    const fn = Tx.fn("fn")(function* () {
+      return yield* Effect.as(count.increment, query)
+    })
     yield* dies(fn())
     expect(yield* count.get).toBe(0)
     // @ts-expect-error the result is a promise
@@ -94,7 +101,9 @@ it("a transaction that returns a promise writes nothing, and work under a lock d
 
 it("a worker that ends by an error says so in the log, and one that is interrupted does not", async () => {
   const log: Array<string> = []
-  const logger = Logger.make(({ cause, logLevel, message }) => log.push(`${logLevel} ${String(message)} ${Cause.pretty(cause)}`))
+  const logger = Logger.make(({ cause, logLevel, message }) =>
+    log.push(`${logLevel} ${String(message)} ${Cause.pretty(cause)}`)
+  )
   await Effect.gen(function* () {
     yield* local.jobs.add("ada")
     const worker = yield* Effect.forkChild(local.jobs.worker(() => Effect.void))

@@ -109,7 +109,10 @@ const send = (connection: PgConnection.PgConnection, session: Session, sql: stri
   )
 
 /** Connects in the first of `ways`, or in the second if the server wants that. The one that has worked is then the first. */
-const inEitherWay = <Way, A, E extends SqlError | CallFailed, R>(ways: Array<Way>, use: (way: Way) => Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+const inEitherWay = <Way, A, E extends SqlError | CallFailed, R>(
+  ways: Array<Way>,
+  use: (way: Way) => Effect.Effect<A, E, R>
+): Effect.Effect<A, E, R> =>
   Effect.suspend(() => {
     const [first, second] = ways
     if (second === undefined) return use(first!)
@@ -128,7 +131,9 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const driver = yield* loadDriver
   const own = { multiplex: false, types: undefined, maxMessageSize: maxRowBytes }
   const configOf = (config: PgConnection.Config) => ({ keepAlive: "10 seconds" as const, ...config, ...own })
-  const pools = yield* Effect.forEach(options.configs, (config) => Effect.orDie(withRealClock(driver.pool.make({ ...configOf(config), maxConnections }))))
+  const pools = yield* Effect.forEach(options.configs, (config) =>
+    Effect.orDie(withRealClock(driver.pool.make({ ...configOf(config), maxConnections })))
+  )
   const sessions = new WeakMap<PgConnection.PgConnection, Session & { readonly sinceMillis: number }>()
   let newest: Session | undefined
   /** When a call last had no response in time. The connections from before may all lead to a server that is gone. */
@@ -149,15 +154,15 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     return Effect.fail(new CallFailed({ kind: "unreachable", message: "it has stopped to answer", mayHaveRun: false }))
   }
   const attempt: Attempt = (sql, params) =>
-    inEitherWay(pools, (pool) => pool
-      .use((connection) =>
+    inEitherWay(pools, (pool) =>
+      pool.use((connection) =>
         sendOn(connection, sql, params).pipe(
           Effect.timeoutOrElse({ duration: replyMillis, orElse: () => timedOut }),
           // It may be within a failed transaction, or lead to a server that is no longer the primary.
           Effect.tapError(() => pool.invalidate(connection))
         )
-      ))
-      .pipe(Effect.mapError((error) => (error._tag === "SqlError" ? callFailed(error, false) : error)))
+      )
+    ).pipe(Effect.mapError((error) => (error._tag === "SqlError" ? callFailed(error, false) : error)))
   const server: Server = {
     query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
       Effect.suspend(() => {

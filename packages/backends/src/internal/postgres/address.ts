@@ -37,7 +37,9 @@ export const postgresFromText = (address: string): object => {
   const parameters = query.split("&").filter((parameter) => parameter !== "")
   const foreign = parameters.filter(isForeign).join("&")
   // For Prisma, `sslcert` is the authority of the server's certificate. A client's certificate would come with its key.
-  const names = /(^|&)(sslkey|tls\.key|sslrootcert)=/.test(query) ? settingNames : { ...settingNames, sslcert: "tls.ca" }
+  const names = /(^|&)(sslkey|tls\.key|sslrootcert)=/.test(query)
+    ? settingNames
+    : { ...settingNames, sslcert: "tls.ca" }
   const own = parameters
     .filter((parameter) => !isForeign(parameter))
     .map((parameter) => parameter.replace(/^(ssl\w+|weftSchema)/, (name) => names[name] ?? name))
@@ -64,7 +66,8 @@ type Way = ConnectionOptions | false
 const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string => {
   const named = parameters.get("sslmode") ?? { true: "require", false: "disable" }[parameters.get("ssl") ?? ""]
   if (named === "disable" || named === "verify-ca") return named
-  if (parameters.get("sslaccept") === "accept_invalid_certs") return named === "require" ? "no-verify" : (named ?? "prefer")
+  if (parameters.get("sslaccept") === "accept_invalid_certs")
+    return named === "require" ? "no-verify" : (named ?? "prefer")
   // The driver has no channel binding. A check of the certificate also keeps out a server that is not the one named.
   const asksForCheck =
     parameters.get("channel_binding") === "require" ||

@@ -25,7 +25,11 @@ const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean =
     registration.description.value === undefined ? toCounter(item.value) !== 0 : registration.places.tagIn(item) !== 0
   const { end, start: first } = keysOf(name)
   // The first pages are small, because a collection with values has one early, and they may be large.
-  for (let [start, limit, count] = [first, 8, 0]; count < maxOtherCells; count += limit, limit = Math.min(2 * limit, 256)) {
+  for (
+    let [start, limit, count] = [first, 8, 0];
+    count < maxOtherCells;
+    count += limit, limit = Math.min(2 * limit, 256)
+  ) {
     const items = tx.range({ start, end, limit })
     if (items.some(isData)) return false
     if (items.length < limit) return true
