@@ -60,7 +60,7 @@ import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { events } from "./operations/events.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
-import { loggingItsEnd, runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { runOf } from "./worker/runOf.ts"
 import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
@@ -473,18 +473,15 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   }
 
   readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
-    Effect.flatMap(
-      loggingItsEnd(this.#label, Batches.make<A, B, JobTypes.Run<B, any, any>>(this.#observer, handler, options)),
-      (batches) => {
-        const inBatch = (job: ActiveJob<A>) => () => batches.run(job.value, this.#runOf(job), job.timeoutMillis)
-        const run = (job: ActiveJob<A>) =>
-          this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
-        // A worker has one round in flight. With two workers, the store commits one batch while this process runs another.
-        const { limits, slots } = batches
-        const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
-        return limits.calls === 1 ? work : Effect.raceFirst(work, work)
-      }
-    )
+    Effect.flatMap(Batches.make(this.#observer, handler, options), (batches) => {
+      const inBatch = (job: ActiveJob<A>) => () => batches.run(job.value, this.#runOf(job), job.timeoutMillis)
+      const run = (job: ActiveJob<A>) =>
+        this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
+      // A worker has one round in flight. With two workers, the store commits one batch while this process runs another.
+      const { limits, slots } = batches
+      const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
+      return limits.calls === 1 ? work : Effect.raceFirst(work, work)
+    })
 
   readonly #work = (handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>, options?: SharingOptions) =>
     runWorker({

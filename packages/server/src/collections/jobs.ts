@@ -30,7 +30,6 @@ import {
   runWorker,
   searchOf,
   withTimeLimit,
-  loggingItsEnd,
   type NoPromise,
   withoutPromise
 } from "@weft/domain/internal/client"
@@ -294,13 +293,11 @@ const workersOf = <A, B>(
     process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(timed(handler), lease)), isKept),
     worker: (handler, options) => work(timed(handler), options),
     batchWorker: (handler, options) =>
-      Effect.flatMap(
-        loggingItsEnd(label, Batches.make<A, B, RemoteRun<B, any>>(observer, handler, options)),
-        (batches) =>
-          work((item, run) => batches.run(item.value, run, item.timeoutMillis), {
-            ...options,
-            concurrency: batches.limits.size * batches.limits.calls
-          })
+      Effect.flatMap(Batches.make(observer, handler, options), (batches) =>
+        work((item, run) => batches.run(item.value, run, item.timeoutMillis), {
+          ...options,
+          concurrency: batches.limits.size * batches.limits.calls
+        })
       )
   }
 }

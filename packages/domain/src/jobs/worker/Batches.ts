@@ -16,6 +16,7 @@ import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
 import type { RunObserver } from "./observeRun.ts"
+import { loggingItsEnd } from "./runWorker.ts"
 import { SharedSlots } from "./SharedSlots.ts"
 import { withTimeLimit } from "./timeLimit.ts"
 import { isPromise, returnedPromise, withoutPromise } from "../../transaction/run/promises.ts"
@@ -66,27 +67,30 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   #next: { readonly isFull: boolean; readonly fiber: Fiber.Fiber<unknown, unknown> } | undefined
 
   /** Fails with `InvalidInput` for a bad option. The calls get the services of the caller. */
-  static readonly make = Effect.fnUntraced(function* <A, B, Run extends { readonly id: string }>(
-    observer: RunObserver,
-    handler: BatchHandler<A, B, Run, unknown, any>,
-    { concurrency = 1, size, wait = 0 }: BatchOptions
-  ) {
-    const counts = yield* Effect.try({
-      try: () => ({
-        size: wholeNumber("The size of a batch", size, 1, maxBatchJobs),
-        calls: wholeNumber("The concurrency of a worker", concurrency, 1)
-      }),
-      // The cast is right, because `wholeNumber` throws only `StoreError`.
-      catch: (error) => error as StoreError
-    })
-    const waitMillis = yield* inMillis("The wait of a batch", wait)
-    const observed: typeof handler = (jobs) =>
-      observer.observeBatch(
-        jobs.length,
-        Effect.suspend(() => withoutPromise("handler", handler(jobs)))
-      )
-    return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
-  })
+  static readonly make = Effect.fnUntraced(
+    function* <A, B, Run extends { readonly id: string }>(
+      observer: RunObserver,
+      handler: BatchHandler<A, B, Run, unknown, any>,
+      { concurrency = 1, size, wait = 0 }: BatchOptions
+    ) {
+      const counts = yield* Effect.try({
+        try: () => ({
+          size: wholeNumber("The size of a batch", size, 1, maxBatchJobs),
+          calls: wholeNumber("The concurrency of a worker", concurrency, 1)
+        }),
+        // The cast is right, because `wholeNumber` throws only `StoreError`.
+        catch: (error) => error as StoreError
+      })
+      const waitMillis = yield* inMillis("The wait of a batch", wait)
+      const observed: typeof handler = (jobs) =>
+        observer.observeBatch(
+          jobs.length,
+          Effect.suspend(() => withoutPromise("handler", handler(jobs)))
+        )
+      return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
+    },
+    (made, observer) => loggingItsEnd(observer.label, made)
+  )
 
   private constructor(handler: BatchHandler<A, B, Run, unknown, any>, limits: Limits, context: Context.Context<any>) {
     this.slots = new SharedSlots(limits.size * limits.calls)

@@ -140,10 +140,15 @@ export class RunObserver {
     )
   }
 
+  /** The queue's name in messages. */
+  get label(): string {
+    return `Job queue ${JSON.stringify(this.#queue)}`
+  }
+
   /** Logs and counts a failure. */
   failed({ attempts, id }: Pick<ObservedRun, "attempts" | "id">, cause: Cause.Cause<unknown>): Effect.Effect<void> {
     const why = shorten(messageOf(cause), maxLoggedCharacters)
-    const message = `Job queue ${JSON.stringify(this.#queue)}: attempt ${attempts} of job ${JSON.stringify(id)} has failed. ${why}`
+    const message = `${this.label}: attempt ${attempts} of job ${JSON.stringify(id)} has failed. ${why}`
     // A logger may throw while it formats the cause. The message is then logged without the cause.
     const logged = Effect.catchCause(Effect.logWarning(message, cause), () => Effect.logWarning(message))
     return Effect.andThen(
