@@ -48,6 +48,7 @@ import { groupControlLaws } from "./jobs/groupControlLaws.ts"
 import { groupLaws } from "./jobs/groupLaws.ts"
 import { jobRunLaws } from "./jobs/jobRunLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
+import { emptyLaws } from "./collections/emptyLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
 import { lossLaws } from "./collections/lossLaws.ts"
 import { unreadableLaws } from "./collections/unreadableLaws.ts"
@@ -137,6 +138,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...deliveryLaws,
       ...jobLaws,
       ...migrationLaws,
+      ...emptyLaws,
       ...newFieldLaws,
       ...lossLaws,
       ...unreadableLaws,
