@@ -24,6 +24,7 @@ import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
 import { install } from "./internal/postgres/install.ts"
+import { callOf } from "./internal/postgres/inboxSql.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
 import { isMissing } from "./internal/postgres/postgresError.ts"
 import { PostgresStore } from "./internal/postgres/PostgresStore.ts"
@@ -194,6 +195,10 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     outcome: (id) => (isSqlId(id) ? store.whileOpen(sqlOutcome({ store, server, label }, id)) : outcome(commit, id)),
     raiseEpoch: store.raiseEpoch,
     readCache: cache,
+    inbox: {
+      call: callOf(store.schema, namespace),
+      watch: (queue, wake) => notifier.watchInbox({ namespace, queue, wake })
+    },
     external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })
   })
 })

@@ -7,6 +7,7 @@
  */
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import type {
   Change,
@@ -153,6 +154,18 @@ export interface ExternalTransactions {
   readonly refuseWrite: (context: Context.Context<never>) => StoreError | undefined
 }
 
+/** Offered by a store in which any SQL transaction can add a job. That inserts a cell without a commit (`core/InboxCells.ts`). */
+export interface Inbox {
+  /** Returns the statement that adds a job: its parameters, and the texts around them. `value` and `options` are JSON. */
+  readonly call: (
+    queue: string,
+    value: string,
+    options: string
+  ) => { readonly strings: ReadonlyArray<string>; readonly values: ReadonlyArray<string> }
+  /** Calls `wake` when a queue may have rows that wait, until the scope closes. */
+  readonly watch: (queue: string, wake: () => void) => Effect.Effect<void, never, Scope.Scope>
+}
+
 /** A store of versioned cells. It validates reads and applies writes atomically. */
 export class Backend extends Context.Service<
   Backend,
@@ -189,6 +202,7 @@ export class Backend extends Context.Service<
     readonly sync?: SyncLane | undefined
     readonly readCache?: ReadCache | undefined
     readonly external?: ExternalTransactions | undefined
+    readonly inbox?: Inbox | undefined
     /**
      * Whether it is this process's turn to write, for stores whose processes take turns. Optional. During its turn no
      * other process can cause a conflict, so the engine retries immediately.

@@ -21,6 +21,7 @@ import type {
 } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { appendKey, resolveTakes } from "../core/commits/Writes.ts"
+import * as InboxCells from "../core/InboxCells.ts"
 import { type Channel, channelOf, everything, prefixOf } from "../core/keys/Channels.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
 import { CellCache } from "../core/machine/CellCache.ts"
@@ -161,7 +162,8 @@ export class ReadCache implements Backend.ReadCache {
     if (changed.size > 0) return
     for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
       const entries = reply.ranges[i]!
-      if (bytesOf(entries) <= this.maxRangeBytes)
+      // No commit would tell of a new row of the inbox.
+      if (bytesOf(entries) <= this.maxRangeBytes && !InboxCells.overlaps(ranges[i]!))
         this.putRange(rangeName(ranges[i]!), cachedRange(ranges[i]!, entries, version))
     }
   }

@@ -14,7 +14,8 @@ export const isSystemKey = (key: Key): boolean => key.startsWith(systemPrefix)
 
 /** The next part of these keys is the name of a collection. A user has the same right to them as to that collection. */
 export const perCollection = {
-  schemas: prefix("schema")
+  schemas: prefix("schema"),
+  inbox: prefix("inbox")
 } as const
 
 /** These keys belong to no collection. A user reaches only its own, and those of the locks that it has a right to. */

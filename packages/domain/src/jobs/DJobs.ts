@@ -33,6 +33,7 @@ import { withDescription } from "../collections/base/Description.ts"
 import { JobStates } from "./stored/JobStates.ts"
 import { prepareJobRewrite } from "./stored/rewriteJobs.ts"
 import { JobLimits } from "./stored/JobLimits.ts"
+import { RowCodec } from "./inbox/RowCodec.ts"
 import { JobsImpl } from "./JobsImpl.ts"
 import type { DJobs } from "./types/JobTypes.ts"
 import { Backoffs, defaultRetry } from "./worker/Backoffs.ts"
@@ -42,7 +43,7 @@ import { makeReports } from "./stored/Reports.ts"
 import { KeyOf } from "../schema/Key.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 
-export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate } from "./types/AddTypes.ts"
+export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate, SqlCall } from "./types/AddTypes.ts"
 export type { BulkOptions, BulkProgress, Filter } from "./types/BulkTypes.ts"
 export { NoJobResult } from "./types/NoJobResult.ts"
 export type { DeclaredSchedule, JobSchedule, Overlap, RepeatOptions } from "./types/ScheduleTypes.ts"
@@ -173,6 +174,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     backoffs: new Backoffs(retry),
+    rows: new RowCodec(options.value, migrations),
     ...reports,
     keepMillis: {
       completed: millisOption(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),

@@ -63,6 +63,9 @@ import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { runOf } from "./worker/runOf.ts"
 import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
+import { Relay } from "./inbox/Relay.ts"
+import type { RowCodec } from "./inbox/RowCodec.ts"
+import { toSql } from "./inbox/toSql.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
 import { withoutPromise } from "../transaction/run/promises.ts"
 
@@ -75,8 +78,9 @@ const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
   trace: record.trace
 })
 
-export interface Settings<B> {
+export interface Settings<A, B> {
   readonly backoffs: Backoffs
+  readonly rows: RowCodec<A>
   /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
   readonly error: Reports<any> | undefined
   /** How long the jobs in each finished state are kept, in milliseconds. */
@@ -136,17 +140,18 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly #queue: JobQueue<A>
   readonly #cells: JobStates
   readonly #limits: JobLimits
-  readonly #settings: Settings<B>
+  readonly #settings: Settings<A, B>
   readonly #handlers: LeasedHandlers<ActiveJob<A>>
   /** The queue's name in messages, such as `Job queue "mails"`. */
   readonly #label: string
+  readonly #relay: Relay<A>
   readonly #maintenance: Maintenance
   readonly #controls: QueueControls<any>
   readonly #observer: RunObserver
   readonly #cancels: CancelWatch<Sessions.Session>
   readonly forClients: JobsForClients<A, B>
 
-  constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<B>) {
+  constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<A, B>) {
     this.name = base.name
     this.#base = base
     this.#queue = { base, ids, cells }
@@ -163,7 +168,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
-    this.#maintenance = new Maintenance(base, cells, settings.keepMillis, settings.keepCounts)
+    this.#relay = new Relay(this.#queue, settings.rows)
+    this.#maintenance = new Maintenance(base, cells, this.#relay, settings.keepMillis, settings.keepCounts)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
     this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
@@ -184,7 +190,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     this.forClients = {
       take: (id) =>
         Effect.map(
-          Effect.andThen(this.#maintenance.runAtTimes, leases.take(id)),
+          Effect.andThen(
+            this.#maintenance.runAtTimes,
+            this.#relay.during(() => leases.take(id))
+          ),
           Option.map((job) => ({
             ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
             scheduledMillis: job.record.scheduled,
@@ -203,7 +212,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
       schedule: Effect.suspend(() => {
         const { begin, loops, stop } = this.#maintenance.scheduler()
-        return Effect.ensuring(Effect.andThen(begin, Effect.forever(Effect.all(loops))), stop)
+        return Effect.ensuring(
+          Effect.andThen(begin, Effect.raceAllFirst(loops.map((loop) => Effect.forever(loop)))),
+          stop
+        )
       })
     }
   }
@@ -220,6 +232,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     const jobs = Array.from(given)
     return this.#base.operation("addMany", (tx) => addJobs(this.#queue, tx, jobs))
   }
+
+  readonly toSql = (value: A, options?: AddOptions) => toSql(this.#queue, this.#settings.rows, value, options)
 
   readonly awaitResult = (id: string) => awaitResult(this.#queue, this.#settings.result, id)
 
@@ -447,12 +461,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly process = <C extends B, E, R2>(
     handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>
   ) => {
-    const run = this.#handlers.handle(
-      (job) => this.#cancels.runOrFail(job, () => this.#handle(job, handler)),
-      this.#endRun,
-      ({ refusal }) => refusal
-    )
-    return Effect.andThen(this.#maintenance.runAtTimes, run)
+    const run = (stopRelay: () => void) =>
+      this.#handlers.handle(
+        (job) => (stopRelay(), this.#cancels.runOrFail(job, () => this.#handle(job, handler))),
+        this.#endRun,
+        ({ refusal }) => refusal
+      )
+    return Effect.andThen(this.#maintenance.runAtTimes, this.#relay.during(run))
   }
 
   #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {

@@ -11,6 +11,7 @@ import type { ReadCache } from "@weft/domain/BackendKit"
 import type { CommitRequest, Range, ReadReply, Reply } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { sourceOf } from "@weft/domain/core/commits/Writes"
+import * as InboxCells from "@weft/domain/core/InboxCells"
 import { channelOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 
@@ -74,7 +75,8 @@ export class Fronts {
     const { fronts } = this
     const before = fronts.get(start)
     fronts.delete(start)
-    if (key <= start) return
+    // No commit would move the front back to a new row of the inbox.
+    if (key <= start || InboxCells.overlaps({ start, end: key })) return
     if (fronts.size >= maxFronts) fronts.delete(fronts.keys().next().value!)
     fronts.set(start, { key, version, hasMoved: before !== undefined && (before.hasMoved || key > before.key) })
   }

@@ -7,6 +7,8 @@
  *
  * Each channel of a store (`core/keys/Channels.ts`) has a name of its own for `LISTEN`, so a process hears only of the commits
  * that concern it. All listen to the name of the schema, too. It has new epochs, and a version now and then (`logSql.ts`).
+ *
+ * The inbox of each queue has a name, too. `add_job` notifies within the caller's transaction, because nothing runs after it.
  */
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"
@@ -18,11 +20,13 @@ import * as RcRef from "effect/RcRef"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Version } from "@weft/domain/core/commits/Version"
+import * as InboxCells from "@weft/domain/core/InboxCells"
 import type { Channel } from "@weft/domain/core/keys/Channels"
+import { bytesOf } from "./columns.ts"
 import { callFailed } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import { type Configs, type Server, withRealClock } from "./Server.ts"
-import { listenNameOf, tagOf } from "./tags.ts"
+import { inboxNameOf, listenNameOf, tagOf } from "./tags.ts"
 
 export interface Options {
   readonly server: Server
@@ -40,6 +44,13 @@ export interface Watcher {
   readonly wake: () => void
 }
 
+/** Someone who waits for the jobs that SQL adds to a queue. */
+export interface InboxWatcher {
+  readonly namespace: string
+  readonly queue: string
+  readonly wake: () => void
+}
+
 export interface Notifier {
   /** Tells the processes that listen to these channels soon that a store has reached a version. `"all"` tells every one. */
   readonly announce: (namespace: string, version: Version, channels: Iterable<Channel> | "all") => void
@@ -52,6 +63,8 @@ export interface Notifier {
   readonly watch: (
     watcher: Watcher
   ) => Effect.Effect<(channel: Channel) => Effect.Effect<void, never, Scope.Scope>, never, Scope.Scope>
+  /** Wakes the watcher when rows may wait in its inbox, until the scope closes. */
+  readonly watchInbox: (watcher: InboxWatcher) => Effect.Effect<void, never, Scope.Scope>
 }
 
 /** Time between polls while notifications arrive, in milliseconds. */
@@ -94,10 +107,12 @@ const addTo = <A>(sets: Map<string, Set<A>>, key: string, value: A): (() => void
   }
 }
 
+const isOfInbox = (watcher: Watcher | InboxWatcher): watcher is InboxWatcher => "queue" in watcher
+
 class Watchers {
   readonly byTag = new Map<string, Set<Watcher>>()
   /** By the names of their channels. */
-  readonly byName = new Map<string, Set<Watcher>>()
+  readonly byName = new Map<string, Set<Watcher | InboxWatcher>>()
   /** Open when `byName` has changed. */
   readonly hasOtherNames = Latch.makeUnsafe()
   isListening = false
@@ -108,7 +123,7 @@ class Watchers {
     return addTo(this.byTag, tagOf(watcher.namespace), watcher)
   }
 
-  addName(name: string, watcher: Watcher): () => void {
+  addName(name: string, watcher: Watcher | InboxWatcher): () => void {
     // A copy, because a watcher may have a channel twice: with values and without.
     const remove = addTo(this.byName, name, { ...watcher })
     this.hasOtherNames.openUnsafe()
@@ -122,7 +137,7 @@ class Watchers {
   notify(name: string | undefined, payload: string): void {
     const [tag = "", version] = payload.split(":")
     for (const watcher of (name === undefined ? this.byTag.get(tag) : this.byName.get(name)) ?? [])
-      if (Number(version) > watcher.version()) watcher.wake()
+      if (isOfInbox(watcher) || Number(version) > watcher.version()) watcher.wake()
   }
 
   setListening(isListening: boolean): void {
@@ -177,6 +192,11 @@ const listen = ({ schema, server }: Options, configs: Configs, watchers: Watcher
   )
 }
 
+interface Polled {
+  readonly versions: ReadonlyArray<Version | null>
+  readonly has_rows: ReadonlyArray<boolean>
+}
+
 const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Options, watchers: Watchers) {
   const waitMillis = Math.max(
     pollMillis,
@@ -186,15 +206,26 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
   yield* Effect.timeoutOption(watchers.pollNow.await, waitMillis)
   watchers.pollNow.closeUnsafe()
   const all = [...watchers.byTag.values()].flatMap((sameTag) => [...sameTag])
-  if (all.length === 0) return
-  const versions = yield* server
-    .query<{ readonly versions: ReadonlyArray<Version | null> }>(
-      `select ${quoted(schema)}.read_versions($1) as versions`,
-      [all.map(({ namespace }) => namespace)]
+  // The notification of a row is part of its commit, so a listener misses none.
+  const named = watchers.isListening ? [] : [...watchers.byName.values()]
+  const inboxes = named.flatMap((sameName) => [...sameName].filter(isOfInbox))
+  if (all.length + inboxes.length === 0) return
+  const ranges = inboxes.map(({ queue }) => InboxCells.rangeOf(queue, "waiting"))
+  const { has_rows: hasRows, versions } = yield* server
+    .query<Polled>(
+      `select ${quoted(schema)}.read_versions($1) as versions, ${quoted(schema)}.read_inboxes($2, $3, $4) as has_rows`,
+      [
+        ...[all, inboxes].map((some) => some.map(({ namespace }) => namespace)),
+        ranges.map(({ start }) => bytesOf(start)),
+        ranges.map(({ end }) => bytesOf(end))
+      ]
     )
     // Each watcher then reads by itself, and reports the error.
-    .pipe(Effect.match({ onSuccess: ({ rows }) => rows[0]!.versions, onFailure: () => [] }))
+    .pipe(
+      Effect.match({ onSuccess: ({ rows }) => rows[0]!, onFailure: (): Polled => ({ versions: [], has_rows: [] }) })
+    )
   all.forEach((watcher, i) => versions[i] !== watcher.version() && watcher.wake())
+  inboxes.forEach((watcher, i) => hasRows[i] !== false && watcher.wake())
 })
 
 /** Returns `announce`. What is not sent when the scope closes is sent then, unless the server is slow. */
@@ -258,6 +289,13 @@ export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Re
       yield* withRealClock(RcRef.get(running))
       return (channel) =>
         inScope(() => watchers.addName(listenNameOf(options.schema, watcher.namespace, channel), watcher))
+    }),
+    watchInbox: Effect.fnUntraced(function* (watcher) {
+      const name = inboxNameOf(quoted(options.schema), watcher.namespace, watcher.queue)
+      yield* inScope(() => watchers.addName(name, watcher))
+      yield* withRealClock(RcRef.get(running))
+      // The connection may listen to that name already, and then wakes nobody.
+      watcher.wake()
     })
   }
 })

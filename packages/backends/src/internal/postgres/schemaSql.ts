@@ -4,6 +4,7 @@
  */
 import { commitSql } from "./commitSql.ts"
 import { changesSql } from "./fastPath/changesSql.ts"
+import { inboxSequenceSql, inboxSql, inboxViewSql } from "./inboxSql.ts"
 import { lostValueSql } from "./largeValues.ts"
 import { dropSql, openSql, witnessOf } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
@@ -143,7 +144,9 @@ ${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external
 ${headsSql(schema)}`
 
 const functionsSql = (schema: string): string =>
-  [openSql, dropSql, lostValueSql, readSql, commitSql, changesSql, commitWithSql].map((each) => each(schema)).join("")
+  [openSql, dropSql, lostValueSql, readSql, commitSql, changesSql, commitWithSql, inboxSql]
+    .map((each) => each(schema))
+    .join("")
 
 /** Lists the tables, views and functions that some SQL creates. */
 const createdBy = (sql: string): string =>
@@ -153,6 +156,7 @@ const createdBy = (sql: string): string =>
 const grantsSql = (schema: string, role: string): string => `
 grant usage on schema ${schema} to ${role};
 grant select, insert, update, delete on ${createdBy(tablesSql(schema))} to ${role};
+grant select on ${createdBy(inboxViewSql(schema))} to ${role};
 grant execute on function ${createdBy(functionsSql(schema))} to ${role};
 `
 
@@ -177,11 +181,11 @@ if exists (select from pg_views where schemaname = '${name}' and viewname = 'for
 end if;
 
 if installed < 1 then
-${tablesSql(schema)}
+${tablesSql(schema)}${inboxSequenceSql(schema)}
 end if;
 
 if installed < ${schemaFormat} then
-${functionsSql(schema)}
+${functionsSql(schema)}${inboxViewSql(schema)}
 create or replace view ${schema}.format as select ${schemaFormat} as version;
 end if;
 ${role === undefined ? "" : grantsSql(schema, quoted(role))}end $weft$;

@@ -15,3 +15,11 @@ export const tagSql = (namespace: string): string =>
 /** The name for `LISTEN` of one channel of a store. */
 export const listenNameOf = (schema: string, namespace: string, channel: Channel): string =>
   `weft_${tagOf(JSON.stringify([schema, namespace, channel]))}`
+
+/** The name for `LISTEN` of the inbox of a queue. `schema` is quoted. */
+export const inboxNameOf = (schema: string, namespace: string, queue: string): string =>
+  `weft_${tagOf(`${schema}/${namespace}/${queue}`)}`
+
+/** The same in SQL. `namespace` and `queue` are expressions. */
+export const inboxNameSql = (schema: string, namespace: string, queue: string): string =>
+  `'weft_' || ${tagSql(`'${schema}/' || ${namespace} || '/' || ${queue}`)}`

@@ -9,6 +9,7 @@ import type { StoredJob } from "../stored/JobKeys.ts"
 import { findJob, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Given, JobStates } from "../stored/JobStates.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import { groupOf, invalidJobInput, newJob, oneOf, uniqueSeed } from "../stored/newJob.ts"
 import { firstSerial } from "../stored/outcomes.ts"
@@ -78,6 +79,15 @@ const addDuplicate = (
   if (follows) cells.putNext(tx, before, { ...job, record }, moves)
   else cells.update(tx, before, { ...job, record }, moves)
   return follows ? "next" : onDuplicate === "debounce" ? "debounced" : "replaced"
+}
+
+/** Throws what `add` would for a bad option, and reads nothing. Returns the record that the job would get. */
+export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOptions): JobRecord => {
+  const { id, record } = newJob(tx, options)
+  checkRef(queue, { queue: queue.cells.name, id })
+  onDuplicateOf(options)
+  childrenOf(queue, options)
+  return record
 }
 
 const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: AddOptions): Added => {

@@ -127,11 +127,24 @@ const checkIdLength = (id: string, keyBytes: number): void => {
   if (bytes > maxBytes) throw jobLimitExceeded("The id of a job has", "bytes", "maxJobIdBytes", maxBytes, bytes)
 }
 
+/** When and by which span a job was added to the inbox (`inbox/Relay.ts`). Its delay and its deadlines count from then. */
+export interface Relayed {
+  readonly addedMillis: number
+  readonly trace: string | undefined
+}
+
+export interface NewJobOptions extends AddOptions {
+  readonly relayed?: Relayed | undefined
+}
+
 /**
  * Makes the id and the record of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option. The
  * characters of the id are checked later, when the id is encoded.
  */
-export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
+export const newJob = (
+  tx: TxView,
+  options: NewJobOptions = {}
+): { readonly id: string; readonly record: JobRecord } => {
   const {
     at,
     delay,
@@ -141,6 +154,7 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
     maxAttempts,
     maxWait,
     priority = 0,
+    relayed,
     startWithin,
     timeout,
     uniqueFor
@@ -151,7 +165,8 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
   if (id !== undefined) checkIdLength(id, limitsOf(tx).keyBytes)
   if (at !== undefined && delay !== undefined) throw invalidJobInput("Give a job either `at` or `delay`, not both")
   const now = tx.nowMillis()
-  let start = delay === undefined ? now : now + millisOf("A delay", delay)
+  const since = Math.min(now, relayed?.addedMillis ?? now)
+  let start = delay === undefined ? since : since + millisOf("A delay", delay)
   if (at !== undefined) start = dateMillis("A job cannot start", at)
   const added = addedJobsOf(tx)
   // Jobs are sorted by their times. A unique fraction keeps the jobs that are added within one millisecond in their
@@ -165,7 +180,7 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
     record: {
       state: start > now ? "delayed" : "waiting",
       priority,
-      added: now,
+      added: since,
       ready,
       delayedAt: start > now && at === undefined ? now : undefined,
       uniqueUntil,
@@ -173,11 +188,11 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
         startWithin === undefined
           ? undefined
           : finiteMillis(start + positiveMillis("The time of startWithin", startWithin)),
-      dueBy: maxWait === undefined ? undefined : finiteMillis(now + millisOf("The time of maxWait", maxWait)),
+      dueBy: maxWait === undefined ? undefined : finiteMillis(since + millisOf("The time of maxWait", maxWait)),
       maxAttempts:
         maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),
       keepResult: keepResult === undefined ? undefined : finiteMillis(millisOf("The time of keepResult", keepResult)),
-      trace: traceOf(Fiber.getCurrent()),
+      trace: relayed === undefined ? traceOf(Fiber.getCurrent()) : relayed.trace,
       timeout: timeout === undefined ? undefined : positiveMillis("The timeout of a job", timeout),
       group: group === undefined ? undefined : groupOf(group)
     }

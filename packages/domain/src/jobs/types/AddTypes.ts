@@ -94,3 +94,12 @@ export interface AddOptions extends JobOptions {
 export interface NewJob<out A> extends AddOptions {
   readonly value: A
 }
+
+/** One SQL statement that adds a job. It returns one row, whose column `id` has the id of the job. */
+export interface SqlCall {
+  /** The statement with `$1`, `$2` and so on, for `client.query(text, values)`. */
+  readonly text: string
+  readonly values: Array<string>
+  /** The statement as the parts of a template, for tags such as Drizzle's and Kysely's: `sql(strings, ...values)`. */
+  readonly strings: TemplateStringsArray
+}

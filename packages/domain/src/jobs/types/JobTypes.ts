@@ -13,7 +13,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
 import type * as Changes from "../../collections/base/Changes.ts"
 import type { JobGroup, QueueControls } from "./ControlTypes.ts"
-import type { Added, AddOptions, NewJob } from "./AddTypes.ts"
+import type { Added, AddOptions, NewJob, SqlCall } from "./AddTypes.ts"
 import type { BulkActions, Filter } from "./BulkTypes.ts"
 import type { BatchHandler, BatchOptions } from "./BatchTypes.ts"
 import type { NoJobResult } from "./NoJobResult.ts"
@@ -307,6 +307,16 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Cost: as `add` for each job, in one commit.
    */
   readonly addMany: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
+  /**
+   * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The job
+   * exists if, and only if, that transaction commits. It waits in the *inbox* until a worker relays it, and until then
+   * `get`, `counts` and `awaitResult` don't know it. Each run of the statement adds a job. See docs/guide/sql.md.
+   *
+   * - Errors: `InvalidInput` for a bad value or option, or unless the store is one of `PostgresBackend`.
+   * - Conflicts: none, also for the statement.
+   * - Cost: no round trip. The statement inserts one row, and notifies.
+   */
+  readonly toSql: (value: A, options?: AddOptions) => Effect.Effect<SqlCall, StoreError, R>
   /**
    * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
    * results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult`

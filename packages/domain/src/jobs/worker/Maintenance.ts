@@ -1,6 +1,6 @@
 /**
- * Does what is due in a `DJobs` queue: makes delayed jobs ready, adds the jobs of schedules, and removes jobs that were
- * kept long enough.
+ * Does what is due in a `DJobs` queue: makes delayed jobs ready, adds the jobs of schedules, relays the inbox, and
+ * removes jobs that were kept long enough.
  *
  * If every worker did this, all would race for each due job. So one worker of all processes has the role of the
  * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
@@ -8,6 +8,7 @@
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
@@ -17,6 +18,7 @@ import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
+import type { Relay } from "../inbox/Relay.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
@@ -69,6 +71,7 @@ const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boo
 export class Maintenance {
   readonly #base: Collection<any>
   readonly #cells: JobStates
+  readonly #relay: Relay<any>
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
   readonly #kept: ReadonlyArray<readonly [TimedState, number]>
   readonly #keepCounts: KeepCounts
@@ -79,11 +82,13 @@ export class Maintenance {
   constructor(
     base: Collection<any>,
     cells: JobStates,
+    relay: Relay<any>,
     keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number },
     keepCounts: KeepCounts
   ) {
     this.#base = base
     this.#cells = cells
+    this.#relay = relay
     this.#keepCounts = keepCounts
     this.#kept = [
       ["completed", keepMillis.completed],
@@ -193,7 +198,7 @@ export class Maintenance {
         cells.groups.lapses,
         ...timed.map(([state]) => cells.lists[state])
       ]
-      const ranges = lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 }))
+      const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), this.#relay.lookRange]
       const reply = yield* engine.backend.read({ keys: [cells.scheduler, controlsKey(cells.name)], ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const times = timed.map(([state, keepMillis], i) =>
@@ -204,6 +209,7 @@ export class Maintenance {
         isBusy: waiting !== undefined,
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
+        inboxRow: heads[timed.length],
         seen: { firstDelayed: reply.ranges[3]![0], controls: reply.cells[1] },
         delayedMillis: times[0]!,
         dueMillis: Math.min(...times),
@@ -226,7 +232,7 @@ export class Maintenance {
   ): Effect.Effect<NextRound, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.#cells
-      const { delayedMillis, dueMillis, firstDelayed, hasIdle, isBusy, lapseMillis, scheduler, seen } =
+      const { delayedMillis, dueMillis, firstDelayed, hasIdle, inboxRow, isBusy, lapseMillis, scheduler, seen } =
         yield* this.#look()
       const nowMillis = yield* this.#base.now
       repair.notice(seen, nowMillis)
@@ -236,6 +242,7 @@ export class Maintenance {
       const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
       const takesOver = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
       const isScheduler = takesOver || isSame(scheduler, name)
+      if (isScheduler) yield* this.#relay.notice(inboxRow)
       const isDue = isScheduler && dueMillis <= nowMillis
       // Jobs are waiting although workers are idle. The worker that was woken for these jobs may be dead or blocked, so
       // this wakes another.
@@ -281,11 +288,18 @@ export class Maintenance {
     let name: WorkerName | undefined
     let next: NextRound | undefined
     const repair = new ClockRepair(base, this.#cells)
+    const [isScheduler, standsBy] = [Latch.makeUnsafe(false), Latch.makeUnsafe(true)]
+    const note = (result: NextRound): void => {
+      const [opened, closed] = result.isScheduler ? [isScheduler, standsBy] : [standsBy, isScheduler]
+      next = result
+      closed.closeUnsafe()
+      opened.openUnsafe()
+    }
     const round = (last?: NextRound) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
         const isNew = name?.session !== session.id
         if (isNew) name = { session: session.id, slot: session.nextSlot() }
-        return Effect.map(this.#round(session, name!, isNew, last, repair), (result) => void (next = result))
+        return Effect.map(this.#round(session, name!, isNew, last, repair), note)
       })
     const waitAndRun = Effect.suspend(() => {
       const last = next
@@ -297,7 +311,7 @@ export class Maintenance {
     })
     return {
       begin: round(),
-      loops: [waitAndRun],
+      loops: [waitAndRun, isScheduler.whenOpen(Effect.raceFirst(this.#relay.run, standsBy.await))],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
     }
   }
@@ -312,7 +326,8 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        return Effect.map(Effect.all([this.#doDue(), this.#removeExcess(), this.#removeLapsed()]), (isMore) => {
+        const steps = [this.#relay.step, this.#doDue(), this.#removeExcess(), this.#removeLapsed()]
+        return Effect.map(Effect.all(steps), (isMore) => {
           if (isMore.includes(true)) this.#ranMillis.delete(engine)
         })
       })

@@ -45,7 +45,7 @@ const maxLoggedCharacters = 1_000
  * What `traceOf` may store: the id of a trace, the id of a span, and whether it is sampled. The lengths are limited so
  * that the record of a job stays small. W3C's ids have 32 and 16 digits.
  */
-const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
+export const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
 
 const isTraced = ({ cache }: Fiber.Fiber<unknown, unknown>) => cache.tracer !== undefined && cache.tracerEnabled
 

@@ -173,11 +173,13 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
 export const addingHandle = <A, B>(
   queue: string,
   send: Caller<ReturnType<typeof addingTable<A, B>>>["send"]
-): Pick<DJobs<A, B, Remote>, "add" | "addMany" | "declareSchedules" | "repeat" | "schedules" | "submit"> => {
+): Pick<DJobs<A, B, Remote>, "add" | "addMany" | "declareSchedules" | "repeat" | "schedules" | "submit" | "toSql"> => {
   const submit = (value: A, options?: AddOptions) => Effect.flatMap(addPayload(value, options), (p) => send("add", p))
   return {
     submit,
     add: (value, options?: AddOptions) => Effect.map(submit(value, options), ({ id }) => id),
+    toSql: () =>
+      Effect.fail(invalidInput("`toSql` needs a store of PostgresBackend, not a server. Use `add`. Nothing was sent")),
     addMany: (given) =>
       Effect.flatMap(
         Effect.forEach(Array.from(given), (job) => addPayload(job.value, job)),

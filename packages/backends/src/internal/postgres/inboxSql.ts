@@ -1,0 +1,107 @@
+/** The SQL by which any transaction adds a job: it inserts a row of the inbox (`core/InboxCells.ts`) into `cells`. */
+import type { Inbox } from "@weft/domain/Backend"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { encodePart, typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import { codecBytes, encodeString, headerBytes } from "@weft/domain/core/values/ValueCodec"
+import { bytesOf } from "./columns.ts"
+import { valueOf } from "./largeValues.ts"
+import { readSettings } from "./openSql.ts"
+import { inboxNameSql } from "./tags.ts"
+
+/** The SQLSTATE of a call whose namespace has no store. */
+const noSuchStore = "WF020"
+
+/** The name of a queue is a part of each key. */
+const maxQueueBytes = 1000
+
+const literal = (bytes: Key | Uint8Array): string =>
+  `decode('${Buffer.from(typeof bytes === "string" ? bytesOf(bytes) : bytes).toString("hex")}', 'hex')`
+
+const stringStart = String.fromCharCode(typeBytes.string)
+
+/** What a key has before the name of its queue, and between that and the position of a waiting row. */
+const [beforeQueue, beforePosition] = [InboxCells.all.start + stringStart, `\0${encodePart("waiting")}${stringStart}`]
+
+/** Characters of a position: the start of the epoch and a number of the sequence, in hex, and a UUID. */
+const positionLength = 16 + 16 + 36
+
+export const inboxSequenceSql = (schema: string): string => `
+-- Orders the jobs that SQL adds, even if the clock is set back. It may start anew with each epoch, as after logical replication.
+create sequence ${schema}.inbox_order;
+`
+
+export const inboxViewSql = (schema: string): string => `
+-- The jobs that SQL has added, and that no worker has relayed yet. Those with an error were refused.
+create or replace view ${schema}.inbox as
+select head.name as namespace,
+  replace(convert_from(
+    substring(c.key from ${beforeQueue.length + 1} for length(c.key) - ${beforeQueue.length + beforePosition.length + positionLength + 1}), 'UTF8'
+  ), chr(1) || chr(2), chr(1)) as queue,
+  j->>'id' as id, j->'value' as value, j->'options' as options, to_timestamp((j->>'addedMillis')::float8 / 1000) as added_at,
+  j->>'error' as error
+from ${schema}.stores head, lateral (
+  -- "offset 0" keeps a condition of the caller from reading other cells as JSON.
+  select key, value from ${schema}.cells
+  where store = head.id and key >= ${literal(InboxCells.all.start)} and key < ${literal(InboxCells.all.end)} offset 0
+) c, lateral (select convert_from(substring(${valueOf(schema, "c.value")} from ${headerBytes + 1}), 'UTF8')::jsonb as j offset 0) r;
+`
+
+/**
+ * `add_job` reads only `stores`, and takes no lock that a commit of the store takes. So it works at any isolation level, and
+ * two callers never conflict. The version of its cell is arbitrary, because no other cell ever has that key.
+ */
+export const inboxSql = (schema: string): string => `
+-- Adds a job when the caller's transaction commits, and returns its id. The caller needs no right to the tables.
+create or replace function ${schema}.add_job(queue text, value jsonb, options jsonb = '{}', namespace text = 'default')
+returns text language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+  unique_id text := gen_random_uuid();
+  given jsonb := coalesce(jsonb_strip_nulls(options), '{}');
+  job_id text := coalesce(given->>'id', unique_id);
+  job bytea := convert_to(jsonb_build_object(
+    'id', job_id, 'addedMillis', floor(extract(epoch from clock_timestamp()) * 1000), 'options', given, 'value', value
+  )::text, 'UTF8');
+begin
+  if (octet_length(queue) between 1 and ${maxQueueBytes} and jsonb_typeof(given) = 'object') is not true then
+    raise 'A job of Weft needs the name of a queue, of at most ${maxQueueBytes} bytes, and an object as options. No job was added'
+      using errcode = 'invalid_parameter_value';
+  elsif length(job) > ${InboxCells.maxInboxRowBytes} then
+    raise 'A job for the queue "%" has % bytes, and maxInboxRowBytes is ${InboxCells.maxInboxRowBytes}. No job was added. Pass the key of a row instead', queue, length(job)
+      using errcode = 'program_limit_exceeded';
+  end if;
+  insert into ${schema}.cells
+  select s.id, ${literal(beforeQueue)} || convert_to(replace(queue, chr(1), chr(1) || chr(2)), 'UTF8') || ${literal(beforePosition)}
+      || convert_to(encode(int8send(s.epoch_start) || int8send(nextval('${schema}.inbox_order')), 'hex') || unique_id, 'UTF8') || ${literal("\0")},
+    1, ${literal(encodeString("", 0, codecBytes.json))} || job
+  from ${schema}.stores s where s.name = namespace;
+  if not found then
+    raise 'Weft has no store with the namespace "%". No job was added. Check the name, or start a worker first, which creates the store', namespace
+      using errcode = '${noSuchStore}';
+  end if;
+  perform pg_notify(${inboxNameSql(schema, "namespace", "queue")}, '');
+  return job_id;
+end $$;
+revoke all on function ${schema}.add_job from public;
+
+-- For processes that can't listen: whether each range of keys has a row.
+create or replace function ${schema}.read_inboxes(namespaces text[], starts bytea[], ends bytea[]) returns boolean[]
+language plpgsql stable ${readSettings} as $$
+begin
+  return array(
+    select (
+      select true from ${schema}.cells where store = (select id from ${schema}.stores where name = n.name)
+        and key >= n.start_key and key < n.end_key limit 1
+    ) is true
+    from unnest(namespaces, starts, ends) with ordinality n(name, start_key, end_key, position) order by n.position
+  );
+end $$;
+`
+
+/** Drivers differ in what they send for a parameter of the type `jsonb`, and some would quote the JSON again. So all are text. */
+export const callOf =
+  (schema: string, namespace: string): Inbox["call"] =>
+  (queue, value, options) => ({
+    strings: [`select ${schema}.add_job(`, "::text, ", "::text::jsonb, ", "::text::jsonb, ", "::text) as id"],
+    values: [queue, value, options, namespace]
+  })

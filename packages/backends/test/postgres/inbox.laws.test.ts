@@ -1,0 +1,292 @@
+/** Jobs that any SQL transaction adds: `add_job`, `toSql`, and the relay, on a real server. */
+import { assert, it } from "@effect/vitest"
+import { Duration, Effect, Fiber, Layer, Option, Queue, Schema, type Scope, Stream } from "effect"
+import { TestClock } from "effect/testing"
+import { Backup, DJobs, Store } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
+import { onPgBouncer, onPostgres, type OnPostgres } from "../services/onPostgres.ts"
+import { connect, query, runProgram } from "../services/postgres.ts"
+import { type Place, placeAt, storeLayer } from "./withSql/support.ts"
+
+const mails = DJobs.make("mails", { value: Schema.String })
+
+const session = (url: string) =>
+  Effect.map(
+    Effect.acquireRelease(
+      Effect.promise(() => connect(url)),
+      (client) => Effect.promise(() => client.end())
+    ),
+    (client) => (text: string, values?: Array<unknown>) =>
+      Effect.map(
+        Effect.tryPromise({ try: () => client.query(text, values), catch: (error) => error as Error }),
+        ({ rows }) => rows
+      )
+  )
+
+const toolsAt = Effect.fnUntraced(function* (place: Place) {
+  const sql = yield* session(place.url)
+  const { namespace } = place
+  return {
+    place,
+    sql,
+    run: ({ text, values }: DJobs.SqlCall) => Effect.map(sql(text, values), ([row]): string => row.id),
+    /** Calls the function as a trigger would, with JSON as text. */
+    add: (queue: string, value: string, options = "{}", on = sql) =>
+      Effect.map(
+        on("select weft.add_job($1, $2, $3, $4) as id", [queue, value, options, namespace]),
+        ([row]): string => row.id
+      ),
+    inbox: sql("select queue, id, value, error from weft.inbox where namespace = $1", [namespace])
+  }
+})
+
+type Tools = Effect.Success<ReturnType<typeof toolsAt>>
+
+const testOn =
+  ({ url }: OnPostgres) =>
+  (name: string, body: (t: Tools) => Generator<Effect.Effect<unknown, unknown, Store | Scope.Scope>, void, never>) =>
+    it.live(name, () => {
+      const place = placeAt(url())
+      return Effect.flatMap(toolsAt(place), (tools) => Effect.gen(() => body(tools))).pipe(
+        Effect.scoped,
+        Effect.provide(storeLayer({ ...place, pollMillis: 10 }))
+      )
+    })
+
+/** Starts a worker, and returns what it gets. */
+const workerOf = Effect.fnUntraced(function* <A>(jobs: DJobs.DJobs<A, unknown, Store>) {
+  const got = yield* Queue.unbounded<A>()
+  const fiber = yield* Effect.forkScoped(jobs.worker((value) => Queue.offer(got, value)))
+  const take = (count: number) => Effect.raceFirst(Queue.takeN(got, count), Fiber.join(fiber))
+  return { take, stop: Fiber.interrupt(fiber) }
+})
+
+/** No timer of this store ever fires, so only a notification or the poll of the connection can wake its relay. */
+const withoutTimers = (place: Place) =>
+  Effect.provide(Layer.fresh(storeLayer(place)).pipe(Layer.provideMerge(TestClock.layer())))
+
+const basics = (test: ReturnType<typeof testOn>): void => {
+  test("a job exists if, and only if, its transaction and its savepoint commit", function* (t) {
+    const add = (value: string) => Effect.flatMap(mails.toSql(value), t.run)
+    yield* Effect.all([t.sql("begin"), add("rolled back"), t.sql("rollback")])
+    yield* Effect.all([t.sql("begin isolation level serializable"), add("first"), t.sql("savepoint s")])
+    yield* Effect.all([add("undone"), t.sql("rollback to s"), add("second"), t.sql("commit")])
+    const worker = yield* workerOf(mails)
+    yield* add("last")
+    assert.deepStrictEqual(yield* worker.take(3), ["first", "second", "last"])
+    assert.deepStrictEqual(yield* t.inbox, [])
+  })
+
+  test("an idle worker is woken, also for a row that commits after a later one", function* (t) {
+    const slow = yield* session(t.place.url)
+    const program = Effect.gen(function* () {
+      const worker = yield* workerOf(mails)
+      yield* Effect.all([slow("begin"), t.add("mails", '"slow"', "{}", slow)])
+      for (const value of ["a", "b"]) {
+        yield* t.add("mails", `"${value}"`)
+        assert.deepStrictEqual(yield* worker.take(1), [value])
+      }
+      yield* slow("commit")
+      assert.deepStrictEqual(yield* worker.take(1), ["slow"])
+    })
+    yield* program.pipe(Effect.scoped, withoutTimers(t.place))
+  })
+}
+
+onPgBouncer("the inbox behind PgBouncer", (on) => basics(testOn(on)))
+
+onPostgres("the inbox", (on) => {
+  const test = testOn(on)
+  basics(test)
+
+  test("a trigger adds jobs from psql, for a role that may only call the function", function* (t) {
+    const users = DJobs.make("users", { value: Schema.Struct({ id: Schema.Int, at: Schema.Date }) })
+    yield* Effect.promise(() => on.server().ask("create role clerk login"))
+    yield* t.sql(`
+      set search_path = public;
+      create table users (id int primary key, at timestamptz default '2030-01-02 03:04:05+01');
+      create function welcome() returns trigger language plpgsql as $$ begin
+        perform weft.add_job('users', to_jsonb(new), jsonb_build_object('id', new.id, 'group', null), '${t.place.namespace}');
+        return null;
+      end $$;
+      create trigger welcome after insert on users for each row execute function welcome();
+      grant insert on users to clerk;
+      grant usage on schema weft to clerk`)
+    const url = t.place.url.replace("weft@", "clerk@")
+    const psql = (script: string) => runProgram("psql", ["-X", "-v", "ON_ERROR_STOP=1", url], script)
+    const refusal = (script: string) => Effect.promise(() => psql(script).then(() => "", String))
+    assert.include(yield* refusal("insert into users values (1)"), "permission denied for function add_job")
+    yield* t.sql("grant execute on function weft.add_job to clerk")
+    assert.include(yield* refusal("select from weft.cells"), "permission denied for table cells")
+
+    const worker = yield* workerOf(users)
+    yield* Effect.promise(() =>
+      psql("begin; insert into users values (0); rollback; insert into users select generate_series(1, 450);")
+    )
+    const at = new Date("2030-01-02T02:04:05Z")
+    assert.deepStrictEqual(
+      yield* worker.take(450),
+      Array.from({ length: 450 }, (_, i) => ({ id: i + 1, at }))
+    )
+  })
+
+  test("a call that can never become a job fails", function* (t) {
+    const refusal = (args: string) => Effect.map(Effect.flip(t.sql(`select weft.add_job(${args})`)), String)
+    const own = `'${t.place.namespace}'`
+    assert.include(yield* refusal("'mails', '1', namespace => 'typo'"), 'no store with the namespace "typo"')
+    assert.include(yield* refusal(`null, '1', '{}', ${own}`), "needs the name of a queue")
+    assert.include(yield* refusal(`'mails', '1', '[]', ${own}`), "an object as options")
+    assert.include(yield* refusal(`'mails', to_jsonb(repeat('x', 1048576)), '{}', ${own}`), "maxInboxRowBytes")
+    const calls = [
+      mails.toSql(1 as never),
+      mails.toSql("a", { priority: Number.NaN }),
+      mails.toSql("a", { onDuplicate: "replace" }),
+      mails.toSql("\0"),
+      mails.toSql("a", { id: "\ud800" }),
+      Effect.provide(mails.toSql("a"), Store.layerMemory)
+    ]
+    for (const call of calls) assert.strictEqual((yield* Effect.flip(call)).reason._tag, "InvalidInput")
+  })
+
+  test("serializable transactions that add to one queue don't conflict", function* (t) {
+    const sessions = [t.sql, yield* session(t.place.url)]
+    for (const sql of sessions) yield* sql("begin isolation level serializable")
+    for (const sql of [...sessions, ...sessions]) yield* t.add("mails", '"a"', "{}", sql)
+    for (const sql of sessions) yield* sql("commit")
+    assert.lengthOf(yield* t.inbox, 4)
+  })
+
+  test("values and options arrive as add would store them, and times count from the call", function* (t) {
+    const Rich = Schema.Struct({ big: Schema.BigInt, numbers: Schema.Array(Schema.Number), text: Schema.String })
+    const rich = DJobs.make("ü\u0001'", { value: Rich })
+    const value = { big: 2n ** 70n, numbers: [1e300, 2 ** 53 + 2, 0.1, Number.NaN], text: "\\u0000 😀" }
+    const group = { key: "g", concurrency: 2, rateLimit: { max: 3, per: "1 second" } } as const
+    const options = { group, priority: -2, maxAttempts: 4, timeout: Duration.infinity, delay: "1 hour" } as const
+    const id = yield* Effect.flatMap(rich.toSql(value, options), t.run)
+    const [row] = yield* t.sql("select queue, added_at from weft.inbox where id = $1", [id])
+    assert.strictEqual(row.queue, rich.name)
+    const direct = Option.getOrThrow(yield* Effect.flatMap(rich.add(value, options), rich.get))
+    yield* workerOf(rich)
+    const job = Option.getOrThrow(yield* until(rich.get(id), Option.isSome))
+    const { addedMillis, readyMillis } = job
+    assert.deepStrictEqual(job, { ...direct, id, addedMillis, readyMillis })
+    assert.deepStrictEqual([addedMillis, Math.floor(readyMillis) - 3_600_000], [+row.added_at, +row.added_at])
+  })
+
+  test("a refused row keeps its error, holds up nobody, and becomes a job after a deploy", function* (t) {
+    const before = DJobs.make("orders", { value: Schema.Struct({ n: Schema.Number }) })
+    const rows = [
+      ['{"n": 1}', "{}", undefined],
+      ['{"n": "one"}', "{}", 'at ["n"]'],
+      ['{"n": 2, "note": "new"}', "{}", 'at ["note"]'],
+      ['{"n": 9007199254740993}', "{}", "would round the number 9007199254740993"],
+      ['{"n": 3}', '{"prio": 1}', "prio"],
+      ['{"n": 4}', '{"delay": "soon"}', "5 minutes"],
+      ['{"n": 5}', '{"children": [{"queue": "orders", "id": "none"}]}', "none"],
+      ['{"n": 6}', "{}", undefined]
+    ] as const
+    for (const [value, options] of rows) yield* t.add("orders", value, options)
+    const old = yield* workerOf(before)
+    assert.deepStrictEqual(yield* old.take(2), [{ n: 1 }, { n: 6 }])
+    const refused = yield* t.inbox
+    assert.lengthOf(refused, 6)
+    refused.forEach(({ error }, i) => assert.include(error, rows[i + 1]![2]))
+    yield* old.stop
+
+    const after = DJobs.make("orders", {
+      value: Schema.Struct({ n: Schema.Number, note: Schema.optionalKey(Schema.String) })
+    })
+    assert.deepStrictEqual(yield* (yield* workerOf(after)).take(1), [{ n: 2, note: "new" }])
+    const rounded = yield* t.sql("select from weft.inbox where value::text like '%9007199254740993%'")
+    assert.deepStrictEqual([(yield* t.inbox).length, rounded.length], [5, 1])
+  })
+
+  test("a row of an earlier Schema gets its migration", function* (t) {
+    const Euros = Schema.Struct({ sum: Schema.Int })
+    const Cents = Schema.Struct({ sum: Schema.Int, unit: Schema.optionalKey(Schema.Literal("cent")) })
+    const migrations = [
+      DJobs.migration(Euros, ({ sum }) => ({ sum: sum * 100, unit: "cent" as const })),
+      DJobs.migration(Schema.Int, (sum) => ({ sum }))
+    ]
+    yield* Effect.flatMap(DJobs.make("bills", { value: Euros }).toSql({ sum: 1 }), t.run)
+    yield* Effect.all([t.add("bills", "2"), t.add("bills", '{"sum": 3}')])
+    const worker = yield* workerOf(DJobs.make("bills", { value: Cents, migrations }))
+    assert.deepStrictEqual(yield* worker.take(3), [{ sum: 100, unit: "cent" }, { sum: 2 }, { sum: 3 }])
+  })
+
+  test("process relays without a worker, also while it waits", function* (t) {
+    yield* t.add("mails", '"early"')
+    assert.strictEqual(yield* mails.process(Effect.succeed), "early")
+    const waiting = yield* Effect.forkScoped(mails.process(Effect.succeed))
+    yield* t.add("mails", '"late"')
+    assert.strictEqual(yield* Fiber.join(waiting), "late")
+  })
+
+  test("relays that race and stop add each job once, in the order of its group", function* (t) {
+    const steps = DJobs.make("steps", { value: Schema.Tuple([Schema.Int, Schema.Int]) })
+    const [groups, length] = [4, 40]
+    yield* steps.pause
+    // A take relays while it waits, and the queue is paused. So all of these relay, unlike workers.
+    const relay = Effect.provide(
+      Effect.forever(
+        Effect.timeoutOption(
+          steps.process(() => Effect.void),
+          150
+        )
+      ),
+      Layer.fresh(storeLayer(t.place))
+    )
+    const relays = yield* Effect.forEach([1, 2, 3], () => Effect.forkScoped(relay))
+    const write = Effect.fnUntraced(function* (group: number) {
+      const sql = yield* session(t.place.url)
+      for (let n = 0; n < length; n++) {
+        const { text, values } = yield* steps.toSql([group, n], { group: `g${group}` })
+        // A job that was added directly is committed, too.
+        if (n === 0) yield* steps.add([group, n], { group: `g${group}` })
+        else yield* Effect.andThen(sql(text, values), Effect.sleep(5))
+      }
+    })
+    yield* Effect.forEach(Array(groups).keys(), write, { concurrency: groups })
+    yield* until(t.inbox, (rows) => rows.length === 0)
+    yield* Fiber.interruptAll(relays)
+    const { blocked, waiting } = yield* steps.counts
+    assert.strictEqual(blocked + waiting, groups * length)
+    yield* steps.resume
+    const got = yield* (yield* workerOf(steps)).take(groups * length)
+    for (const ofGroup of Map.groupBy(got, ([group]) => group).values())
+      assert.deepStrictEqual(
+        ofGroup.map(([, n]) => n),
+        [...Array(length).keys()]
+      )
+  })
+
+  test("a backup has the rows that wait, and a worker of any store relays them", function* (t) {
+    const backUp = Effect.map(Stream.runCollect(Backup.stream()), Stream.fromIterable)
+    yield* mails.add("direct")
+    // No cache may remember that this backup has found no row.
+    yield* backUp
+    yield* Effect.all([t.add("mails", '"waits"'), t.add("mails", `"${"long".repeat(99)}"`)])
+    const backup = yield* backUp
+    const restored = Effect.gen(function* () {
+      yield* Backup.restore(backup, { replace: true })
+      return yield* (yield* workerOf(mails)).take(3)
+    }).pipe(Effect.scoped)
+    const expected = ["direct", "waits", "long".repeat(99)]
+    assert.deepStrictEqual(yield* Effect.provide(restored, Store.layerMemory), expected)
+    yield* t.add("mails", '"after the backup"')
+    yield* Backup.restore(backup, { replace: true })
+    assert.lengthOf(yield* t.inbox, 2)
+    // As after logical replication. The new epoch keeps the order.
+    yield* Effect.promise(() => query(t.place.url, "alter sequence weft.inbox_order restart"))
+    yield* t.add("mails", '"after the restore"')
+    assert.deepStrictEqual(yield* (yield* workerOf(mails)).take(4), [...expected, "after the restore"])
+  })
+
+  test("a store with nothing but a row is not empty", function* (t) {
+    const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
+    yield* Backup.restore(backup)
+    yield* Effect.ignore(Backup.restore(Stream.empty))
+    yield* t.add("mails", '"waits"')
+    assert.include((yield* Effect.flip(Backup.restore(backup))).message, "not empty")
+  })
+})
