@@ -11,11 +11,13 @@ import { runWeft } from "../packages/server/test/support/runWeft.ts"
 onCeph("weft member raise-epoch", ({ address }) =>
   it("tells programs that a pool was replaced by an older copy", async () => {
     const store = address()
+    const read = Effect.flatMap(Backend, (backend) => backend.read({ keys: [], ranges: [] }))
+    expect((await runWeft({ WEFT_STORE: store })("list")).errors).toContain("does not exist")
+    await Effect.runPromise(Effect.provide(read, Backends.layer(store)))
     expect(await runWeft({ WEFT_STORE: store })("member", "raise-epoch")).toMatchObject({
       exitCode: 0,
       errors: expect.stringContaining("The store has no collections")
     })
-    const read = Effect.flatMap(Backend, (backend) => backend.read({ keys: [], ranges: [] }))
     const { version } = await Effect.runPromise(Effect.provide(read, Backends.layer(store)))
     expect(Version.epochOf(version)).toBe(1)
   })

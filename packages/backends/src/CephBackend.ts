@@ -21,6 +21,7 @@ import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { CephStore, type Settings } from "./internal/ceph/CephStore.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
+import { MayCreate } from "./internal/shared/creation.ts"
 
 export interface Options extends Settings {
   readonly limits?: Partial<Limits> | undefined
@@ -70,7 +71,7 @@ const options: Config.Config<Options> = Config.all({
  */
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
-  const store = yield* open(options)
+  const store = yield* open(options, yield* MayCreate)
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
   return Backend.of({
     capabilities: {
@@ -99,12 +100,12 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
-const open = (options: Options) =>
+const open = (options: Options, mayCreate: boolean) =>
   Effect.acquireRelease(
     Effect.tryPromise({
       try: () => {
         const limits = MachineLimits.make({ ...defaultLimits, ...options.limits })
-        return CephStore.open({ ...options, limits })
+        return CephStore.open({ ...options, limits }, mayCreate)
       },
       catch: asStoreError
     }),

@@ -18,13 +18,14 @@ import { Backend, type Limits } from "@weft/domain/Backend"
 import { checkFormat, ReadBatcher, StoreClock } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
-import { install } from "./internal/postgres/install.ts"
 import { callOf } from "./internal/postgres/inboxSql.ts"
+import { dropStore, hasStore, install } from "./internal/postgres/install.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
 import { isMissing } from "./internal/postgres/postgresError.ts"
 import { PostgresStore } from "./internal/postgres/PostgresStore.ts"
@@ -35,6 +36,7 @@ import { makeStoreInDatabase } from "./internal/postgres/withSql/commitOn.ts"
 import { inTime } from "./internal/postgres/withSql/inTime.ts"
 import { isSqlId, sqlOutcome } from "./internal/postgres/withSql/sqlIds.ts"
 import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
+import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
 
@@ -55,6 +57,11 @@ export interface Options {
   readonly schema?: string | undefined
   /** Stores with different names in the same schema are independent. At most 512 characters. Default: "default". */
   readonly namespace?: string | undefined
+  /**
+   * For tests: each opening makes an empty store, and closing it deletes that store. Its namespace is `namespace` with a
+   * random ending. Default: `false`.
+   */
+  readonly temporary?: boolean | undefined
   /** Whether to create and upgrade the schema. With `false`, run `migrationSql` yourself. Default: `true`. */
   readonly migrate?: boolean | undefined
   /**
@@ -102,6 +109,7 @@ export const defaultLimits: Partial<Limits> = {
 export const defaults = {
   schema: "weft",
   namespace: "default",
+  temporary: false,
   migrate: true,
   maxConnections: 6,
   pollMillis: 100,
@@ -160,13 +168,16 @@ export const migrationSql = (
 export const make = Effect.fnUntraced(function* (given: Options) {
   yield* checkFormat
   const options = yield* resolve(given)
-  const { namespace, recentBytes, restartEpochs, schema } = options
+  const { recentBytes, restartEpochs, schema, temporary } = options
+  const namespace = temporary ? `${options.namespace}-${crypto.randomUUID()}` : options.namespace
   const asked = MachineLimits.make({ ...defaultLimits, ...options.limits })
   const limits = { ...asked, keyBytes: Math.min(asked.keyBytes, maxKeyBytes) }
   const place = `schema "${schema}" of ${options.url === undefined ? "the given client" : withoutPassword(options.url)}`
-  const common = Struct.omit(options, ["namespace", "limits", "recentBytes", "restartEpochs"])
+  const common = Struct.omit(options, ["namespace", "temporary", "limits", "recentBytes", "restartEpochs"])
   const { notifier, server } = yield* schemas.use([common], openSchema(common, place))
   const label = `namespace "${namespace}" in ${place}`
+  if (!(yield* MayCreate) && !(yield* hasStore(server, schema, namespace, label))) return yield* noStore(label)
+  if (temporary) yield* Effect.addFinalizer(() => dropStore(server, schema, namespace, label))
   const { announce } = notifier
   const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeBackoff)() }
   const clock = yield* StoreClock.make(`the server of ${place}`)
@@ -266,14 +277,15 @@ const resolve = Effect.fnUntraced(function* ({ client, url: address, ...beside }
 
 type Resolved = Effect.Success<ReturnType<typeof resolve>>
 
-const schemas = new SharedResources<
+/** A development server loads this module anew at each reload. With a pool for each, the connections would run out. */
+const schemas = /* @__PURE__ */ sharedByCopies("postgresSchemas", () => new SharedResources<
   { readonly server: Server.Server; readonly notifier: Notifier.Notifier },
   StoreError
->()
+>())
 
 /** Opens what the stores of one schema share. */
 const openSchema = Effect.fnUntraced(function* (
-  options: Omit<Resolved, "namespace" | "limits" | "recentBytes" | "restartEpochs">,
+  options: Omit<Resolved, "namespace" | "temporary" | "limits" | "recentBytes" | "restartEpochs">,
   place: string
 ) {
   const { listenUrl, pollMillis, schema, tls, url } = options

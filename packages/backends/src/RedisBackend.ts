@@ -37,6 +37,7 @@ import { readCacheUpdate, readReply, writeRead } from "./internal/redis/readCode
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
 import { discover } from "./internal/redis/topology.ts"
+import { MayCreate, noStore } from "./internal/shared/creation.ts"
 
 export interface Options extends Location {
   /** Longest wait for one response before the call is sent again, in milliseconds. 3,000 by default. */
@@ -104,6 +105,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
   const { connection, failoverMillis, storeLabel } = yield* openConnection(options)
   const settings = yield* checkSettings(connection, storeLabel)
+  if (!connection.hasStore && !(yield* MayCreate)) return yield* noStore(storeLabel)
   const recentBytes =
     options.recentBytes ?? Math.min(defaultRecentBytes, Math.floor((settings.maxMemoryBytes ?? Infinity) / 8))
   const script = commitScript({ limits, recentBytes, database: connection.database, isCluster: connection.isCluster })

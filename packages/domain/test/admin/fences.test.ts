@@ -1,4 +1,4 @@
-/** `migrate` and `drop` fence off other processes, for every kind of collection. In simulated time. */
+/** `migrate` and `drop` fence off other processes, and `reset` does not, for every kind of collection. In simulated time. */
 import { Deferred, Effect, Fiber, Option, Schedule, Schema, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
@@ -88,6 +88,49 @@ describe.each(["in memory", "far away"])("%s", (where) => {
     name: string,
     test: (given: Effect.Success<typeof setUp>) => Effect.Effect<void, unknown, Scope.Scope>
   ) => it(name, () => new Sim({ seed: 1 }).run(Effect.orDie(Effect.scoped(Effect.flatMap(setUp, test)))))
+
+  simulate(
+    "after reset the store is empty, and every process goes on, or uses another Schema",
+    Effect.fnUntraced(function* ({ inNew, inOld, start }) {
+      const all = kinds()
+      const exported = (run: typeof inOld) =>
+        Effect.map(run(Stream.runCollect(Archive.export(all.map(({ old }) => old)))), (lines) => lines.slice(1, -1).length)
+      const writeAll = (run: typeof inOld) => Effect.forEach(all, ({ writes }) => run(writes[0]!))
+      yield* writeAll(inOld)
+      const once = yield* exported(inOld)
+      const large = DMap.make("large", older)
+      yield* inOld(large.setMany(Array.from({ length: 1200 }, (_, i) => [`${i}`, one] as const)))
+      for (const run of [inOld, inNew, inOld]) {
+        yield* inNew(Migrations.reset())
+        yield* gives(inNew(Weft.Catalog.list), [])
+        yield* gives(inOld(large.entries()), [])
+        yield* writeAll(run)
+        yield* gives(exported(yield* start), once)
+      }
+      yield* inNew(Migrations.reset())
+      yield* inNew(DQueue.make("map", { value: New }).offer(initial))
+      yield* fails(inOld(all[0]!.writes[0]!), "SchemaMismatch")
+    })
+  )
+
+  simulate(
+    "indexes, workers and latches of another process begin anew after a reset",
+    Effect.fnUntraced(function* ({ inNew, inOld }) {
+      const indexes = { n: { key: Schema.Int, of: ({ n }: typeof one) => [n], unique: true } }
+      const [map, jobs] = [DMap.indexed("map", { ...older, indexes }), DJobs.make("jobs", { value: key, result: key })]
+      const latch = Weft.Coordination.latch("ready", { count: 1 })
+      yield* Effect.forkScoped(inOld(jobs.worker(Effect.succeed)))
+      for (const [i, run] of [inOld, inOld, inNew, inOld].entries()) {
+        yield* run(map.set(`${i}`, one))
+        for (const reader of [inOld, inNew]) yield* gives(Effect.map(reader(map.by.n.entries()), ({ length }) => length), 1)
+        yield* gives(run(Effect.flatMap(jobs.add(`${i}`, { id: "same" }), jobs.awaitResult)), `${i}`)
+        yield* gives(run(latch.count), 1)
+        yield* run(latch.countDown())
+        yield* inNew(Migrations.reset())
+        yield* Effect.sleep("1 minute")
+      }
+    })
+  )
 
   simulate(
     "after migrate, no write of an old process takes effect",

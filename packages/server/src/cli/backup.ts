@@ -119,7 +119,7 @@ const onTarget = Effect.fnUntraced(function* <A, E, R>(
   const isAnew =
     settings !== undefined &&
     (!(yield* exists(settings.path)) || (replace && (yield* corruptionOf(settings)).length > 0))
-  if (!isAnew) return yield* onStore(options, restore(true))
+  if (!isAnew) return yield* onStore({ ...options, create: true }, restore(true))
   const fill = Effect.flatMap(Backend, (backend) =>
     Effect.provide(restore(false), Store.layer(Layer.succeed(Backend, backend)))
   )

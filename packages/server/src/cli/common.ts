@@ -13,7 +13,7 @@ import * as Schema from "effect/Schema"
 import * as CliError from "effect/cli/CliError"
 import type * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { fileFromText } from "@weft/backends/internal"
+import { fileFromText, MayCreate } from "@weft/backends/internal"
 import * as Backends from "@weft/backends/Backends"
 import type * as FileBackend from "@weft/backends/FileBackend"
 import { FileMode, splitAddress } from "@weft/backends/Settings"
@@ -93,11 +93,11 @@ export const target = {
 
 export interface Target extends Credentials {
   readonly store: string
-  /** Makes a file store if there is none. Otherwise the command refuses, because the path may be mistyped. */
+  /** Makes the store if there is none. Otherwise the command refuses, because the address may be mistyped. */
   readonly create?: boolean
 }
 
-/** What to tell somebody who finds a store empty. PostgreSQL and Redis make a new store for a mistyped name. */
+/** What to tell somebody who finds a store empty. An application may have made it under a mistyped name. */
 export const checkAddress = "If you expect data, check the address of the store, and its namespace."
 
 /** The settings of a file store, and `undefined` for other stores. */
@@ -138,7 +138,7 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(
     return yield* refuse(
       "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their address."
     )
-  const backend = isServer ? RemoteStore.layer({ ...connection, timeout }) : Backends.layer(store)
+  const backend = isServer ? RemoteStore.layer({ ...connection, timeout }) : Layer.provide(Backends.layer(store), Layer.succeed(MayCreate, create))
   const waiting = yield* Effect.forkChild(announceWait(store))
   const opened = Layer.tap(Store.layer(backend), () => Fiber.interrupt(waiting))
   return yield* Effect.provide(isServer ? Effect.provideService(self, Server, connection) : self, opened)

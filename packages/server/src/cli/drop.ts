@@ -1,19 +1,22 @@
-/** The command `weft drop`. It removes a collection permanently. */
+/** The commands `weft drop` and `weft reset`. They remove one collection, or all, permanently. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Command from "effect/cli/Command"
+import { withoutPassword } from "@weft/backends/Backends"
 import * as Migrations from "@weft/domain/Migrations"
 import { name } from "./collections.ts"
 import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
 import { toggle } from "./flags.ts"
 import { progress } from "./progress.ts"
 
+const yes = toggle("yes", "Confirms that the data may be lost")
+
 export const drop = Command.make(
   "drop",
   {
     ...target,
     name,
-    yes: toggle("yes", "Confirms that the data may be lost")
+    yes
   },
   Effect.fnUntraced(
     function* ({ json, name, yes, ...options }) {
@@ -34,3 +37,13 @@ export const drop = Command.make(
     showStoreError
   )
 ).pipe(Command.withDescription("Removes a collection and all its data. If it is interrupted, run it again"))
+
+export const reset = Command.make(
+  "reset",
+  { ...target, yes },
+  Effect.fnUntraced(function* ({ json, yes, ...options }) {
+    if (!yes) return yield* refuse(`Resetting ${withoutPassword(options.store)} can't be undone. Nothing was removed. To remove all its data, add --yes.`)
+    const collections = yield* onStore(options, Migrations.reset())
+    yield* json ? Console.log(JSON.stringify({ collections })) : Console.error(`Removed: ${collections.join(", ") || "nothing"}`)
+  }, showStoreError)
+).pipe(Command.withDescription("Removes all collections and their data, for development. Running processes go on"))

@@ -8,7 +8,7 @@ import { exported, imported } from "./archive.ts"
 import { backup, restore } from "./backup.ts"
 import { bench } from "./bench.ts"
 import { chaos } from "./chaos.ts"
-import { drop } from "./drop.ts"
+import { drop, reset } from "./drop.ts"
 import { check, compact } from "./file.ts"
 import { job } from "./jobs/job.ts"
 import { list } from "./list.ts"
@@ -33,7 +33,7 @@ export const weft = Command.make("weft").pipe(
     },
     {
       group: "Collections",
-      commands: [list, get, set, remove, range, find, watch, indexes, queue, job, topic, tuple, drop]
+      commands: [list, get, set, remove, range, find, watch, indexes, queue, job, topic, tuple, drop, reset]
     },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }

@@ -98,7 +98,7 @@ export class CephStore {
   }
 
   /** Connects and reads the log. Rejects with a `StoreError`. */
-  static async open(options: Options): Promise<CephStore> {
+  static async open(options: Options, mayCreate = true): Promise<CephStore> {
     const { client = "admin", key, monitors, name = "default", pool, replySeconds = 3 } = options
     const storeLabel = `the store "${name}" in the Ceph pool "${pool}"`
     const cluster = await Cluster.connect({
@@ -112,7 +112,7 @@ export class CephStore {
     })
     const store = new CephStore(cluster, options, storeLabel)
     try {
-      await store.logReader.open()
+      await store.logReader.open(mayCreate)
       // A user who may not ask the monitors for this can use the store all the same.
       if (await cluster.survivesOneLoss().catch(() => false)) store.durability = "quorum"
       return store

@@ -18,6 +18,7 @@ import { randomTag, type Head } from "./headCodec.ts"
 import { toStoreError, outcomeOf } from "./radosError.ts"
 import type { LocalState } from "./LocalState.ts"
 import { SharedRun } from "./SharedRun.ts"
+import { noStore } from "../shared/creation.ts"
 
 /** How long a read may wait for writers before the log is read without waiting, in milliseconds. */
 const waitForWritersMillis = 5
@@ -81,7 +82,8 @@ export class LogReader {
   }
 
   /** Reads the store, and creates it if it is new. */
-  open(): Promise<void> {
+  async open(mayCreate: boolean): Promise<void> {
+    if (!mayCreate && (await this.head.readAfter(0, locking.skip)) === undefined) throw noStore(this.storeLabel)
     return this.reloads.run()
   }
 

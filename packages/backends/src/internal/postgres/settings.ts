@@ -24,6 +24,7 @@ export const PostgresSettings = Schema.Struct({
   ...Settings.optional({
     schema: SchemaName,
     namespace: Namespace,
+    temporary: Settings.Flag,
     migrate: Settings.Flag,
     tls: Settings.ClientTls,
     maxConnections: Settings.Whole,

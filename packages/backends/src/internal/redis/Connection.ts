@@ -35,25 +35,23 @@ export const connect = async (
   const channel = keys[1]! + channelEnd(database)
   const route = await topology.routeTo(keys[0]!)
   const { ask } = route.primary()
-  const [, hasChannels, hashes = topology.isCluster ? clusterHashes : 1] = await Promise.all([
+  const [, hasChannels, state] = await Promise.all([
     checkCommands(ask, keys, topology.isCluster),
     mayUseChannels(ask, [channel, `${channel}:0`], topology.isCluster),
-    storedHashes(route, keys[0]!)
+    storedState(route, keys[0]!)
   ])
+  // The keys of a store that exists may have been copied into a cluster, or out of one.
+  const stored = [1, clusterHashes].find((count) => Buffer.isBuffer(state) && state[1] === count)
+  const hashes = stored ?? (topology.isCluster ? clusterHashes : 1)
   const used = keys.slice(0, keysBeforeHashes + hashes)
-  return new Connection({ topology, route, keys: used, channel, hasChannels, replyMillis, database })
+  return new Connection({ topology, route, keys: used, channel, hasChannels, replyMillis, database, hasStore: state !== null })
 }
 
-/**
- * Returns the number of hashes of a store that exists already. Its keys may have been copied into a cluster, or out of one.
- * If the store is unusable, the first script says why.
- */
-const storedHashes = async (route: Route, meta: string): Promise<number | undefined> => {
-  const state = await route.send(["HGET", meta, ""], true).catch((error: unknown) => {
+/** Returns the state of a store, or `null` if there is no store. If it is unusable, the first script says why. */
+const storedState = (route: Route, meta: string): Promise<unknown> =>
+  route.send(["HGET", meta, ""], true).catch((error: unknown) => {
     if (isTransient(failureOf(error))) throw error
   })
-  return [1, clusterHashes].find((count) => Buffer.isBuffer(state) && state[1] === count)
-}
 
 interface Options {
   readonly topology: Topology
@@ -65,6 +63,8 @@ interface Options {
   readonly hasChannels: boolean
   readonly replyMillis: number
   readonly database: number
+  /** Whether the store was there when this process connected. */
+  readonly hasStore: boolean
 }
 
 interface Subscription {
@@ -83,6 +83,7 @@ export class Connection {
   /** Whether the user could publish and subscribe when the store was opened. */
   readonly hasChannels: boolean
   readonly isCluster: boolean
+  readonly hasStore: boolean
   readonly database: number
   /** Called when the store must poll, because too many others wait in blocking reads. */
   onPolling: () => void = () => {}
@@ -93,6 +94,7 @@ export class Connection {
     this.declared = [String(options.keys.length), ...options.keys]
     this.isCluster = options.topology.isCluster
     this.database = options.database
+    this.hasStore = options.hasStore
     this.hasChannels = options.hasChannels
   }
 

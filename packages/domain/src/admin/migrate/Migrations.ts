@@ -25,7 +25,7 @@ import { Store } from "../../transaction/Store.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { type Proof, type ProofOptions, thenYield } from "../../collections/map/indexProof.ts"
-import { dropInSteps, type DropProgress } from "./drop.ts"
+import { dropInSteps, type DropProgress, resetInSteps } from "./drop.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { replaceIfEmpty } from "./replaceIfEmpty.ts"
 import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
@@ -209,6 +209,25 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
     }
     return yield* dropInSteps<E, R>(store, name, options?.onProgress ?? (() => Effect.void))
   })
+
+/**
+ * Empties a store, for development and tests. **It removes all collections permanently**, with their Schemas, and all
+ * latches. Returns the names of the collections. `weft reset` does the same.
+ *
+ * Unlike `drop`, it fences off no process: handles and workers go on with the empty store. It begins no epoch, so you
+ * can call it as often as you like. Locks that are held stay, and so do a server's own collections, such as its rights.
+ *
+ * It is not atomic. A collection of more than 500 cells fails with `SchemaMismatch` while it is being removed, which
+ * ends its workers. If it is interrupted, call it again.
+ *
+ * - Errors: `InvalidInput` inside a transaction.
+ * - Conflicts: writers of the cells that a step removes.
+ * - Cost: reads and deletes every cell. The commits for small collections share a batch.
+ */
+export const reset = <Id = Store>(
+  options?: Pick<DropOptions<never, never, Id>, "store">
+): Effect.Effect<ReadonlyArray<string>, StoreError, Id> =>
+  Effect.andThen(outsideTransactions("reset"), resetInSteps(options?.store ?? Store))
 
 /** A difference between an application and a store. */
 export interface Mismatch {

@@ -8,12 +8,13 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
+import { shared } from "../../core/SystemKeys.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../../transaction/scan.ts"
 import { noteOwnDrop, raiseGeneration } from "../../schema/generation.ts"
-import { noHistory, readStored, writeHistory } from "../../schema/SchemaRecords.ts"
+import { keysBelow, noHistory, readSchemas, readStored, schemasPrefix, writeHistory } from "../../schema/SchemaRecords.ts"
 import { thenPause } from "./rewrite.ts"
 import { keysOf } from "../../schema/valueCells.ts"
 
@@ -28,12 +29,13 @@ export interface DropProgress {
 const cellsPerStep = 512
 
 /** Marks the collection. Returns the generation of the drop, which is an earlier one if there is nothing to drop. */
-const begin = (tx: TxView, name: string): { readonly existed: boolean; readonly droppedIn: number } => {
+const begin = (tx: TxView, name: string, isFencing = true): { readonly existed: boolean; readonly droppedIn: number } => {
   const { history, records } = readStored(tx, name)
   if (history.isDropping) return { existed: true, droppedIn: history.droppedIn }
   const isEmpty = records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0
   if (isEmpty) return { existed: false, droppedIn: history.droppedIn }
-  const droppedIn = raiseGeneration(tx, name)
+  const generation = raiseGeneration(tx, name)
+  const droppedIn = isFencing ? generation : history.droppedIn
   writeHistory(tx, name, { ...history, isDropping: true, droppedIn })
   // Index cells go before their entries. A process that has the map open must not trust what is left of them.
   tx.delete(generationsKey(encode([name, null])))
@@ -82,3 +84,37 @@ export const dropInSteps = <E, R>(
     }
     return { collection: name, removed, existed }
   })
+
+/** A reset keeps the record of who has changed the store, the rights of its users, and the outcomes of their calls. */
+const isOfServer = (name: string): boolean => name.startsWith("weft.")
+
+/**
+ * Drops a collection without fencing off any process. The new generation only makes them open it again. The first
+ * transaction also removes cells, so no process sees a small collection half dropped.
+ */
+const resetOne = Effect.fnUntraced(function* (store: StoreKey<any>, name: string) {
+  let start: Key | undefined
+  const nextStep = inSmallSteps(cellsPerStep, (limit) =>
+    Operation.make(store, `${name}.reset`, (tx) => {
+      if (start === undefined) begin(tx, name, false)
+      return step(tx, name, start ?? keysOf(name).start, limit()).next
+    })
+  )
+  do start = yield* nextStep
+  while (start !== undefined)
+})
+
+/** Drops all collections of the application, and removes its latches. Returns the names of the collections. */
+export const resetInSteps = Effect.fnUntraced(function* (store: StoreKey<any>) {
+  const { engine }: StoreShape = yield* store
+  const stored = yield* Operation.make(store, "reset", (tx) => readSchemas(tx, schemasPrefix).map(({ name }) => name))
+  const names = [...new Set(stored)].filter((name) => !isOfServer(name))
+  const removeSome = Operation.make(store, "reset", (tx) => {
+    const items = tx.range({ ...keysBelow(shared.latches), limit: cellsPerStep })
+    for (const { key } of items) tx.delete(key)
+    return items.length
+  })
+  const steps = [...names.map((name) => resetOne(store, name)), Effect.repeat(removeSome, { while: (count) => count === cellsPerStep })]
+  yield* Effect.ensuring(Effect.all<Array<Effect.Effect<unknown, StoreError, any>>, { concurrency: 16 }>(steps, { concurrency: 16 }), Effect.sync(() => engine.forgetOpened()))
+  return names
+})
