@@ -26,7 +26,7 @@ const privateClasses =
 
 /** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
 const ownState =
-  "objectIds objectCount lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
+  "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
   "codecs last problems waits checkTimer known notPlain knownFits cachedPrefixes warned frozen kinds maps " +
   "recordsByValue maskPrefixes orders isFinished noKeys noCells noStamps scripts made lastSent"
 

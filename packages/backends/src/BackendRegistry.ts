@@ -117,8 +117,9 @@ const openWith = <S>(plugin: Plugin<S>, decoded: Effect.Effect<S, string>) =>
   )
 
 const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError => {
-  const isMissing =
-    cause instanceof Error && "code" in cause && /^(ERR_MODULE_NOT_FOUND|MODULE_NOT_FOUND)$/.test(String(cause.code))
+  const { code, message } = Object(cause)
+  // Vite replaces a missing package by a module that throws an error without a code.
+  const isMissing = /^(ERR_)?MODULE_NOT_FOUND$/.test(code) || String(message).startsWith("Could not resolve")
   const what = isMissing ? "needs a package that is not installed" : `could not be loaded (${String(cause)})`
   const how = plugin.install === undefined || !isMissing ? "" : ` Run: ${plugin.install}`
   return unavailable(`The store "${plugin.name}" ${what}. Nothing was opened.${how}`, { cause })
@@ -189,10 +190,14 @@ const server = (name: "weft" | "wefts", summary: string): Plugin<{ readonly url:
   settings: Schema.Struct({ url: Schema.NonEmptyString }),
   fromText: (text) => ({ url: `${name}:${text}` }),
   open: async (settings) => {
-    // The cast hides the cycle from the compiler. Bundlers still see the name, and `catch` tells them that it may be missing.
-    const client: RemoteStore = await import("@weft/server/RemoteStore" as string).catch((cause) =>
-      Promise.reject(cause)
-    )
+    let client: RemoteStore
+    // oxlint-disable-next-line no-useless-catch -- bundlers accept a missing package only if its import is inside `try`
+    try {
+      // The cast hides the cycle from the compiler. Bundlers still see the name.
+      client = await import("@weft/server/RemoteStore" as string)
+    } catch (cause) {
+      throw cause
+    }
     return client.layer(settings)
   },
   install: "npm install @weft/server @effect/platform-node"

@@ -150,12 +150,12 @@ const open = async (): Promise<Librados> => {
   }
 }
 
-/** Not a constant text, so that neither bundlers nor type checks need the package. */
+/** Not a constant text, so that neither bundlers nor type checks need the package. No bundle can contain it. */
 const koffiName: string = "koffi"
 
 const importKoffi = async (): Promise<Koffi> => {
   try {
-    const module = await import(koffiName)
+    const module = await import(/* webpackIgnore: true */ /* @vite-ignore */ koffiName)
     return module.default
   } catch (cause) {
     throw notInstalled("the package koffi", "npm install koffi", cause)

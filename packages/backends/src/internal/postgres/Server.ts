@@ -10,6 +10,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { CallFailed, callFailed, maxRowBytes, transientMillis, wantsOtherTls } from "./postgresError.ts"
 
 /** One way to connect, or two if TLS is optional. The second is for a server that refuses the first. */
@@ -66,17 +67,18 @@ const maxOpenMillis = 10_000
 /** A transaction of `PostgresTx` keeps one connection of the pooler while it waits for a read, which needs another. */
 const poolerHint = ". Open transactions may hold all connections of the pooler, so give the store a pool of its own"
 
-const loadDriver = Effect.tryPromise({
-  // A bundler accepts a missing package only if its import has a `catch`.
-  try: async () => ({
-    pool: await import("@effect/sql-pg/PgPool").catch((cause: unknown) => Promise.reject(cause)),
-    connection: await import("@effect/sql-pg/PgConnection").catch((cause: unknown) => Promise.reject(cause))
-  }),
-  catch: (cause) => {
+/** Bundlers accept a missing package only if its import is inside `try`. */
+const importDriver = async () => {
+  try {
+    return { pool: await import("@effect/sql-pg/PgPool"), connection: await import("@effect/sql-pg/PgConnection") }
+  } catch (cause) {
     const message = `The store "postgres" needs a package that is not installed. Nothing was opened. Run: npm install @effect/sql-pg`
-    return unavailable(message, { cause })
+    throw unavailable(message, { cause })
   }
-})
+}
+
+// The cast is right, because `importDriver` throws only `StoreError`.
+const loadDriver = Effect.tryPromise({ try: importDriver, catch: (error) => error as StoreError })
 
 const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
   current_setting('transaction_read_only') as read_only, current_setting('fsync') as fsync`

@@ -9,11 +9,15 @@ const classNames = new Map<unknown, string>()
 
 /** Rejects if the package is not installed. */
 export const loadRedis = async (): Promise<typeof Redis> => {
-  // Without `catch` right here, esbuild refuses to bundle an application that lacks the package.
-  const redis = await import("@redis/client").catch((error: unknown) => Promise.reject(explained(error)))
-  for (const [name, value] of Object.entries(redis))
-    if (name.endsWith("Error") || name === "ErrorReply") classNames.set(value, name)
-  return redis
+  // Bundlers accept a missing package only if its import is inside `try`.
+  try {
+    const redis = await import("@redis/client")
+    for (const [name, value] of Object.entries(redis))
+      if (name.endsWith("Error") || name === "ErrorReply") classNames.set(value, name)
+    return redis
+  } catch (error) {
+    throw explained(error)
+  }
 }
 
 /** The name of an error's class, as the package exports it. */

@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 
 interface Entry<A, E> {
   readonly scope: Scope.Closeable
@@ -10,8 +11,7 @@ interface Entry<A, E> {
   users: number
 }
 
-const objectIds = new WeakMap<object, number>()
-let objectCount = 0
+const objects = /* @__PURE__ */ sharedByCopies("resourceKeys", () => ({ ids: new WeakMap<object, number>(), count: 0 }))
 
 const isData = (value: object): boolean => Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype
 
@@ -19,8 +19,8 @@ const isData = (value: object): boolean => Array.isArray(value) || Object.getPro
 function byIdentity(this: Readonly<Record<string, unknown>>, name: string): unknown {
   const value = this[name]
   if (typeof value === "function" || (typeof value === "object" && value !== null && !isData(value))) {
-    if (!objectIds.has(value)) objectIds.set(value, objectCount++)
-    return { object: objectIds.get(value) }
+    if (!objects.ids.has(value)) objects.ids.set(value, objects.count++)
+    return { object: objects.ids.get(value) }
   }
   return value
 }

@@ -9,9 +9,17 @@ import { corrupt, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Integrity } from "./maintenance.ts"
 
+/** Bundlers accept a missing package only if its import is inside `try`. */
+const importFileSystem = async () => {
+  try {
+    return await import("@effect/platform-node/NodeFileSystem")
+  } catch {
+    return undefined
+  }
+}
+
 const loadFileSystem = Effect.flatMap(
-  // Without `catch` right here, esbuild refuses to bundle an application that lacks the package.
-  Effect.promise(() => import("@effect/platform-node/NodeFileSystem").catch(() => undefined)),
+  Effect.promise(importFileSystem),
   (loaded) => {
     if (loaded !== undefined) return Effect.succeed(loaded.layer)
     const message =
