@@ -19,7 +19,9 @@ const commandsCreateNothing = (address: () => string) =>
   it("only commands that fill a store create it, and reset empties it", async () => {
     const [store, file] = [address(), join(temporaryDirectory("backup"), "backup")]
     const weft = runWeft({ WEFT_STORE: store })
-    const mistyped = runWeft({ WEFT_STORE: `${store.replace(/[?&]namespace=\w+/, "")}${store.includes("?namespace") ? "?" : "&"}namespace=mistyped` })
+    const mistyped = runWeft({
+      WEFT_STORE: `${store.replace(/[?&]namespace=\w+/, "")}${store.includes("?namespace") ? "?" : "&"}namespace=mistyped`
+    })
     const refused = { exitCode: 1, errors: expect.stringContaining("does not exist") }
     expect(await weft("list")).toMatchObject(refused)
     expect(await weft("set", "users", "ada", "1", "--create")).toMatchObject({ exitCode: 0 })
@@ -30,7 +32,9 @@ const commandsCreateNothing = (address: () => string) =>
     expect(await weft("backup", file)).toMatchObject({ exitCode: 0 })
     expect(await mistyped("restore", file)).toMatchObject({ exitCode: 0 })
     expect(await weft("reset")).toMatchObject({ exitCode: 1, errors: expect.stringContaining("--yes") })
-    expect(await weft("reset", "--yes", "--json")).toMatchObject({ printed: expect.stringContaining('{"collections":["users"]}') })
+    expect(await weft("reset", "--yes", "--json")).toMatchObject({
+      printed: expect.stringContaining('{"collections":["users"]}')
+    })
     expect(await weft("list")).toMatchObject({ exitCode: 0, errors: expect.stringContaining("no collections") })
     expect(await mistyped("get", "users", "ada")).toMatchObject({ printed: expect.stringMatching(/^1$/m) })
   })
@@ -54,6 +58,15 @@ onPostgres("development on PostgreSQL", ({ address, server, url }) => {
       expect(yield* Effect.promise(() => server().ask(rows))).toEqual([])
     })
   )
+
+  it.live("a reset removes the jobs that SQL has added", () => {
+    const ask = (sql: string) => Effect.promise(() => server().ask(sql))
+    return Effect.gen(function* () {
+      yield* ask("select queued.add_job('mails', '1')")
+      yield* Migrations.reset()
+      expect(yield* ask("select from queued.inbox")).toEqual([])
+    }).pipe(Effect.provide(Store.layer(Backends.layer(`${url()}?weftSchema=queued`))))
+  })
 
   it.live("a store can be emptied more often than it has epochs, while a worker runs", () =>
     Effect.gen(function* () {

@@ -32,7 +32,8 @@ const serve = async (mode: "start" | "dev") => {
   const server = app.start("next", mode, "--port", "0", "--hostname", "127.0.0.1")
   const [url] = await server.prints(/http:\/\/127\.0\.0\.1:\d+/)
   await server.prints(/Ready/)
-  const post = (path: string, body: string | FormData) => fetch(url + path, { method: "POST", body, headers: { origin: url } })
+  const post = (path: string, body: string | FormData) =>
+    fetch(url + path, { method: "POST", body, headers: { origin: url } })
   return {
     server,
     byRoute: async (email: string) => (await post("/api/sign-up", JSON.stringify({ email }))).status,
@@ -75,7 +76,9 @@ const checkMode = async (title: string, mode: "start" | "dev", hasUsers: boolean
   assert.deepEqual(mailsOf(worker), [ada, bob, eve])
   await served.server.stop()
   assert.doesNotMatch(served.server.output, /not found|Can't resolve/i)
-  passed(`${title}, ${mode === "dev" ? "in development, with 4 reloads" : "built"}: a route, an action, a worker, one store`)
+  passed(
+    `${title}, ${mode === "dev" ? "in development, with 4 reloads" : "built"}: a route, an action, a worker, one store`
+  )
 }
 
 const checkNext = async (title: string, hasUsers: boolean) => {
@@ -87,10 +90,23 @@ const checkNext = async (title: string, hasUsers: boolean) => {
 const checkBundlers = async () => {
   await app.run("npx", "next", "build", "--webpack")
   await checkMode("a file, by webpack", "start", false)
-  app.write("vite/main.ts", `import { signUp } from "../lib/signUp"\nimport { close } from "../lib/weft"\nsignUp("vite").then(close)`)
+  app.write(
+    "vite/main.ts",
+    `import { signUp } from "../lib/signUp"\nimport { close } from "../lib/weft"\nsignUp("vite").then(close)`
+  )
   for (const noExternal of ["[]", "true"]) {
     app.write("vite/config.mjs", `export default { ssr: { noExternal: ${noExternal} } }`)
-    await app.run("npx", "vite", "build", "--config", "vite/config.mjs", "--ssr", "vite/main.ts", "--outDir", "vite/out")
+    await app.run(
+      "npx",
+      "vite",
+      "build",
+      "--config",
+      "vite/config.mjs",
+      "--ssr",
+      "vite/main.ts",
+      "--outDir",
+      "vite/out"
+    )
     await app.run(process.execPath, "--env-file=.env", "vite/out/main.mjs")
   }
   const worker = app.start("tsx", "--env-file=.env", "worker.ts")
@@ -129,7 +145,10 @@ try {
   for (const [name, text] of Object.entries(scaffold)) app.write(name, text)
   await app.install(["next@16", "react", "react-dom", "vite", "typescript@5", "@types/node", "@types/react"])
   // None of the optional packages is installed yet.
-  await app.follow(onFile, pack().filter((tarball) => /weft-(domain|backends|raft)-[^/]*$/.test(tarball)))
+  await app.follow(
+    onFile,
+    pack().filter((tarball) => /weft-(domain|backends|raft)-[^/]*$/.test(tarball))
+  )
   app.write(".env", `${/WEFT_STORE=[^']+/.exec(onFile)![0]}\n`)
   await checkNext("a file", false)
   await checkBundlers()

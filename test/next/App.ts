@@ -70,7 +70,10 @@ export class App {
 
   /** Installs what a part of the guide installs, and writes its files. Weft's packages come from `tarballs`. */
   async follow(part: string, tarballs: ReadonlyArray<string>): Promise<void> {
-    const packages = /^npm install (.*)$/m.exec(part)![1]!.split(" ").filter((name) => !name.startsWith("@weft/"))
+    const packages = /^npm install (.*)$/m
+      .exec(part)![1]!
+      .split(" ")
+      .filter((name) => !name.startsWith("@weft/"))
     await this.install([...packages, ...tarballs])
     for (const [, code, name] of part.matchAll(/^```tsx?.*\n(\/\/ (\S+)\n[^]*?)^```/gm)) this.write(name!, code!)
   }

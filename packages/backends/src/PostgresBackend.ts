@@ -278,10 +278,10 @@ const resolve = Effect.fnUntraced(function* ({ client, url: address, ...beside }
 type Resolved = Effect.Success<ReturnType<typeof resolve>>
 
 /** A development server loads this module anew at each reload. With a pool for each, the connections would run out. */
-const schemas = /* @__PURE__ */ sharedByCopies("postgresSchemas", () => new SharedResources<
-  { readonly server: Server.Server; readonly notifier: Notifier.Notifier },
-  StoreError
->())
+const schemas = /* @__PURE__ */ sharedByCopies(
+  "postgresSchemas",
+  () => new SharedResources<{ readonly server: Server.Server; readonly notifier: Notifier.Notifier }, StoreError>()
+)
 
 /** Opens what the stores of one schema share. */
 const openSchema = Effect.fnUntraced(function* (

@@ -94,7 +94,10 @@ describe.each(["in memory", "far away"])("%s", (where) => {
     Effect.fnUntraced(function* ({ inNew, inOld, start }) {
       const all = kinds()
       const exported = (run: typeof inOld) =>
-        Effect.map(run(Stream.runCollect(Archive.export(all.map(({ old }) => old)))), (lines) => lines.slice(1, -1).length)
+        Effect.map(
+          run(Stream.runCollect(Archive.export(all.map(({ old }) => old)))),
+          (lines) => lines.slice(1, -1).length
+        )
       const writeAll = (run: typeof inOld) => Effect.forEach(all, ({ writes }) => run(writes[0]!))
       yield* writeAll(inOld)
       const once = yield* exported(inOld)
@@ -122,7 +125,11 @@ describe.each(["in memory", "far away"])("%s", (where) => {
       yield* Effect.forkScoped(inOld(jobs.worker(Effect.succeed)))
       for (const [i, run] of [inOld, inOld, inNew, inOld].entries()) {
         yield* run(map.set(`${i}`, one))
-        for (const reader of [inOld, inNew]) yield* gives(Effect.map(reader(map.by.n.entries()), ({ length }) => length), 1)
+        for (const reader of [inOld, inNew])
+          yield* gives(
+            Effect.map(reader(map.by.n.entries()), ({ length }) => length),
+            1
+          )
         yield* gives(run(Effect.flatMap(jobs.add(`${i}`, { id: "same" }), jobs.awaitResult)), `${i}`)
         yield* gives(run(latch.count), 1)
         yield* run(latch.countDown())

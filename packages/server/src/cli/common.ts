@@ -138,7 +138,9 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(
     return yield* refuse(
       "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their address."
     )
-  const backend = isServer ? RemoteStore.layer({ ...connection, timeout }) : Layer.provide(Backends.layer(store), Layer.succeed(MayCreate, create))
+  const backend = isServer
+    ? RemoteStore.layer({ ...connection, timeout })
+    : Layer.provide(Backends.layer(store), Layer.succeed(MayCreate, create))
   const waiting = yield* Effect.forkChild(announceWait(store))
   const opened = Layer.tap(Store.layer(backend), () => Fiber.interrupt(waiting))
   return yield* Effect.provide(isServer ? Effect.provideService(self, Server, connection) : self, opened)

@@ -42,8 +42,13 @@ export const reset = Command.make(
   "reset",
   { ...target, yes },
   Effect.fnUntraced(function* ({ json, yes, ...options }) {
-    if (!yes) return yield* refuse(`Resetting ${withoutPassword(options.store)} can't be undone. Nothing was removed. To remove all its data, add --yes.`)
+    if (!yes)
+      return yield* refuse(
+        `Resetting ${withoutPassword(options.store)} can't be undone. Nothing was removed. To remove all its data, add --yes.`
+      )
     const collections = yield* onStore(options, Migrations.reset())
-    yield* json ? Console.log(JSON.stringify({ collections })) : Console.error(`Removed: ${collections.join(", ") || "nothing"}`)
+    yield* json
+      ? Console.log(JSON.stringify({ collections }))
+      : Console.error(`Removed: ${collections.join(", ") || "nothing"}`)
   }, showStoreError)
 ).pipe(Command.withDescription("Removes all collections and their data, for development. Running processes go on"))

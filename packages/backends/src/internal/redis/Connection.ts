@@ -44,7 +44,16 @@ export const connect = async (
   const stored = [1, clusterHashes].find((count) => Buffer.isBuffer(state) && state[1] === count)
   const hashes = stored ?? (topology.isCluster ? clusterHashes : 1)
   const used = keys.slice(0, keysBeforeHashes + hashes)
-  return new Connection({ topology, route, keys: used, channel, hasChannels, replyMillis, database, hasStore: state !== null })
+  return new Connection({
+    topology,
+    route,
+    keys: used,
+    channel,
+    hasChannels,
+    replyMillis,
+    database,
+    hasStore: state !== null
+  })
 }
 
 /** Returns the state of a store, or `null` if there is no store. If it is unusable, the first script says why. */

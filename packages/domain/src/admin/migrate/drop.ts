@@ -6,15 +6,23 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { shared } from "../../core/SystemKeys.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
+import { inSmallSteps, type KeySpan } from "../../transaction/scan.ts"
 import { noteOwnDrop, raiseGeneration } from "../../schema/generation.ts"
-import { keysBelow, noHistory, readSchemas, readStored, schemasPrefix, writeHistory } from "../../schema/SchemaRecords.ts"
+import {
+  keysBelow,
+  noHistory,
+  readSchemas,
+  readStored,
+  schemasPrefix,
+  writeHistory
+} from "../../schema/SchemaRecords.ts"
 import { thenPause } from "./rewrite.ts"
 import { keysOf } from "../../schema/valueCells.ts"
 
@@ -29,7 +37,11 @@ export interface DropProgress {
 const cellsPerStep = 512
 
 /** Marks the collection. Returns the generation of the drop, which is an earlier one if there is nothing to drop. */
-const begin = (tx: TxView, name: string, isFencing = true): { readonly existed: boolean; readonly droppedIn: number } => {
+const begin = (
+  tx: TxView,
+  name: string,
+  isFencing = true
+): { readonly existed: boolean; readonly droppedIn: number } => {
   const { history, records } = readStored(tx, name)
   if (history.isDropping) return { existed: true, droppedIn: history.droppedIn }
   const isEmpty = records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0
@@ -104,17 +116,31 @@ const resetOne = Effect.fnUntraced(function* (store: StoreKey<any>, name: string
   while (start !== undefined)
 })
 
-/** Drops all collections of the application, and removes its latches. Returns the names of the collections. */
+/** Removes all cells of a range. */
+const removeAll = (store: StoreKey<any>, range: KeySpan) =>
+  Effect.repeat(
+    inSmallSteps(cellsPerStep, (limit) =>
+      Operation.make(store, "reset", (tx) => {
+        const items = tx.range({ ...range, limit: limit() })
+        for (const { key } of items) tx.delete(key)
+        return items.length === limit()
+      })
+    ),
+    { while: (mayHaveMore) => mayHaveMore }
+  )
+
+/** Removes the application's collections and latches, and the jobs that SQL has added. Returns the names of the collections. */
 export const resetInSteps = Effect.fnUntraced(function* (store: StoreKey<any>) {
   const { engine }: StoreShape = yield* store
+  // The inbox comes first. A worker could otherwise move one of its rows into a queue that is reset already.
+  yield* Effect.forEach([InboxCells.all, keysBelow(shared.latches)], (range) => removeAll(store, range), {
+    concurrency: 2
+  })
   const stored = yield* Operation.make(store, "reset", (tx) => readSchemas(tx, schemasPrefix).map(({ name }) => name))
   const names = [...new Set(stored)].filter((name) => !isOfServer(name))
-  const removeSome = Operation.make(store, "reset", (tx) => {
-    const items = tx.range({ ...keysBelow(shared.latches), limit: cellsPerStep })
-    for (const { key } of items) tx.delete(key)
-    return items.length
-  })
-  const steps = [...names.map((name) => resetOne(store, name)), Effect.repeat(removeSome, { while: (count) => count === cellsPerStep })]
-  yield* Effect.ensuring(Effect.all<Array<Effect.Effect<unknown, StoreError, any>>, { concurrency: 16 }>(steps, { concurrency: 16 }), Effect.sync(() => engine.forgetOpened()))
+  yield* Effect.ensuring(
+    Effect.forEach(names, (name) => resetOne(store, name), { concurrency: 16 }),
+    Effect.sync(() => engine.forgetOpened())
+  )
   return names
 })

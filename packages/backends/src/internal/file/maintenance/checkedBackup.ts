@@ -18,15 +18,12 @@ const importFileSystem = async () => {
   }
 }
 
-const loadFileSystem = Effect.flatMap(
-  Effect.promise(importFileSystem),
-  (loaded) => {
-    if (loaded !== undefined) return Effect.succeed(loaded.layer)
-    const message =
-      "A backup to a file needs a package that is not installed. No backup was made. Run: npm install @effect/platform-node"
-    return Effect.fail(unavailable(message))
-  }
-)
+const loadFileSystem = Effect.flatMap(Effect.promise(importFileSystem), (loaded) => {
+  if (loaded !== undefined) return Effect.succeed(loaded.layer)
+  const message =
+    "A backup to a file needs a package that is not installed. No backup was made. Run: npm install @effect/platform-node"
+  return Effect.fail(unavailable(message))
+})
 
 export const checkedBackup = Effect.fnUntraced(function* (
   { corruptions }: Integrity,
