@@ -191,12 +191,11 @@ const server = (name: "weft" | "wefts", summary: string): Plugin<{ readonly url:
   fromText: (text) => ({ url: `${name}:${text}` }),
   open: async (settings) => {
     let client: RemoteStore
-    // oxlint-disable-next-line no-useless-catch -- bundlers accept a missing package only if its import is inside `try`
     try {
-      // The cast hides the cycle from the compiler. Bundlers still see the name.
+      // The cast hides the cycle from the compiler. Bundlers see the name, and `try` tells them that it may be missing.
       client = await import("@weft/server/RemoteStore" as string)
     } catch (cause) {
-      throw cause
+      return Promise.reject(cause)
     }
     return client.layer(settings)
   },
