@@ -41,6 +41,7 @@ export const logged = (log: Array<string>, name: string) =>
     )
   )
 
+/** A sleep of more than a second suspends its execution. */
 export const sleep = (name: string, duration: number) => DurableClock.sleep({ name, duration, inMemoryThreshold: 0 })
 
 const signalNamed = (name: string) => DurableDeferred.make(name, { success: Schema.String })
@@ -78,9 +79,9 @@ export const waitUntil = <E, R>(what: string, condition: Effect.Effect<boolean, 
 /** Makes a workflow, and an engine without workers that controls its execution with the key "a". */
 export const scenario = Effect.fnUntraced(function* (
   body: (key: string) => InWorkflow<unknown>,
-  options?: WeftWorkflow.Options & { readonly halts?: boolean; readonly workflow?: string }
+  options?: WeftWorkflow.Options & { readonly halts?: boolean; readonly escapes?: boolean; readonly workflow?: string }
 ) {
-  const workflow = workflowNamed(options?.workflow ?? "Law").annotate(
+  const workflow = workflowNamed(options?.workflow ?? "Law").annotate(Workflow.CaptureDefects, options?.escapes !== true).annotate(
     Workflow.SuspendOnFailure,
     options?.halts === true
   )

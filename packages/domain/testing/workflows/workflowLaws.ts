@@ -112,13 +112,13 @@ const laws = [
     name: "workflows: a time limit and a signal count in the order of their times, even if no worker ran in between",
     run: Effect.gen(function* () {
       const limit = (millis: number) => Effect.as(sleep("limit", millis), "limit")
-      const late = yield* scenario(() => race(signal("approved"), limit(200)), { workflow: "Late" })
-      const inTime = yield* scenario(() => race(limit(500), signal("approved")), { workflow: "InTime" })
+      const late = yield* scenario(() => race(signal("approved"), limit(1_100)), { workflow: "Late" })
+      const inTime = yield* scenario(() => race(limit(1_400), signal("approved")), { workflow: "InTime" })
       for (const it of [late, inTime]) {
         const { stop } = yield* it.work
         yield* Effect.all([it.start, it.reaches("suspended"), stop])
       }
-      yield* Effect.all([TestClock.adjust(300), late.send("approved"), inTime.send("approved"), TestClock.adjust(300)])
+      yield* Effect.all([TestClock.adjust(1_200), late.send("approved"), inTime.send("approved"), TestClock.adjust(300)])
       yield* Effect.all([late.work, inTime.work])
       assert.deepEqual(yield* Effect.all([late.result, inTime.result]), ["limit", "approved"])
     })
@@ -128,11 +128,11 @@ const laws = [
     run: Effect.gen(function* () {
       const log: Array<string> = []
       const body = () =>
-        Effect.all([sleep("longer than keep", 700), logged(log, "ran"), signal("early")], { discard: true })
+        Effect.all([sleep("longer than keep", 1_100), logged(log, "ran"), signal("early")], { discard: true })
       const it = yield* scenario(body, { keep: 500 })
       const never = yield* scenario(body, { keep: 500, workflow: "Never" })
       yield* Effect.all([it.send("early"), never.send("early"), it.work, it.start, it.reaches("suspended")])
-      yield* TestClock.adjust(700)
+      yield* TestClock.adjust(1_100)
       yield* Effect.all([
         it.reaches("ended", 10),
         it.send("after the end"),
@@ -149,7 +149,7 @@ const laws = [
         it.send("early"),
         it.start,
         it.reaches("suspended"),
-        TestClock.adjust(700),
+        TestClock.adjust(1_100),
         it.reaches("ended", 10)
       ])
       assert.deepEqual(log, ["ran", "ran"])

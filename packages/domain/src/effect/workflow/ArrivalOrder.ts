@@ -24,6 +24,8 @@ const byTime = (a: Arrival, b: Arrival): number => a.at - b.at
 export class ArrivalOrder {
   /** What the last run has waited for. Its branches ask again, even if they need a round trip or a digest before. */
   readonly #expected: ReadonlySet<string>
+  /** What branches are asking for now. They may be waiting for the store. */
+  readonly #asking: Array<string> = []
   readonly #delivered = new Set<string>()
   /** In the order of time. All before `#next` are delivered. */
   #arrivals: ReadonlyArray<Arrival> = []
@@ -61,9 +63,18 @@ export class ArrivalOrder {
   }
 
   #lacksExpected({ at, label }: Arrival): boolean {
-    const isLacking = (other: Arrival) =>
-      other.at < at && this.#expected.has(other.label) && !this.#delivered.has(other.label)
-    return this.#expected.has(label) && this.#arrivals.some(isLacking)
+    const willAsk = (other: string) =>
+      this.#asking.includes(other) || (this.#expected.has(label) && this.#expected.has(other))
+    return this.#arrivals.some((other) => other.at < at && !this.#delivered.has(other.label) && willAsk(other.label))
+  }
+
+  /** While `self` runs, later arrivals wait for the one with this label. */
+  asking<A, E, R>(label: string, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    return Effect.acquireUseRelease(
+      Effect.sync(() => this.#asking.push(label)),
+      () => self,
+      () => Effect.sync(() => (this.#asking.splice(this.#asking.indexOf(label), 1), this.touch()))
+    )
   }
 
   /** Waits until the arrival with this label may be delivered. */

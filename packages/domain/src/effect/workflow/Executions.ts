@@ -154,12 +154,12 @@ export class Executions {
 
   /** Starts an execution, unless it exists. Returns its result if it has one. Otherwise `parent` gets it as a signal. */
   readonly start = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json, parent?: Ref) {
-    const { job, result } = yield* this.find(ref)
+    const key = [...ref, "start", ""] as const
+    const [{ job, result }, exists] = yield* Effect.all([this.find(ref), this.journal.has(key)], together)
     if (result !== undefined) return result
-    if (job === undefined) {
-      yield* this.journal.set([...ref, "start", ""], { at: yield* now, value: payload })
-      yield* this.queue(ref[0]).add({}, { id: ref[1] })
-    }
+    // An operator may have removed the job. The steps in the journal belong to the first payload.
+    if (!exists) yield* this.journal.set(key, { at: yield* now, value: payload })
+    if (job === undefined) yield* this.queue(ref[0]).add({}, { id: ref[1] })
     if (parent !== undefined)
       yield* this.#changeControl(ref, (control) => ({ ...control, parents: [...(control.parents ?? []), parent] }))
     return undefined

@@ -71,6 +71,8 @@ export class Run {
   /** Why this run can't go on. Nothing that the workflow does from then on is its outcome. */
   broken: Cause.Cause<unknown> | undefined
   fiber: Fiber.Fiber<unknown, unknown> | undefined
+  /** The first outcome of each new step. Steps with one name may run side by side, and a replay finds only one entry. */
+  readonly outcomes = new Map<string, Entry>()
   readonly #entries = new Map<string, Entry>()
   readonly #asked = new Set<string>()
   /** The names of clocks that are not stored yet. The next commit takes them along. */
@@ -117,7 +119,7 @@ export class Run {
   /** Takes entries of the journal that were read after the store's time `millis`. */
   learn(stored: Stored, millis: number): void {
     for (const [[, , kind, name], entry] of stored) this.#entries.set(labelOf(kind, name), entry)
-    this.knownMillis = millis
+    this.knownMillis = Math.max(this.knownMillis, millis)
     const arrivals = [...this.#entries].flatMap(([label, { at, value }]) => {
       if (label.startsWith("clock ")) return [{ label: `signal ${label.slice("clock ".length)}`, at: Number(value) }]
       return label.startsWith("signal ") ? [{ label, at }] : []

@@ -43,33 +43,67 @@ const hasSignal = (run: Run, name: string) => run.shared.executions.journal.has(
 const untilSignal = (run: Run, name: string) =>
   run.guard(despiteOutages(Tx.transact(Effect.flatMap(hasSignal(run, name), Tx.check)), () => run.broken !== undefined))
 
-/** If another branch keeps the run alive, the arrival of a missed signal ends the run, as in Effect's engines. */
+/** Waits until the store's time has reached `dueMillis`. */
+const untilDue = (run: Run, dueMillis: number): Effect.Effect<void> =>
+  Effect.flatMap(run.guard(now), (millis) =>
+    millis >= dueMillis ? Effect.void : Effect.andThen(Effect.sleep(dueMillis - millis), untilDue(run, dueMillis))
+  )
+
+const untilArrival = Effect.fnUntraced(function* (run: Run, name: string) {
+  yield* run.saveClocks
+  const due = dueOf(run, name)
+  yield* due === undefined ? untilSignal(run, name) : Effect.raceFirst(untilDue(run, due), untilSignal(run, name))
+})
+
+/** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
+const maxSleepInRunMillis = 1_000
+
+/** Waits for an arrival as long as the run should stay for it. Returns whether it has come. */
+const waitInRun = Effect.fnUntraced(function* (run: Run, name: string) {
+  const due = dueOf(run, name)
+  if (due !== undefined && due - (yield* run.guard(now)) <= maxSleepInRunMillis)
+    return yield* Effect.as(run.asStepInFlight(untilDue(run, due)), true)
+  if (due === undefined && run.isLive && (yield* run.guard(hasSignal(run, name)))) return true
+  // A step that waited for the end of all steps would wait for itself.
+  return !run.isInsideStep(yield* WorkflowInstance) && (yield* run.whileStepsRun(untilArrival(run, name)))
+})
+
+/** Returns an arrival when it is its turn, or `undefined` if the branch must suspend. */
+const receive = (run: Run, name: string) =>
+  run.order.asking(
+    labelOf("signal", name),
+    Effect.gen(function* () {
+      const mustWait = known(run, name) === undefined && !run.refusesWork
+      if (mustWait && (yield* waitInRun(run, name))) yield* run.guard(readSignals(run))
+      const entry = known(run, name)
+      if (entry !== undefined) yield* run.order.turn(labelOf("signal", name), entry.at)
+      return entry
+    })
+  )
+
+/**
+ * A branch that has suspended can't go on. If another branch keeps the run alive, the arrival ends the run, as in Effect's
+ * engines, and the next run delivers it.
+ */
 const preemptOnArrival = Effect.fnUntraced(function* (run: Run, name: string) {
   // Most runs suspend within these turns, and so never ask the store.
   yield* quietTurns
   yield* quietTurns
-  yield* run.saveClocks
-  const due = dueOf(run, name)
-  const rings = due === undefined ? Effect.never : Effect.sleep(Math.max(0, due - (yield* run.guard(now))))
-  yield* Effect.raceFirst(rings, untilSignal(run, name))
+  yield* untilArrival(run, name)
   yield* run.preemption.deferredDone(run.ref[1], name)
 })
 
 export const deferredResult = Effect.fnUntraced(function* (run: Run, deferred: Schemas & { readonly name: string }) {
   const { name } = deferred
   const { awaitedDeferreds } = yield* WorkflowInstance
-  const label = labelOf("signal", name)
   // `DurableDeferred.raceAll` only looks whether its winner is stored, and a transaction may run many times.
   const isAwaited = awaitedDeferreds.has(name)
   const isOrdered = isAwaited && !isInTransaction(yield* Effect.context())
   run.order.touch()
   if (isAwaited) run.failures.asks(name)
-  const mayHaveCome = isOrdered && run.isLive && known(run, name) === undefined && dueOf(run, name) === undefined
-  if (mayHaveCome && (yield* run.guard(hasSignal(run, name)))) yield* run.guard(readSignals(run))
-  const entry = known(run, name)
+  const entry = isOrdered ? yield* receive(run, name) : known(run, name)
   if (entry !== undefined) {
-    if (isOrdered) yield* run.order.turn(label, entry.at)
-    else run.order.markDelivered(label)
+    run.order.markDelivered(labelOf("signal", name))
     return Option.some(yield* decodeOrStall(run, `the signal "${name}"`, deferred, entry))
   }
   if (!isAwaited || run.refusesWork) return Option.none()
@@ -127,11 +161,8 @@ export const detachChild = Effect.fnUntraced(function* (run: Run, child: Ref, pa
 export const awaitChild = Effect.fnUntraced(function* (run: Run, schemas: Schemas, child: Ref, payload: Schema.Json) {
   if (!(yield* startChild(run, child, payload, true))) return suspended
   const name = childSignal(child)
-  const mayWait = known(run, name) === undefined && !run.refusesWork && !run.isInsideStep(yield* WorkflowInstance)
-  if (mayWait && (yield* run.whileStepsRun(untilSignal(run, name)))) yield* run.guard(readSignals(run))
-  const entry = known(run, name)
+  const entry = yield* receive(run, name)
   if (entry === undefined && !run.refusesWork) run.missed.set(name, () => true)
   if (entry === undefined) return suspended
-  yield* run.order.turn(labelOf("signal", name), entry.at)
   return new Workflow.Complete({ exit: yield* decodeOrStall(run, `the child ${child.join(" ")}`, schemas, entry) })
 })

@@ -15,7 +15,6 @@ import * as Tx from "../../transaction/Tx.ts"
 import { dueOf } from "./arrivals.ts"
 import type { Watcher } from "./DataWaits.ts"
 import {
-  type Control,
   type Ending,
   type Halt,
   labelOf,
@@ -26,7 +25,6 @@ import {
 } from "./Executions.ts"
 import { defects, encodeExit, jsonCodec, stalls } from "./outcomes.ts"
 import { CurrentRun, Run, type Shared } from "./Run.ts"
-import { suspended } from "./steps.ts"
 
 /** A workflow that this process runs. */
 export interface Registered {
@@ -45,29 +43,21 @@ const durations = Metric.histogram("weft_workflow_millis", {
   boundaries: Array.from({ length: 17 }, (_, i) => 4 ** i)
 })
 
-/** A crash after the commit of a halt brings the job back, although nobody has resumed it. */
-const isResumed = ({ job, ref, shared }: Run, haltMillis: number) =>
-  Effect.map(shared.executions.queue(ref[0]).failures(job.id), (failures) => {
-    const last = failures.at(-1)
-    return job.attempts === 1 || last?.isCrash !== true || last.startedMillis > haltMillis
-  })
-
 /** Reads the journal into the run. Only a run after a failure, an early signal or a wait for data also writes. */
 const load = Effect.fnUntraced(function* (run: Run, { watcher }: Suspension) {
   const { dataWaits, executions } = run.shared
   const { journal } = executions
   const millis = yield* now
   const read = Effect.gen(function* () {
-    const stored = yield* journal.entries({ prefix: run.ref })
-    const find = (kind: string) => stored.find(([key]) => key[2] === kind)?.[1]
-    // The casts are right, because the kind of an entry says what it has.
-    run.interrupt = (find("control")?.value as Control | undefined)?.interrupt
+    // The first checkpoint finds the control in the read cache only if it was read by its key.
+    const [stored, control] = yield* Effect.all([journal.entries({ prefix: run.ref }), executions.control(run.ref)], together)
+    run.interrupt = control.interrupt
     if (watcher !== undefined) yield* dataWaits.forget(watcher, run.ref)
     for (const [key, { isEarly, ...entry }] of stored) if (isEarly === true) yield* journal.set(key, entry)
-    const halt = find("halt")
+    const halt = stored.find(([key]) => key[2] === "halt")?.[1]
     if (halt === undefined) return stored
-    const { forget, message } = halt.value as Halt
-    if (run.interrupt === undefined && !(yield* isResumed(run, halt.at))) return yield* new WorkflowFailed({ message })
+    // The cast is right, because the kind of an entry says what it has.
+    const { forget } = halt.value as Halt
     yield* run.job.check
     // An interrupted execution must take the same path as before, to collect the same compensations.
     const keys = [["halt", ""] as const, ...(run.interrupt === undefined ? forget : [])]
@@ -80,22 +70,30 @@ const load = Effect.fnUntraced(function* (run: Run, { watcher }: Suspension) {
 /** Runs when the body has ended, before its compensations. */
 const afterBody = (run: Run, exit: Exit.Exit<unknown, unknown>): Effect.Effect<void> => {
   const { instance } = run
-  if (Exit.isFailure(exit) && stalls(exit.cause)) run.broken ??= exit.cause
+  const { annotations } = instance.workflow
+  const halts = Exit.isFailure(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
+  // Effect runs the compensations of a defect that it does not capture. Mended code would then go on as if they had not run.
+  const escapes = Exit.hasDies(exit) && !halts && !Context.get(annotations, Workflow.CaptureDefects)
+  // Someone who interrupts such an execution wants it to end.
+  if (Exit.isFailure(exit) && (stalls(exit.cause) || (escapes && run.interrupt === undefined))) run.broken ??= exit.cause
   // The loser of a plain race leaves this flag behind, and it would look like a compensation that waits.
   if (!(Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))) instance.suspended = false
-  const halts = Exit.isFailure(exit) && Context.get(instance.workflow.annotations, Workflow.SuspendOnFailure)
-  const stops = instance.suspended || halts || run.interrupt?.isUnsafe === true
+  const stops = instance.suspended || halts || escapes || run.interrupt?.isUnsafe === true
   if (run.interrupt === undefined || run.broken !== undefined || !stops) return Effect.void
   instance.interrupted = true
   instance.suspended = false
   return Effect.withFiber((fiber) => Effect.interruptible(Fiber.interrupt(fiber)))
 }
 
+const defectsOf = (exit: Exit.Exit<unknown, unknown>) =>
+  Exit.isFailure(exit) ? exit.cause.reasons.filter(Cause.isDieReason) : []
+
 /** Runs the workflow until it ends or suspends. Fails if the run is broken. */
 const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: Run, payload: object) {
   const { instance } = run
+  let bodyDefects = 0
   const running = body(payload, run.ref[1]).pipe(
-    Effect.onExit((exit) => afterBody(run, exit)),
+    Effect.onExit((exit) => ((bodyDefects = defectsOf(exit).length), afterBody(run, exit))),
     (self) => run.preemption.trackRun(instance, self),
     Workflow.intoResult,
     // The workflow gets the store of its own layer, which may be another than that of the engine.
@@ -116,12 +114,14 @@ const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: R
   const outcome = Effect.gen(function* () {
     const exit = yield* Fiber.await((run.fiber = yield* Effect.forkChild(running)))
     if (run.broken !== undefined) return yield* Effect.failCause(run.broken)
-    // A compensation that suspends ends the fiber. A defect that the workflow does not capture stalls the execution.
-    if (run.isCompensationWaiting) return suspended
-    if (Exit.isFailure(exit)) return yield* Effect.die(Cause.squash(exit.cause))
-    const result = exit.value
-    if (result._tag === "Complete" && Exit.isFailure(result.exit) && stalls(result.exit.cause))
-      return yield* Effect.failCause(result.exit.cause)
+    // A compensation that suspends ends the fiber. With `SuspendOnFailure`, so does one whose step has failed.
+    if (run.isCompensationWaiting) return new Workflow.Suspended({ failed: instance.failed, cause: instance.cause })
+    if (Exit.isFailure(exit) && !instance.interrupted) return yield* Effect.die(Cause.squash(exit.cause))
+    const result = Exit.isSuccess(exit) ? exit.value : new Workflow.Complete({ exit })
+    if (result._tag === "Suspended" || Exit.isSuccess(result.exit)) return result
+    if (stalls(result.exit.cause)) return yield* Effect.failCause(result.exit.cause)
+    if (defectsOf(result.exit).length > bodyDefects)
+      yield* Effect.logError(`${run.label} ends although a compensation has failed. Undo its step by hand`, result.exit.cause)
     return result
   })
   return yield* Effect.ensuring(outcome, release)
@@ -129,7 +129,7 @@ const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: R
 
 const end = Effect.fnUntraced(function* ({ workflow }: Registered, run: Run, exit: Exit.Exit<unknown, unknown>) {
   const outcome = yield* Effect.catchDefect(encodeExit(workflow, exit), (defect) =>
-    Effect.fail(
+    Effect.die(
       new Error(
         `${run.label} has stalled, because its result does not fit its Schema. Deploy code in which it does. ${String(defect)}`
       )
@@ -182,16 +182,17 @@ const suspend = Effect.fnUntraced(function* ({ watch }: Registered, run: Run) {
 export const handleJob = Effect.fnUntraced(function* (registered: Registered, last: Suspension, job: Run["job"]) {
   const { shared, workflow } = registered
   const run = new Run(shared, workflow, job, last.waitsFor ?? [])
+  yield* Effect.annotateCurrentSpan("weft.workflow", workflow._tag)
   yield* load(run, last)
   const start = run.entry("start")
   if (start === undefined) return
-  const payload = yield* Effect.mapError(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
+  const payload = yield* Effect.catch(jsonCodec(workflow.payloadSchema).decode(start.value), ({ message }) => {
     const text = `${run.label} has stalled, because this code can't read its payload. Nothing is lost. Deploy code whose Schema reads it. ${message}`
-    return new Error(text)
+    return Effect.die(new Error(text))
   })
   const result = yield* replay(registered, run, payload)
   if (result._tag === "Suspended" && result.failed === true) return yield* halt(run, result.cause ?? Cause.empty)
   const outcome =
     result._tag === "Complete" ? yield* end(registered, run, result.exit) : yield* suspend(registered, run)
-  yield* Effect.annotateCurrentSpan({ "weft.workflow": workflow._tag, "weft.workflow.outcome": outcome ?? "suspended" })
+  yield* Effect.annotateCurrentSpan("weft.workflow.outcome", outcome ?? "suspended")
 })

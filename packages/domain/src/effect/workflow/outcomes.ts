@@ -86,12 +86,15 @@ const isOutage = (error: unknown): boolean =>
     ? error.isTemporary || !ownFaults.includes(error.reason._tag)
     : field(error, "_tag") === "SqlError" && isSqlOutage(field(error, "reason"))
 
+/** Effect's own interfaces, such as `KeyValueStore`, wrap the error of their store. */
+const isOutageDefect = (defect: unknown): boolean => isOutage(defect) || isOutage(field(defect, "cause"))
+
 /**
  * Whether a failure says nothing about the workflow: a store or a database is away, or this version of the code can't
  * read the data. It does not matter whether the error has become a defect.
  */
 export const stalls = (cause: Cause.Cause<unknown>): boolean =>
-  cause.reasons.some((reason) => isOutage(field(reason, reason._tag === "Die" ? "defect" : "error")))
+  cause.reasons.some((reason) => (reason._tag === "Die" ? isOutageDefect(reason.defect) : isOutage(field(reason, "error"))))
 
 const backoff = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")])
 

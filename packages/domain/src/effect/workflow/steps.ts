@@ -8,6 +8,7 @@ import * as Option from "effect/Option"
 import type * as Activity from "effect/workflow/Activity"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { messageOf } from "../../collections/queue/leases/describeCause.ts"
 import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
@@ -93,6 +94,20 @@ const runTransactional = Effect.fnUntraced(function* (
   }
 })
 
+/**
+ * Stores the outcome of a plain step, or the failure of a transactional one, and returns the entry that counts. A transactor
+ * may fail after its commit. The step has then succeeded.
+ */
+const storeOutcome = Effect.fnUntraced(function* (run: Run, key: string, value: Outcome, began: number, mayExist: boolean) {
+  const found = mayExist ? yield* run.shared.executions.journal.get([...run.ref, "step", key]) : Option.none()
+  if (Option.isSome(found)) return found.value
+  const made = yield* entryOf(value, began)
+  const entry = run.outcomes.get(key) ?? made
+  run.outcomes.set(key, entry)
+  yield* run.record("step", key, entry)
+  return entry
+})
+
 /** Runs a step that has no entry. Returns its entry, or how it has suspended. */
 const runNew = Effect.fnUntraced(function* (run: Run, activity: Step, key: string, outer: Instance) {
   const { annotations } = activity
@@ -105,7 +120,10 @@ const runNew = Effect.fnUntraced(function* (run: Run, activity: Step, key: strin
     ? runTransactional(run, activity, key, transactor, run.isInsideStep(outer))
     : succeed(activity)
   const ran = body.pipe(
-    Effect.catchCauseIf(stalls, (cause) => run.abandon(cause)),
+    Effect.catchCauseIf(stalls, (cause) => {
+      const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
+      return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
+    }),
     Workflow.intoResult,
     Effect.provideService(WorkflowInstance, instance)
   )
@@ -113,10 +131,8 @@ const runNew = Effect.fnUntraced(function* (run: Run, activity: Step, key: strin
     if (result._tag === "Suspended") return Effect.succeed(result)
     const { exit } = result
     if (Exit.isSuccess(exit) && "at" in exit.value) return Effect.succeed(exit.value)
-    // A transaction that has failed has written nothing, so its failure can be stored afterwards.
     const outcome = Exit.isSuccess(exit) ? Effect.succeed(exit.value) : encodeExit(activity, exit)
-    const entry = Effect.flatMap(outcome, (value) => entryOf(value, began))
-    return run.checkpoint(Effect.tap(entry, (made) => run.record("step", key, made)))
+    return Effect.flatMap(outcome, (value) => run.checkpoint(storeOutcome(run, key, value, began, Boolean(transactor))))
   })
   return yield* transactor ? stored : run.asStepInFlight(stored)
 })

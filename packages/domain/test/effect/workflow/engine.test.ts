@@ -1,6 +1,6 @@
 /** The rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. */
 import { assert, describe, it as test } from "@effect/vitest"
-import { Deferred, Effect, Exit, Layer, Logger, Metric, Schedule, Schema, type Scope } from "effect"
+import { Deferred, Effect, Exit, Layer, Logger, Metric, Option, Schedule, Schema, type Scope } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { SqlError } from "effect/sql"
 import { TestClock } from "effect/testing"
@@ -9,6 +9,7 @@ import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as DCounter from "../../../src/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
+import { Transact, type Transactor } from "../../../src/effect/workflow/WeftWorkflow.ts"
 import { Store } from "../../../src/transaction/Store.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../../testing/CollectionSuite.ts"
@@ -63,6 +64,31 @@ describe("what is no outcome", () => {
       assert.deepStrictEqual([exit._tag, log], stalls ? ["Success", []] : ["Failure", ["undo"]])
     })
 
+  law("an outage that another error wraps stalls the execution", function* () {
+    const left = [Effect.die(new Error("Can't get the key", { cause: failures[0][1] }))]
+    const it = yield* scenario(() => step("get", Effect.suspend(() => left.shift() ?? Effect.succeed("done"))))
+    yield* it.work
+    assert.strictEqual(yield* asTimePasses(it.result), "done")
+  })
+
+  law("a defect that is not captured runs no compensation, until the execution is interrupted", function* () {
+    const log: Array<string> = []
+    const undoable = Workflow.withCompensation(logged(log, "reserve"), () => logged(log, "release"))
+    const it = yield* scenario(() => Effect.andThen(undoable, Effect.die("a bug")), { escapes: true })
+    const hasStalled = Effect.map(it.job, (job) => job?.failure !== undefined)
+    yield* Effect.all([it.work, it.start, waitUntil("it stalls", hasStalled)])
+    assert.deepStrictEqual(log, ["reserve"])
+    yield* Effect.all([it.interrupt, it.reaches("ended")])
+    assert.deepStrictEqual(log, ["reserve", "release"])
+  })
+
+  law("a transactor that fails after its commit does not fail the step", function* () {
+    const transact: Transactor = (body) => Effect.andThen(Tx.transact(body), Effect.die("can't release the connection"))
+    const it = yield* scenario(() => step("add", Effect.as(counter.add(1), "added")).annotate(Transact, transact))
+    yield* it.work
+    assert.deepStrictEqual([yield* it.result, yield* counter.get], ["added", 1])
+  })
+
   law("a shutdown runs no compensation, and the next worker goes on", function* () {
     const log: Array<string> = []
     const [began, mayEnd] = [Deferred.makeUnsafe<void>(), Deferred.makeUnsafe<void>()]
@@ -104,6 +130,23 @@ describe("an execution that has failed", () => {
     assert.deepStrictEqual(log, ["reserve", "release"])
   })
 
+  law("is also one whose finalizer has a step that fails", function* () {
+    const left = [Effect.fail("no mail")]
+    const mail = step("mail", Effect.suspend((): Effect.Effect<unknown, string> => left.shift() ?? Effect.void))
+    const it = yield* scenario(() => Workflow.addFinalizer(() => Effect.orDie(mail)), { halts: true })
+    yield* Effect.all([it.work, it.start, it.reaches("failed")])
+    assert.match((yield* it.job)!.failure!, /no mail/)
+    yield* Effect.all([it.resume, it.result])
+  })
+
+  law("keeps its payload if its job is removed and it is started again", function* () {
+    const it = yield* scenario(() => signal("go"))
+    const payload = Effect.map(executions.journal.get(["Law", it.id, "start", ""]), Option.map(({ value }) => value))
+    const startWith = (key: string) => it.engine.execute(it.workflow, { executionId: it.id, payload: { key }, discard: true })
+    yield* Effect.all([startWith("first"), executions.queue("Law").remove(it.id), startWith("second")])
+    assert.deepStrictEqual([yield* payload, (yield* it.job)?.state], [Option.some({ key: "first" }), "waiting"])
+  })
+
   law("has reached maxJournalEntries, and goes on under a higher limit", function* () {
     const log: Array<string> = []
     const body = () => Effect.forEach(["a", "b", "c", "d"], (name) => logged(log, name), { discard: true })
@@ -124,7 +167,7 @@ describe("races", () => {
     const child = yield* scenario(() => signal("go"), { workflow: "Child" })
     const sides = {
       signal: signal("go"),
-      sleep: Effect.as(sleep("nap", 300), "woke"),
+      sleep: Effect.as(sleep("nap", 1_300), "woke"),
       data: transactional("pay", whenPositive),
       child: child.workflow.execute({ key: "a" })
     }
@@ -138,6 +181,27 @@ describe("races", () => {
     assert.deepStrictEqual(yield* asTimePasses(Effect.forEach(all, (it) => it.result)), ["go", "woke", "paid", "born"])
   })
 
+  law("a signal and a sleep beside a step don't interrupt it, and count in the order of their times", function* () {
+    const log: Array<string> = []
+    const mayEnd = Deferred.makeUnsafe<void>()
+    const slow = step("slow", Effect.andThen(Effect.sync(() => log.push("slow")), Deferred.await(mayEnd)))
+    const first = Effect.tap(race(signal("late"), signal("early")), (name) => logged(log, String(name)))
+    const nap = Effect.andThen(sleep("nap", 1_500), logged(log, "woke"))
+    const it = yield* scenario(() => Effect.all([first, nap, slow], { concurrency: 3, discard: true }))
+    const has = (count: number, stepMillis?: number) =>
+      waitUntil(`${count} steps have run`, Effect.sync(() => log.length >= count), stepMillis)
+    yield* Effect.all([it.work, it.start, has(1)])
+    yield* Tx.transact(Effect.all([it.send("early"), TestClock.adjust(1), it.send("late")]))
+    yield* Effect.all([has(2), has(3, 100), Deferred.succeed(mayEnd, undefined), it.result])
+    assert.deepStrictEqual(log, ["slow", "early", "woke"])
+  })
+
+  law("a signal wins against a branch that has no step", function* () {
+    const it = yield* scenario(() => race(signal("go"), Effect.andThen(counter.add(1), Effect.never)))
+    yield* Effect.all([it.work, it.start, Tx.transact(whenPositive), TestClock.adjust(100), it.send("go")])
+    assert.strictEqual(yield* it.result, "go")
+  })
+
   law("the earlier of two signals wins, if both came before the race", function* () {
     const it = yield* scenario(() => race(signal("approved"), signal("rejected")))
     yield* Effect.all([it.send("rejected"), TestClock.adjust(1), it.send("approved"), it.work])
@@ -147,7 +211,7 @@ describe("races", () => {
   law("a child that has ended in time wins, although its branch asks later", function* () {
     const child = yield* scenario(() => Effect.succeed("born"), { workflow: "Child" })
     const later = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 50), child.workflow.execute({ key: "a" }))
-    const it = yield* scenario(() => race(sleep("limit", 200), later))
+    const it = yield* scenario(() => race(sleep("limit", 1_200), later))
     const { stop } = yield* it.work
     yield* Effect.all([
       it.start,
@@ -155,7 +219,7 @@ describe("races", () => {
       stop,
       child.work,
       child.result,
-      TestClock.adjust(300),
+      TestClock.adjust(1_300),
       it.work
     ])
     assert.strictEqual(yield* it.result, "born")
@@ -163,9 +227,9 @@ describe("races", () => {
 
   law("a step that waits for data writes nothing once its time limit has ended", function* () {
     const takes = transactional("pay", Effect.tap(whenPositive, counter.add(-1)))
-    const it = yield* scenario(() => race(takes, Effect.as(sleep("limit", 200), "limit")))
+    const it = yield* scenario(() => race(takes, Effect.as(sleep("limit", 1_200), "limit")))
     const { stop } = yield* it.work
-    yield* Effect.all([it.start, it.reaches("suspended"), stop, TestClock.adjust(300), counter.add(1), it.work])
+    yield* Effect.all([it.start, it.reaches("suspended"), stop, TestClock.adjust(1_300), counter.add(1), it.work])
     assert.deepStrictEqual([yield* it.result, yield* counter.get], ["limit", 1])
   })
 
@@ -200,6 +264,37 @@ describe("steps", () => {
       lines.map((line) => /uses the name "(\w+)" twice/.exec(line)?.[1]),
       ["add", "nap"]
     )
+  })
+
+  law("plain steps with one name that run side by side get what a replay gets", function* () {
+    const seen: Array<unknown> = []
+    let count = 0
+    const next = step("next", Effect.andThen(Effect.yieldNow, Effect.sync(() => ++count)))
+    const both = Effect.map(Effect.all([next, next], { concurrency: 2 }), (pair) => seen.push(...pair))
+    const it = yield* scenario(() => Effect.andThen(both, signal("go")))
+    yield* Effect.all([it.work, it.start, it.reaches("suspended"), it.send("go"), it.result])
+    assert.deepStrictEqual(seen, [1, 1, 1, 1])
+  })
+
+  law("a sleep of up to a second needs no replay", function* () {
+    let runs = 0
+    const it = yield* scenario(() => (runs++, Effect.andThen(sleep("short", 1_000), sleep("long", 1_200))))
+    yield* Effect.all([it.work, asTimePasses(it.result)])
+    assert.deepStrictEqual([runs, (yield* Effect.clockWith((clock) => clock.currentTimeMillis)) >= 2_200], [2, true])
+  })
+
+  law("a compensation that fails is reported, and the next one runs", function* () {
+    const log: Array<string> = []
+    const logs = Logger.layer([Logger.make(({ message }) => void log.push(String(message)))])
+    const it = yield* scenario(() =>
+      Effect.all([
+        Workflow.withCompensation(Effect.void, () => logged(log, "release")),
+        Workflow.withCompensation(Effect.void, () => Effect.orDie(step("refund", Effect.fail("no bank")))),
+        Effect.fail("refused")
+      ])
+    )
+    yield* Effect.all([Effect.provide(it.work, logs), Effect.exit(it.result)])
+    assert.match(log.join("; "), /^release; Execution .* a compensation has failed/)
   })
 
   law("a transactional step whose run has lost its job commits nothing", function* () {

@@ -1,0 +1,194 @@
+/**
+ * Workflows survive kills, pauses beyond the lease and an outage of the store. Each transactional step and each SQL row
+ * counts once, each order ends, and the expiry leaves nothing behind. The short form runs 20 orders on a file with a kill
+ * and a pause, `WEFT_SCALE=full` 1,000 orders on each store with 30 kills, 5 pauses and an outage.
+ */
+import { type ChildProcess, fork } from "node:child_process"
+import { rmSync } from "node:fs"
+import * as path from "node:path"
+import { DatabaseSync } from "node:sqlite"
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer, Option, Schedule } from "effect"
+import { SqlClient } from "effect/sql"
+import { DurableDeferred } from "effect/workflow"
+import { Sessions, Store, Tx } from "@weft/domain"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
+import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
+import { temporaryDirectory, untilTrue } from "../../packages/backends/test/services/kit.ts"
+import { startPostgres, withoutPostgres } from "../../packages/backends/test/services/postgres.ts"
+import { repairLog, startRedis, withoutRedis } from "../../packages/backends/test/services/redis.ts"
+import { Approval, commits, inStock, leaseMillis, Order, servicesAt, Victim, workers } from "./orderWorker.ts"
+
+const isFull = process.env["WEFT_SCALE"] === "full"
+const seed = chooseSeed()
+const [orders, kills, pauses, outages] = isFull ? [1_000, 30, 5, 1] : [20, 1, 1, 0]
+
+const upTo = (length: number) => Array.from({ length }, (_, i) => i)
+const isApproved = (order: number) => order % 5 !== 0
+const beyondLease = Effect.sleep(1.5 * leaseMillis)
+const eventually = <A, E, R>(self: Effect.Effect<A, E, R>, until: (value: A) => boolean) =>
+  Effect.repeat(self, { schedule: Schedule.spaced(50), until })
+
+class Workers {
+  readonly #address: string
+  readonly all: Array<{ readonly child: ChildProcess; readonly said: Array<unknown> }> = []
+
+  constructor(address: string) {
+    this.#address = address
+  }
+
+  start(): void {
+    const child = fork(path.join(import.meta.dirname, "orderWorker.ts"), [this.#address], {
+      stdio: ["ignore", "ignore", process.env["WEFT_SEED"] ? "inherit" : "ignore", "ipc"]
+    })
+    const said: Array<unknown> = []
+    this.all.push({ child: child.on("message", (message) => said.push(message)), said })
+  }
+
+  kill(index: number): void {
+    this.all.splice(index, 1)[0]!.child.kill("SIGKILL")
+  }
+
+  readonly ready = untilTrue("all workers are ready", () => this.all.every(({ said }) => said.includes("ready")))
+}
+
+/** The goods and the approval of an order may come before or after it waits for them. */
+const serve = (order: number, random: Prng) => {
+  const decide = Effect.flatMap(DurableDeferred.tokenFromPayload(Approval, { workflow: Order, payload: { order } }), (token) =>
+    DurableDeferred.succeed(Approval, { token, value: isApproved(order) })
+  )
+  const calls = [Order.execute({ order }, { discard: true }), inStock.add(order), decide] as const
+  // These are idempotent, so they may be repeated after any error of an outage.
+  const each = calls.map((call, i) =>
+    Effect.delay(Effect.retry(Effect.sandbox<unknown, unknown, Effect.Services<typeof call>>(Tx.transact(call)), Schedule.spaced(500)), random.below(1 + i * 2_000))
+  )
+  return Effect.all(each, { concurrency: "unbounded", discard: true })
+}
+
+/** Each fault comes while new orders are running. */
+const underFaults = Effect.fnUntraced(function* (running: Workers, outage: Effect.Effect<unknown>) {
+  const random = new Prng(seed)
+  const kill = Effect.sync(() => (running.kill(random.below(running.all.length)), running.start()))
+  const pause = Effect.suspend(() => {
+    const { child } = random.pick(running.all)
+    child.kill("SIGSTOP")
+    return Effect.ensuring(beyondLease, Effect.sync(() => child.kill("SIGCONT")))
+  })
+  const faults: Array<Effect.Effect<unknown>> = upTo(kills).map(() => kill)
+  for (const fault of [...upTo(pauses).map(() => pause), ...upTo(outages).map(() => outage)])
+    faults.splice(random.below(faults.length + 1), 0, fault)
+  for (const [i, fault] of faults.entries()) {
+    yield* running.ready
+    const placed = upTo(orders).filter((order) => order % faults.length === i)
+    for (const order of placed) yield* Effect.forkScoped(serve(order, random))
+    const first = [random.pick(placed), "book"] as const
+    yield* Tx.transact(Effect.flatMap(commits.has(first), Tx.check)).pipe(Effect.retry(Schedule.spaced(500)))
+    yield* Effect.andThen(Effect.sleep(random.below(200)), fault)
+  }
+})
+
+const checkOrders = Effect.gen(function* () {
+  const result = (order: number) => Effect.catch(Order.execute({ order }), Effect.succeed)
+  const results = yield* Effect.forEach(upTo(orders), result, { concurrency: 100 })
+  assert.deepStrictEqual(results, upTo(orders).map((order) => (isApproved(order) ? "shipped" : "refused")))
+  const stepsOf = (order: number) => (isApproved(order) ? ["book", "reserve", "ship"] : ["book", "cancel", "release", "reserve"])
+  const expected = upTo(orders).flatMap((order) => stepsOf(order).map((name) => [[order, name], 1]))
+  assert.deepStrictEqual<unknown>(yield* commits.entries(), expected)
+  const sql = Option.getOrUndefined(yield* Effect.serviceOption(SqlClient.SqlClient))
+  if (sql !== undefined)
+    assert.deepStrictEqual(yield* sql`select id from bookings order by id`, upTo(orders).map((id) => ({ id })))
+})
+
+/** Kills a process within a step. Returns the milliseconds until another one has ended that step. */
+const timeToGoOn = Effect.fnUntraced(function* (running: Workers) {
+  const find = () => running.all.findIndex(({ said }) => said.includes("hangs"))
+  yield* Effect.all([running.ready, Victim.execute({}, { discard: true }), untilTrue("the step hangs", () => find() >= 0)])
+  running.kill(find())
+  const killed = performance.now()
+  yield* Victim.execute({})
+  return Math.round(performance.now() - killed)
+})
+
+const allKeys = Effect.flatMap(Store, ({ engine }) =>
+  Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff", limit: 1_000 }] }), ({ ranges }) =>
+    ranges[0]!.map(({ key }) => key.replaceAll(/[^ -~]+/g, " "))
+  )
+)
+
+/** A store that has had workflows keeps their Schemas and counters, and this process has a session and two idle workers. */
+const maxKeysLeft = 32
+
+const scenario = (address: string, outage: Effect.Effect<unknown>) =>
+  Effect.gen(function* () {
+    const running = new Workers(address)
+    const killAll = Effect.sync(() => upTo(running.all.length).forEach(() => running.kill(0)))
+    yield* Effect.addFinalizer(() => killAll)
+    const sql = Option.getOrUndefined(yield* Effect.serviceOption(SqlClient.SqlClient))
+    if (sql !== undefined) yield* sql`create table bookings (id int)`
+    upTo(isFull ? 3 : 2).forEach(() => running.start())
+    yield* underFaults(running, outage)
+    yield* checkOrders
+    if (isFull) console.log(`A survivor went on after ${yield* timeToGoOn(running)} ms. A lease is ${leaseMillis} ms.`)
+    yield* Effect.all([killAll, commits.clear, inStock.clear])
+    yield* Layer.build(Layer.fresh(Layer.provide(workers, WeftWorkflow.layer({ keep: 100 }))))
+    // The key of each cell of an execution has its id.
+    const isOfExecution = (key: string) => /[\da-f]{32}/.test(key)
+    const isSmall = (keys: ReadonlyArray<string>) => keys.length <= maxKeysLeft && !keys.some(isOfExecution)
+    yield* Effect.timeoutOption(eventually(allKeys, isSmall), "2 minutes")
+    const left = yield* allKeys
+    assert.isTrue(isSmall(left), left.join("\n"))
+  }).pipe(
+    Effect.scoped,
+    Effect.provide(Layer.provideMerge(WeftWorkflow.layer(), servicesAt(address))),
+    Effect.provideService(Sessions.Lease, leaseMillis)
+  )
+
+const title = `${orders} orders with ${kills} kills, ${pauses} pauses and ${outages} outages (WEFT_SEED=${seed})`
+const timeout = isFull ? 1_200_000 : 300_000
+
+/** Ends a server as a power cut would, and starts it again when all leases have ended. */
+const outageOf = (stop: () => Promise<unknown>, start: () => Promise<unknown>) =>
+  Effect.all([Effect.promise(stop), beyondLease, Effect.promise(start)])
+
+it.live(
+  `on a file: ${title}`,
+  () =>
+    Effect.gen(function* () {
+      const directory = temporaryDirectory("workflows")
+      yield* Effect.addFinalizer(() => Effect.sync(() => rmSync(directory, { recursive: true, force: true })))
+      const file = path.join(directory, "orders.weft")
+      // A file has no server. But another program can keep its write lock.
+      const lock = Effect.sync(() => new DatabaseSync(file))
+      const hold = (db: DatabaseSync) => Effect.andThen(Effect.retry(Effect.try(() => db.exec("begin immediate")), Schedule.spaced(1)), beyondLease)
+      yield* scenario(`file:${file}`, Effect.orDie(Effect.acquireUseRelease(lock, hold, (db) => Effect.sync(() => db.close()))))
+    }),
+  timeout
+)
+
+if (isFull) {
+  describeUnless(withoutRedis(), "on Redis", () =>
+    it.live(
+      title,
+      () =>
+        Effect.acquireUseRelease(
+          Effect.promise(() => startRedis({ appendonly: "yes", appendfsync: "always" })),
+          (server) => scenario(server.url, outageOf(() => server.stop(), () => (repairLog(server), server.start()))),
+          (server) => Effect.promise(() => server.stop().then(() => server.remove()))
+        ),
+      timeout
+    )
+  )
+  describeUnless(withoutPostgres(), "on PostgreSQL", () =>
+    it.live(
+      title,
+      () =>
+        Effect.acquireUseRelease(
+          Effect.promise(() => startPostgres()),
+          (server) => scenario(server.url, outageOf(() => server.crash(), () => server.start())),
+          (server) => Effect.promise(() => server.remove())
+        ),
+      timeout
+    )
+  )
+}
