@@ -29,9 +29,15 @@ export const Order = Workflow.make("Order", {
 export const Victim = Workflow.make("Victim", { payload: {}, idempotencyKey: () => "" })
 
 const count = (order: number, name: string) =>
-  Effect.flatMap(commits.get([order, name]), (before) => commits.set([order, name], Option.getOrElse(before, () => 0) + 1))
+  Effect.flatMap(commits.get([order, name]), (before) =>
+    commits.set([order, name], Option.getOrElse(before, () => 0) + 1)
+  )
 
-const transactional = (order: number, name: string, first: Effect.Effect<void, unknown, Store | Tx.Transaction> = Effect.void) =>
+const transactional = (
+  order: number,
+  name: string,
+  first: Effect.Effect<void, unknown, Store | Tx.Transaction> = Effect.void
+) =>
   Activity.make({ name, execute: Effect.orDie(Tx.transact(Effect.andThen(first, count(order, name)))) }).annotate(
     ClusterSchema.WithTransaction,
     true
@@ -82,7 +88,10 @@ export const servicesAt = (address: string) =>
 if (process.argv[1] === import.meta.filename) {
   process.on("disconnect", () => process.exit(0))
   const layer = workers.pipe(Layer.provide(WeftWorkflow.layer()), Layer.provide(servicesAt(process.argv[2]!)))
-  await Effect.andThen(Effect.sync(() => process.send!("ready")), Effect.never).pipe(
+  await Effect.andThen(
+    Effect.sync(() => process.send!("ready")),
+    Effect.never
+  ).pipe(
     Effect.provide(layer),
     Effect.provideService(Sessions.Lease, leaseMillis),
     Effect.provideService(Logger.LogToStderr, true),

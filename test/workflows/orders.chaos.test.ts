@@ -10,7 +10,7 @@ import { DatabaseSync } from "node:sqlite"
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Option, Schedule } from "effect"
 import { SqlClient } from "effect/sql"
-import { DurableDeferred } from "effect/workflow"
+import { DurableDeferred, type WorkflowEngine } from "effect/workflow"
 import { Sessions, Store, Tx } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
@@ -55,13 +55,18 @@ class Workers {
 
 /** The goods and the approval of an order may come before or after it waits for them. */
 const serve = (order: number, random: Prng) => {
-  const decide = Effect.flatMap(DurableDeferred.tokenFromPayload(Approval, { workflow: Order, payload: { order } }), (token) =>
-    DurableDeferred.succeed(Approval, { token, value: isApproved(order) })
+  const decide = Effect.flatMap(
+    DurableDeferred.tokenFromPayload(Approval, { workflow: Order, payload: { order } }),
+    (token) => DurableDeferred.succeed(Approval, { token, value: isApproved(order) })
   )
-  const calls = [Order.execute({ order }, { discard: true }), inStock.add(order), decide] as const
+  const calls: ReadonlyArray<Effect.Effect<unknown, unknown, Store | WorkflowEngine.WorkflowEngine>> = [
+    Order.execute({ order }, { discard: true }),
+    inStock.add(order),
+    decide
+  ]
   // These are idempotent, so they may be repeated after any error of an outage.
   const each = calls.map((call, i) =>
-    Effect.delay(Effect.retry(Effect.sandbox<unknown, unknown, Effect.Services<typeof call>>(Tx.transact(call)), Schedule.spaced(500)), random.below(1 + i * 2_000))
+    Effect.delay(Effect.retry(Effect.sandbox(Tx.transact(call)), Schedule.spaced(500)), random.below(1 + i * 2_000))
   )
   return Effect.all(each, { concurrency: "unbounded", discard: true })
 }
@@ -73,7 +78,10 @@ const underFaults = Effect.fnUntraced(function* (running: Workers, outage: Effec
   const pause = Effect.suspend(() => {
     const { child } = random.pick(running.all)
     child.kill("SIGSTOP")
-    return Effect.ensuring(beyondLease, Effect.sync(() => child.kill("SIGCONT")))
+    return Effect.ensuring(
+      beyondLease,
+      Effect.sync(() => child.kill("SIGCONT"))
+    )
   })
   const faults: Array<Effect.Effect<unknown>> = upTo(kills).map(() => kill)
   for (const fault of [...upTo(pauses).map(() => pause), ...upTo(outages).map(() => outage)])
@@ -91,19 +99,30 @@ const underFaults = Effect.fnUntraced(function* (running: Workers, outage: Effec
 const checkOrders = Effect.gen(function* () {
   const result = (order: number) => Effect.catch(Order.execute({ order }), Effect.succeed)
   const results = yield* Effect.forEach(upTo(orders), result, { concurrency: 100 })
-  assert.deepStrictEqual(results, upTo(orders).map((order) => (isApproved(order) ? "shipped" : "refused")))
-  const stepsOf = (order: number) => (isApproved(order) ? ["book", "reserve", "ship"] : ["book", "cancel", "release", "reserve"])
+  assert.deepStrictEqual(
+    results,
+    upTo(orders).map((order) => (isApproved(order) ? "shipped" : "refused"))
+  )
+  const stepsOf = (order: number) =>
+    isApproved(order) ? ["book", "reserve", "ship"] : ["book", "cancel", "release", "reserve"]
   const expected = upTo(orders).flatMap((order) => stepsOf(order).map((name) => [[order, name], 1]))
   assert.deepStrictEqual<unknown>(yield* commits.entries(), expected)
   const sql = Option.getOrUndefined(yield* Effect.serviceOption(SqlClient.SqlClient))
   if (sql !== undefined)
-    assert.deepStrictEqual(yield* sql`select id from bookings order by id`, upTo(orders).map((id) => ({ id })))
+    assert.deepStrictEqual(
+      yield* sql`select id from bookings order by id`,
+      upTo(orders).map((id) => ({ id }))
+    )
 })
 
 /** Kills a process within a step. Returns the milliseconds until another one has ended that step. */
 const timeToGoOn = Effect.fnUntraced(function* (running: Workers) {
   const find = () => running.all.findIndex(({ said }) => said.includes("hangs"))
-  yield* Effect.all([running.ready, Victim.execute({}, { discard: true }), untilTrue("the step hangs", () => find() >= 0)])
+  yield* Effect.all([
+    running.ready,
+    Victim.execute({}, { discard: true }),
+    untilTrue("the step hangs", () => find() >= 0)
+  ])
   running.kill(find())
   const killed = performance.now()
   yield* Victim.execute({})
@@ -160,8 +179,18 @@ it.live(
       const file = path.join(directory, "orders.weft")
       // A file has no server. But another program can keep its write lock.
       const lock = Effect.sync(() => new DatabaseSync(file))
-      const hold = (db: DatabaseSync) => Effect.andThen(Effect.retry(Effect.try(() => db.exec("begin immediate")), Schedule.spaced(1)), beyondLease)
-      yield* scenario(`file:${file}`, Effect.orDie(Effect.acquireUseRelease(lock, hold, (db) => Effect.sync(() => db.close()))))
+      const hold = (db: DatabaseSync) =>
+        Effect.andThen(
+          Effect.retry(
+            Effect.try(() => db.exec("begin immediate")),
+            Schedule.spaced(1)
+          ),
+          beyondLease
+        )
+      yield* scenario(
+        `file:${file}`,
+        Effect.orDie(Effect.acquireUseRelease(lock, hold, (db) => Effect.sync(() => db.close())))
+      )
     }),
   timeout
 )
@@ -173,7 +202,14 @@ if (isFull) {
       () =>
         Effect.acquireUseRelease(
           Effect.promise(() => startRedis({ appendonly: "yes", appendfsync: "always" })),
-          (server) => scenario(server.url, outageOf(() => server.stop(), () => (repairLog(server), server.start()))),
+          (server) =>
+            scenario(
+              server.url,
+              outageOf(
+                () => server.stop(),
+                () => (repairLog(server), server.start())
+              )
+            ),
           (server) => Effect.promise(() => server.stop().then(() => server.remove()))
         ),
       timeout
@@ -185,7 +221,14 @@ if (isFull) {
       () =>
         Effect.acquireUseRelease(
           Effect.promise(() => startPostgres()),
-          (server) => scenario(server.url, outageOf(() => server.crash(), () => server.start())),
+          (server) =>
+            scenario(
+              server.url,
+              outageOf(
+                () => server.crash(),
+                () => server.start()
+              )
+            ),
           (server) => Effect.promise(() => server.remove())
         ),
       timeout

@@ -118,7 +118,12 @@ const laws = [
         const { stop } = yield* it.work
         yield* Effect.all([it.start, it.reaches("suspended"), stop])
       }
-      yield* Effect.all([TestClock.adjust(1_200), late.send("approved"), inTime.send("approved"), TestClock.adjust(300)])
+      yield* Effect.all([
+        TestClock.adjust(1_200),
+        late.send("approved"),
+        inTime.send("approved"),
+        TestClock.adjust(300)
+      ])
       yield* Effect.all([late.work, inTime.work])
       assert.deepEqual(yield* Effect.all([late.result, inTime.result]), ["limit", "approved"])
     })

@@ -14,15 +14,7 @@ import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { dueOf } from "./arrivals.ts"
 import type { Watcher } from "./DataWaits.ts"
-import {
-  type Ending,
-  type Halt,
-  labelOf,
-  now,
-  type Suspension,
-  together,
-  WorkflowFailed
-} from "./Executions.ts"
+import { type Ending, type Halt, labelOf, now, type Suspension, together, WorkflowFailed } from "./Executions.ts"
 import { defects, encodeExit, jsonCodec, stalls } from "./outcomes.ts"
 import { CurrentRun, Run, type Shared } from "./Run.ts"
 
@@ -50,7 +42,10 @@ const load = Effect.fnUntraced(function* (run: Run, { watcher }: Suspension) {
   const millis = yield* now
   const read = Effect.gen(function* () {
     // The first checkpoint finds the control in the read cache only if it was read by its key.
-    const [stored, control] = yield* Effect.all([journal.entries({ prefix: run.ref }), executions.control(run.ref)], together)
+    const [stored, control] = yield* Effect.all(
+      [journal.entries({ prefix: run.ref }), executions.control(run.ref)],
+      together
+    )
     run.interrupt = control.interrupt
     if (watcher !== undefined) yield* dataWaits.forget(watcher, run.ref)
     for (const [key, { isEarly, ...entry }] of stored) if (isEarly === true) yield* journal.set(key, entry)
@@ -75,7 +70,8 @@ const afterBody = (run: Run, exit: Exit.Exit<unknown, unknown>): Effect.Effect<v
   // Effect runs the compensations of a defect that it does not capture. Mended code would then go on as if they had not run.
   const escapes = Exit.hasDies(exit) && !halts && !Context.get(annotations, Workflow.CaptureDefects)
   // Someone who interrupts such an execution wants it to end.
-  if (Exit.isFailure(exit) && (stalls(exit.cause) || (escapes && run.interrupt === undefined))) run.broken ??= exit.cause
+  if (Exit.isFailure(exit) && (stalls(exit.cause) || (escapes && run.interrupt === undefined)))
+    run.broken ??= exit.cause
   // The loser of a plain race leaves this flag behind, and it would look like a compensation that waits.
   if (!(Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))) instance.suspended = false
   const stops = instance.suspended || halts || escapes || run.interrupt?.isUnsafe === true
@@ -121,7 +117,10 @@ const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: R
     if (result._tag === "Suspended" || Exit.isSuccess(result.exit)) return result
     if (stalls(result.exit.cause)) return yield* Effect.failCause(result.exit.cause)
     if (defectsOf(result.exit).length > bodyDefects)
-      yield* Effect.logError(`${run.label} ends although a compensation has failed. Undo its step by hand`, result.exit.cause)
+      yield* Effect.logError(
+        `${run.label} ends although a compensation has failed. Undo its step by hand`,
+        result.exit.cause
+      )
     return result
   })
   return yield* Effect.ensuring(outcome, release)

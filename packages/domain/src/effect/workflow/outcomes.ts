@@ -94,7 +94,9 @@ const isOutageDefect = (defect: unknown): boolean => isOutage(defect) || isOutag
  * read the data. It does not matter whether the error has become a defect.
  */
 export const stalls = (cause: Cause.Cause<unknown>): boolean =>
-  cause.reasons.some((reason) => (reason._tag === "Die" ? isOutageDefect(reason.defect) : isOutage(field(reason, "error"))))
+  cause.reasons.some((reason) =>
+    reason._tag === "Die" ? isOutageDefect(reason.defect) : isOutage(field(reason, "error"))
+  )
 
 const backoff = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")])
 

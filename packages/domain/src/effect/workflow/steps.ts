@@ -98,7 +98,13 @@ const runTransactional = Effect.fnUntraced(function* (
  * Stores the outcome of a plain step, or the failure of a transactional one, and returns the entry that counts. A transactor
  * may fail after its commit. The step has then succeeded.
  */
-const storeOutcome = Effect.fnUntraced(function* (run: Run, key: string, value: Outcome, began: number, mayExist: boolean) {
+const storeOutcome = Effect.fnUntraced(function* (
+  run: Run,
+  key: string,
+  value: Outcome,
+  began: number,
+  mayExist: boolean
+) {
   const found = mayExist ? yield* run.shared.executions.journal.get([...run.ref, "step", key]) : Option.none()
   if (Option.isSome(found)) return found.value
   const made = yield* entryOf(value, began)

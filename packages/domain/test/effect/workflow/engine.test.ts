@@ -66,7 +66,12 @@ describe("what is no outcome", () => {
 
   law("an outage that another error wraps stalls the execution", function* () {
     const left = [Effect.die(new Error("Can't get the key", { cause: failures[0][1] }))]
-    const it = yield* scenario(() => step("get", Effect.suspend(() => left.shift() ?? Effect.succeed("done"))))
+    const it = yield* scenario(() =>
+      step(
+        "get",
+        Effect.suspend(() => left.shift() ?? Effect.succeed("done"))
+      )
+    )
     yield* it.work
     assert.strictEqual(yield* asTimePasses(it.result), "done")
   })
@@ -132,7 +137,10 @@ describe("an execution that has failed", () => {
 
   law("is also one whose finalizer has a step that fails", function* () {
     const left = [Effect.fail("no mail")]
-    const mail = step("mail", Effect.suspend((): Effect.Effect<unknown, string> => left.shift() ?? Effect.void))
+    const mail = step(
+      "mail",
+      Effect.suspend((): Effect.Effect<unknown, string> => left.shift() ?? Effect.void)
+    )
     const it = yield* scenario(() => Workflow.addFinalizer(() => Effect.orDie(mail)), { halts: true })
     yield* Effect.all([it.work, it.start, it.reaches("failed")])
     assert.match((yield* it.job)!.failure!, /no mail/)
@@ -141,8 +149,12 @@ describe("an execution that has failed", () => {
 
   law("keeps its payload if its job is removed and it is started again", function* () {
     const it = yield* scenario(() => signal("go"))
-    const payload = Effect.map(executions.journal.get(["Law", it.id, "start", ""]), Option.map(({ value }) => value))
-    const startWith = (key: string) => it.engine.execute(it.workflow, { executionId: it.id, payload: { key }, discard: true })
+    const payload = Effect.map(
+      executions.journal.get(["Law", it.id, "start", ""]),
+      Option.map(({ value }) => value)
+    )
+    const startWith = (key: string) =>
+      it.engine.execute(it.workflow, { executionId: it.id, payload: { key }, discard: true })
     yield* Effect.all([startWith("first"), executions.queue("Law").remove(it.id), startWith("second")])
     assert.deepStrictEqual([yield* payload, (yield* it.job)?.state], [Option.some({ key: "first" }), "waiting"])
   })
@@ -184,12 +196,22 @@ describe("races", () => {
   law("a signal and a sleep beside a step don't interrupt it, and count in the order of their times", function* () {
     const log: Array<string> = []
     const mayEnd = Deferred.makeUnsafe<void>()
-    const slow = step("slow", Effect.andThen(Effect.sync(() => log.push("slow")), Deferred.await(mayEnd)))
+    const slow = step(
+      "slow",
+      Effect.andThen(
+        Effect.sync(() => log.push("slow")),
+        Deferred.await(mayEnd)
+      )
+    )
     const first = Effect.tap(race(signal("late"), signal("early")), (name) => logged(log, String(name)))
     const nap = Effect.andThen(sleep("nap", 1_500), logged(log, "woke"))
     const it = yield* scenario(() => Effect.all([first, nap, slow], { concurrency: 3, discard: true }))
     const has = (count: number, stepMillis?: number) =>
-      waitUntil(`${count} steps have run`, Effect.sync(() => log.length >= count), stepMillis)
+      waitUntil(
+        `${count} steps have run`,
+        Effect.sync(() => log.length >= count),
+        stepMillis
+      )
     yield* Effect.all([it.work, it.start, has(1)])
     yield* Tx.transact(Effect.all([it.send("early"), TestClock.adjust(1), it.send("late")]))
     yield* Effect.all([has(2), has(3, 100), Deferred.succeed(mayEnd, undefined), it.result])
@@ -269,7 +291,13 @@ describe("steps", () => {
   law("plain steps with one name that run side by side get what a replay gets", function* () {
     const seen: Array<unknown> = []
     let count = 0
-    const next = step("next", Effect.andThen(Effect.yieldNow, Effect.sync(() => ++count)))
+    const next = step(
+      "next",
+      Effect.andThen(
+        Effect.yieldNow,
+        Effect.sync(() => ++count)
+      )
+    )
     const both = Effect.map(Effect.all([next, next], { concurrency: 2 }), (pair) => seen.push(...pair))
     const it = yield* scenario(() => Effect.andThen(both, signal("go")))
     yield* Effect.all([it.work, it.start, it.reaches("suspended"), it.send("go"), it.result])
