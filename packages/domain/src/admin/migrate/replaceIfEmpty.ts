@@ -48,7 +48,4 @@ export const replaceIfEmpty = (base: Collection<any>): Effect.Effect<void, Store
     const { engine }: StoreShape = yield* store
     noteOwnDrop(engine, name, generation)
     engine.forgetOpened()
-    yield* Effect.logInfo(
-      `Collection ${JSON.stringify(name)} was empty, and has the Schema of this process now. Processes with an earlier one can no longer write to it`
-    )
   })
