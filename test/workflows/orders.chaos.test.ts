@@ -10,7 +10,7 @@ import { DatabaseSync } from "node:sqlite"
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Option, Schedule } from "effect"
 import { SqlClient } from "effect/sql"
-import { DurableDeferred, type WorkflowEngine } from "effect/workflow"
+import { DurableDeferred } from "effect/workflow"
 import { Sessions, Store, Tx } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
@@ -59,16 +59,14 @@ const serve = (order: number, random: Prng) => {
     DurableDeferred.tokenFromPayload(Approval, { workflow: Order, payload: { order } }),
     (token) => DurableDeferred.succeed(Approval, { token, value: isApproved(order) })
   )
-  const calls: ReadonlyArray<Effect.Effect<unknown, unknown, Store | WorkflowEngine.WorkflowEngine>> = [
-    Order.execute({ order }, { discard: true }),
-    inStock.add(order),
-    decide
-  ]
-  // These are idempotent, so they may be repeated after any error of an outage.
-  const each = calls.map((call, i) =>
-    Effect.delay(Effect.retry(Effect.sandbox(Tx.transact(call)), Schedule.spaced(500)), random.below(1 + i * 2_000))
+  // These calls are idempotent, so they may be repeated after any error of an outage.
+  const after = <A, E, R>(maxMillis: number, call: Effect.Effect<A, E, R>) =>
+    Effect.delay(Effect.retry(Effect.sandbox(Tx.transact(call)), Schedule.spaced(500)), random.below(maxMillis))
+  const start = Effect.andThen(
+    order % 4 === 1 ? after(1, decide) : Effect.void,
+    after(1, Order.execute({ order }, { discard: true }))
   )
-  return Effect.all(each, { concurrency: "unbounded", discard: true })
+  return Effect.all([start, after(2_000, inStock.add(order)), after(4_000, decide)], { concurrency: 3, discard: true })
 }
 
 /** Each fault comes while new orders are running. */

@@ -48,7 +48,9 @@ const load = Effect.fnUntraced(function* (run: Run, { watcher }: Suspension) {
     )
     run.interrupt = control.interrupt
     if (watcher !== undefined) yield* dataWaits.forget(watcher, run.ref)
-    for (const [key, { isEarly, ...entry }] of stored) if (isEarly === true) yield* journal.set(key, entry)
+    // An early signal must not expire now. A `set` alone would leave its cell in the map's index of expiry times.
+    for (const [key, { isEarly, ...entry }] of stored)
+      if (isEarly === true) yield* Effect.andThen(journal.remove(key), journal.set(key, entry))
     const halt = stored.find(([key]) => key[2] === "halt")?.[1]
     if (halt === undefined) return stored
     // The cast is right, because the kind of an entry says what it has.
