@@ -5,6 +5,7 @@ import { postgresWorkloads as jobWorkloads } from "../applications/jobs.ts"
 import type { Subject, Workload } from "../lib.ts"
 import { rateOfApplication } from "../support/application.ts"
 import type { Settings } from "./postgresChild.ts"
+import { workloads as sqlFunctionWorkloads } from "./sqlFunction.ts"
 
 const program = join(import.meta.dirname, "postgresChild.ts")
 
@@ -43,5 +44,6 @@ export const workloads: ReadonlyArray<Workload> = [
     unit: "perSecond",
     ours: subject("PostgresTx", "rowAndJobInWeft", clients),
     peer: subject("graphile-worker", "rowAndJobInGraphile", clients)
-  }
+  },
+  ...sqlFunctionWorkloads
 ]

@@ -6,8 +6,10 @@ import { Queues, ThroughputPlot, useThroughput } from "./Jobs.tsx"
 import { Card, Heading } from "./parts.tsx"
 import { link } from "./route.ts"
 
-const linkOf = ({ collection, kind }: Problem, { user }: Status): string => {
+const linkOf = ({ collection, kind }: Problem, { queues, user }: Status): string => {
   if (kind === "store") return link(user === undefined ? "load" : "overview")
+  if (kind === "inbox")
+    return queues.some(({ name }) => name === collection) ? link("jobs", { queue: collection }) : link("overview")
   if (kind === "deadJobs") return link("jobs", { queue: collection, state: "dead" })
   if (kind === "lostWorker") return link("jobs", { queue: collection, state: "active" })
   if (kind === "lateJobs" || kind === "pausedQueue") return link("jobs", { queue: collection, state: "waiting" })

@@ -503,9 +503,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       label: this.#label,
       isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
       options,
-      scheduler: () => this.#maintenance.scheduler(),
+      scheduler: (expectJobs) => this.#maintenance.scheduler(expectJobs),
       start: (concurrency, running, context) => {
-        const { next, stop } = new Dispatcher<A, B>(
+        const { expectJobs, next, stop } = new Dispatcher<A, B>(
           {
             base: this.#base,
             cells: this.#cells,
@@ -521,7 +521,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           running,
           context
         )
-        return { loops: [next], stop }
+        return { loops: [next], stop, expectJobs }
       }
     })
 

@@ -7,6 +7,7 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
+import { InspectInbox } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { Identity } from "../auth/Authenticator.ts"
 import { noRights } from "../auth/needs.ts"
@@ -51,7 +52,11 @@ const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const entries = yield* withoutPatterns(Effect.forEach(names, Catalog.get, { concurrency: 16 }))
   // These messages name nodes and files.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
-  return { ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown, lostWorkers)), store: storeName }
+  const inboxes = asServer(InspectInbox.queues)
+  return {
+    ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown, lostWorkers, inboxes)),
+    store: storeName
+  }
 })
 
 const hiddenProblem = "The store has a problem. An administrator can see what it is"

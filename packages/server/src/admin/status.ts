@@ -3,7 +3,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
-import { InspectTopics, storeNow } from "@weft/domain/internal"
+import { InspectInbox, InspectTopics, storeNow } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { Collection, Status, Subscription } from "../protocol/AdminAnswers.ts"
 import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
@@ -11,13 +11,16 @@ import { partsOf } from "./contents.ts"
 import { summaryOf } from "./jobs.ts"
 import type { LostWorkers } from "./lostWorkers.ts"
 import { isSpace } from "./processes.ts"
-import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
+import { type EntryOf, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
 /** A job that could start, or a message, is late once it has waited for this long. */
 const lateMillis = 60_000
 
 /** Unread messages that are counted for each subscription. Each is read. */
 const maxUnread = 500
+
+/** Refused jobs from SQL that are counted for each queue. Each is read. */
+const maxRefused = 20
 
 const storeTime = Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
 
@@ -149,12 +152,51 @@ const checkWorkers = Effect.fnUntraced(function* (queues: ReadonlyArray<Queue>, 
     }))
 })
 
-/** Checks the given collections. `ofStore`: what is wrong with the store itself, in words. */
+/** Checks the jobs that SQL has added for a queue. Their callers have got no error, so this is where they show. */
+const checkInbox = Effect.fnUntraced(function* (collection: string, isKnown: boolean) {
+  const [refused, [oldest]] = yield* Effect.all(
+    [InspectInbox.list(collection, maxRefused, "refused"), InspectInbox.list(collection, 1, "waiting")],
+    { concurrency: 2 }
+  )
+  const waitedMillis = oldest === undefined ? 0 : (yield* storeTime) - oldest.addedMillis
+  const problems: Array<Problem> = []
+  const report = (message: string, detail: string) =>
+    problems.push({ kind: "inbox", level: "error", collection, message, detail: `${detail}. See \`weft inbox list\`` })
+  if (refused.length > 0) {
+    const count = `${refused.length === maxRefused ? "at least " : ""}${some(refused.length, "job")}`
+    report(`has refused ${count} from SQL`, refused[0]!.error ?? "The row is corrupt")
+  }
+  if (oldest !== undefined && !isKnown)
+    report("SQL has added jobs for an unknown queue", "Check the name in the call of add_job, or start a worker")
+  else if (waitedMillis >= lateMillis)
+    report(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker relays them. Check that one runs")
+  return problems
+})
+
+const checkInboxes = Effect.fnUntraced(function* (
+  viewer: Viewer,
+  entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
+  inboxes: Read<ReadonlyArray<string>>
+) {
+  const isQueue = (entry: (typeof entries)[number]) =>
+    (entry.kind === "unreadable" ? entry.storedKind : entry.kind) === "DJobs"
+  const known = entries.filter(isQueue).map(({ name }) => name)
+  // A client with a user's token may ask only for the queues that it can name.
+  const names = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.succeed(known))
+  const readable = names.filter((name) => mayRead(viewer, name))
+  return (yield* Effect.forEach(readable, (name) => checkInbox(name, known.includes(name)), { concurrency: 16 })).flat()
+})
+
+/**
+ * Checks the given collections. `ofStore`: what is wrong with the store itself, in words. `inboxes`: the queues
+ * for which SQL has added jobs.
+ */
 export const statusOf = Effect.fnUntraced(function* (
   viewer: Viewer,
   entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
   ofStore: ReadonlyArray<string>,
-  lostWorkers: Read<LostWorkers>
+  lostWorkers: Read<LostWorkers>,
+  inboxes = InspectInbox.queues
 ) {
   const others = entries.filter((entry) => entry.kind !== "unreadable" || !isSpace(entry.storedKind))
   const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry), { concurrency: 16 })
@@ -162,6 +204,7 @@ export const statusOf = Effect.fnUntraced(function* (
   const problems = [
     ...ofStore.map((message): Problem => ({ kind: "store", level: "error", message })),
     ...(yield* checkWorkers(queues, lostWorkers)),
+    ...(yield* checkInboxes(viewer, entries, inboxes)),
     ...findings.flatMap((each) => each.problems)
   ]
   return {

@@ -233,7 +233,7 @@ const typedRpcs = "the typed RPCs of the server (Collections.remote)"
 
 /** What a user can do about a cell of Weft's own. */
 const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice: string]> = [
-  [[SystemKeys.perCollection.schemas], `Ask an administrator for the right to this collection ("read", "write")`],
+  [Object.values(SystemKeys.perCollection), `Ask an administrator for the right to this collection ("read", "write")`],
   [[barriers, elections], `Users can't reach barriers and elections over the raw store. Use ${typedRpcs}`],
   [
     [locks, modeLocks, latches],
@@ -248,7 +248,8 @@ const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice
 /** The first keys of ranges that no right covers: those of a backup or a restore, and of an export of everything. */
 const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
   ["", ["the whole store", "Only an administrator may"]],
-  [SystemKeys.perCollection.schemas, ["all collections at once", "Name those that you may read"]]
+  [SystemKeys.perCollection.schemas, ["all collections at once", "Name those that you may read"]],
+  [SystemKeys.perCollection.inbox, ["the inboxes of all queues at once", "Name a queue that you may read"]]
 ])
 
 const denied = (user: string, key: Key, right = "the right"): StoreError.Denied => {

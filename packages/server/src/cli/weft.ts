@@ -10,6 +10,7 @@ import { bench } from "./bench.ts"
 import { chaos } from "./chaos.ts"
 import { drop, reset } from "./drop.ts"
 import { check, compact } from "./file.ts"
+import { inbox } from "./inbox.ts"
 import { job } from "./jobs/job.ts"
 import { list } from "./list.ts"
 import { lock } from "./lock.ts"
@@ -33,7 +34,7 @@ export const weft = Command.make("weft").pipe(
     },
     {
       group: "Collections",
-      commands: [list, get, set, remove, range, find, watch, indexes, queue, job, topic, tuple, drop, reset]
+      commands: [list, get, set, remove, range, find, watch, indexes, queue, job, inbox, topic, tuple, drop, reset]
     },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }

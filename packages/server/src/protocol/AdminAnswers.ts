@@ -21,6 +21,7 @@ export const Problem = Struct({
     "deadJobs",
     "lateJobs",
     "lostWorker",
+    "inbox",
     "pausedQueue",
     "deadLetters",
     "lateSubscription"

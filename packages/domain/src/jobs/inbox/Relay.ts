@@ -53,7 +53,9 @@ interface Local {
   /** The next try of refused rows: its time by the monotonic clock, and the key at which it goes on. */
   retryAtMillis: number
   retryFrom: Key | undefined
+  /** Whether a refusal was logged since that try. */
   hasRefused: boolean
+  expectJobs?: (() => void) | undefined
 }
 
 /** Whether an error may be the fault of one row. Any other would meet all rows, and must not refuse them. */
@@ -100,12 +102,14 @@ export class Relay<A> {
     )
   }
 
-  /** Relays rows as they come, until it is interrupted. */
-  get run(): Effect.Effect<never, StoreError, any> {
-    return this.#with(({ turn, woken }, { engine }) => {
+  /** Relays rows as they come, until it is interrupted. Calls `expectJobs` just before it commits jobs that may start. */
+  run(expectJobs?: () => void): Effect.Effect<never, StoreError, any> {
+    return this.#with((local, { engine }) => {
+      const { turn, woken } = local
       const once = Effect.gen({ self: this }, function* () {
         yield* woken.await
         woken.closeUnsafe()
+        local.expectJobs = expectJobs
         if (yield* Effect.onError(this.step, () => woken.open)) woken.openUnsafe()
       })
       const watch = engine.backend.inbox?.watch(this.#queue.base.name, () => woken.openUnsafe()) ?? Effect.void
@@ -118,7 +122,7 @@ export class Relay<A> {
     return Effect.flatMap(this.#queue.base.store, ({ engine }: StoreShape) => {
       if (engine.backend.inbox === undefined) return take(() => {})
       // The take reports an error that lasts.
-      const run = Effect.forever(Effect.catch(this.run, () => Effect.sleep(storeBackoff)))
+      const run = Effect.forever(Effect.catch(this.run(), () => Effect.sleep(storeBackoff)))
       return Effect.acquireUseRelease(
         Effect.forkChild(Effect.delay(run, takePatienceMillis)),
         (fiber) => take(() => fiber.interruptUnsafe()),
@@ -179,7 +183,7 @@ export class Relay<A> {
         : this.#skip(error)
     }
     const committed = Effect.tap(
-      this.#queue.base.operation("relay", (tx) => this.#write(tx, rows)),
+      this.#queue.base.operation("relay", (tx) => this.#write(local, tx, rows)),
       (error) => this.#warn(local, error)
     )
     return Effect.catchIf(
@@ -190,7 +194,7 @@ export class Relay<A> {
   }
 
   /** Returns the error of the first row that is refused for the first time. */
-  #write(tx: TxView, rows: ReadonlyArray<Row<A>>): string | undefined {
+  #write(local: Local, tx: TxView, rows: ReadonlyArray<Row<A>>): string | undefined {
     const { base, cells } = this.#queue
     const changed = rows.filter(
       ({ cell, job }) =>
@@ -214,6 +218,7 @@ export class Relay<A> {
       tx.set(refusedKey, InboxCells.withError(cell.value, job.failure))
       if (refusedKey !== key) firstError ??= job.failure
     }
+    if (jobs.some(({ at, delay }) => (at ?? delay) === undefined)) local.expectJobs?.()
     return firstError
   }
 

@@ -112,12 +112,13 @@ const optionsToJson = (options: AddOptions) => {
 /** Reads the values of one Schema: the queue's, or that of a migration. */
 interface Reader<A> {
   readonly fingerprint: number
-  readonly read: (json: unknown) => Effect.Effect<A, unknown, any>
+  readonly read: (json: unknown) => Effect.Effect<A, string, any>
 }
 
 const readerOf = <A>(schema: Schema.Constraint, up?: (value: any) => A): Reader<A> => {
-  const decode: Reader<any>["read"] = Schema.decodeUnknownEffect(JsonCodec.of(schema), strictly)
-  const convert = (value: unknown) => Effect.try({ try: () => up!(value), catch: (error) => error })
+  const decoder = Schema.decodeUnknownEffect(JsonCodec.of(schema), strictly)
+  const decode: Reader<any>["read"] = (json) => Effect.mapError(decoder(json), messageOf)
+  const convert = (value: unknown) => Effect.try({ try: () => up!(value), catch: messageOf })
   return {
     fingerprint: murmur3(JSON.stringify(Shape.of(schema))),
     read: up === undefined ? decode : (json) => Effect.flatMap(decode(json), convert)
@@ -172,8 +173,8 @@ export class RowCodec<A> {
         Effect.firstSuccessOf([...others.map((other) => other.read(value)), Effect.fail(error)])
       )
       const fitted = yield* read.pipe(
-        Effect.catchDefect(Effect.fail),
-        Effect.mapError((error) => `The value does not fit the Schema: ${messageOf(error)}`)
+        Effect.catchDefect((defect) => Effect.fail(messageOf(defect))),
+        Effect.mapError((error) => `The value does not fit the Schema: ${error}`)
       )
       return { ...rest, id, value: fitted, hasOwnId: rest.id !== undefined, relayed: { addedMillis, trace } }
     })

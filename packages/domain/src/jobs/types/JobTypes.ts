@@ -310,7 +310,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The job
    * exists if, and only if, that transaction commits. It waits in the *inbox* until a worker relays it, and until then
-   * `get`, `counts` and `awaitResult` don't know it. Each run of the statement adds a job. See docs/guide/sql.md.
+   * `get`, `counts` and `awaitResult` don't know it. Each run of the statement adds a job. See docs/guide/inbox.md.
    *
    * - Errors: `InvalidInput` for a bad value or option, or unless the store is one of `PostgresBackend`.
    * - Conflicts: none, also for the statement.

@@ -375,6 +375,14 @@ export class Dispatcher<A, B> {
     this.#idleUntil(session, Effect.provideService(woken, OnWait, onWait))
   }
 
+  /**
+   * Ends the wait for a wake-up, because this process is about to commit jobs. The round then shares that commit's batch,
+   * which saves two round trips. If it comes too early, it finds nothing, and the worker is idle again.
+   */
+  readonly expectJobs = (): void => {
+    if (this.#state === "idle" && this.#controls !== "limited") this.#waiter?.interruptUnsafe()
+  }
+
   #awaitLimits(session: Sessions.Session): void {
     const { base, limits } = this.#queue
     const allowed = base.operation("worker.limited", (tx) => {

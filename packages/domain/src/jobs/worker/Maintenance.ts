@@ -283,7 +283,7 @@ export class Maintenance {
   }
 
   /** Makes the part of a worker that runs these rounds, as the scheduler or standing by. */
-  scheduler(): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
+  scheduler(expectJobs?: () => void): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const base = this.#base
     let name: WorkerName | undefined
     let next: NextRound | undefined
@@ -311,7 +311,7 @@ export class Maintenance {
     })
     return {
       begin: round(),
-      loops: [waitAndRun, isScheduler.whenOpen(Effect.raceFirst(this.#relay.run, standsBy.await))],
+      loops: [waitAndRun, isScheduler.whenOpen(Effect.raceFirst(this.#relay.run(expectJobs), standsBy.await))],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
     }
   }

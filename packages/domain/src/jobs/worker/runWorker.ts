@@ -40,13 +40,19 @@ interface WorkerSteps {
   /** Whether the store, or the connection to it, is being closed. */
   readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
-  /** Makes the part that runs jobs. */
-  readonly start: (concurrency: number, running: Running, context: Context.Context<any>) => WorkerPart
+  /** Makes the part that runs jobs. The scheduler calls its `expectJobs` before it commits the jobs of the inbox. */
+  readonly start: (
+    concurrency: number,
+    running: Running,
+    context: Context.Context<any>
+  ) => WorkerPart & { readonly expectJobs?: () => void }
   /**
    * Makes the part that makes due jobs ready and removes old jobs (`Maintenance.ts`). Its `begin` runs before the first
    * job is taken.
    */
-  readonly scheduler: () => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+  readonly scheduler: (
+    expectJobs?: () => void
+  ) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
 /** Logs a failure that ends a worker. Workers usually run in fibers that nothing waits for, so it would go unnoticed. */
@@ -91,8 +97,9 @@ export const runWorker = ({
         )
       )
     const running = new Running()
-    const { begin, ...timers } = scheduler()
-    const parts = [timers, start(concurrency, running, yield* Effect.context<any>())]
+    const { expectJobs, ...runner } = start(concurrency, running, yield* Effect.context<any>())
+    const { begin, ...timers } = scheduler(expectJobs)
+    const parts = [timers, runner]
     const unbounded = { concurrency: "unbounded", discard: true } as const
     const loops = Effect.forEach(
       parts.flatMap(({ loops }) => loops),

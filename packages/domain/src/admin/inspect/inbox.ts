@@ -1,0 +1,90 @@
+/**
+ * Shows tools for operators the jobs that SQL has added, and that are in no queue yet (`core/InboxCells.ts`). It reads the
+ * store directly, because a transaction would conflict with each new row.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Entry, Range } from "../../core/commits/Commit.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import { Store } from "../../transaction/Store.ts"
+
+type Read<A> = Effect.Effect<A, StoreError, Store>
+
+export interface Row {
+  readonly id: string
+  readonly addedMillis: number
+  readonly value: unknown
+  readonly options: unknown
+  /** Why the queue has refused it. */
+  readonly error: string | undefined
+}
+
+/** Most queues that `queues` returns. Each costs a round trip. */
+const maxQueues = 200
+
+/** Most rows that `remove` reads at once. */
+const pageRows = 200
+
+const read = (range: Range): Read<ReadonlyArray<Entry>> =>
+  Effect.flatMap(Store, ({ engine }) =>
+    Effect.map(engine.backend.read({ keys: [], ranges: [range] }), ({ ranges }) => ranges[0]!)
+  )
+
+/** A user who may write a queue can store anything in its inbox. */
+const rowOf = ({ cell }: Entry): Row => {
+  const json = Object(Result.getOrUndefined(Result.try(() => JSON.parse(InboxCells.textOf(cell.value)))))
+  const { addedMillis, error, id, options, value } = json
+  return {
+    id: typeof id === "string" ? id : "",
+    addedMillis: Number.isSafeInteger(addedMillis) ? addedMillis : 0,
+    value,
+    options,
+    error: typeof error === "string" ? error : undefined
+  }
+}
+
+/** The names of the queues that have rows. Only an administrator may ask. */
+export const queues: Read<ReadonlyArray<string>> = Effect.gen(function* () {
+  const { all } = InboxCells
+  const names: Array<string> = []
+  for (let [start, looks] = [all.start, 0]; looks < maxQueues; looks++) {
+    const [first] = yield* read({ start, end: all.end, limit: 1 })
+    if (first === undefined) break
+    const name = Result.getOrUndefined(Result.try(() => decodePart(first.key, all.start.length).part))
+    if (typeof name === "string") names.push(name)
+    start = typeof name === "string" ? InboxCells.rangeOf(name).end : successor(first.key)
+  }
+  return names
+})
+
+/** The first rows of a queue. Without a state, refused ones come first. */
+export const list = (queue: string, limit: number, state?: InboxCells.State): Read<ReadonlyArray<Row>> =>
+  Effect.map(read({ ...InboxCells.rangeOf(queue, state), limit }), (entries) => entries.map(rowOf))
+
+/** Deletes the rows of a queue, or only those of a state or with an id. Returns how many. */
+export const remove = Effect.fnUntraced(function* (
+  queue: string,
+  { id, state }: { readonly id?: string | undefined; readonly state?: InboxCells.State | undefined }
+): Effect.fn.Return<number, StoreError, Store> {
+  const range = InboxCells.rangeOf(queue, state)
+  // Rows that come later stay, so that this ends.
+  const [last] = yield* read({ ...range, limit: 1, reverse: true })
+  let removed = 0
+  for (let start: Key | undefined = last && range.start; start !== undefined;) {
+    const page: ReadonlyArray<Entry> = yield* read({ start, end: successor(last!.key), limit: pageRows })
+    const keys = page.filter((entry) => id === undefined || rowOf(entry).id === id).map(({ key }) => key)
+    removed += yield* Operation.make(Store, "inbox.remove", (tx) => {
+      tx.prefetch(keys, [])
+      // A worker may have relayed a row meanwhile.
+      const present = keys.filter((key) => tx.get(key) !== undefined)
+      for (const key of present) tx.delete(key)
+      return present.length
+    })
+    start = page.length < pageRows ? undefined : successor(page.at(-1)!.key)
+  }
+  return removed
+})
