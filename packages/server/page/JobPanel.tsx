@@ -8,14 +8,14 @@ import { link } from "./route.ts"
 const toneOf = (state: string): Tone =>
   state === "dead" ? "bad" : ["completed", "active"].includes(state) ? "good" : "plain"
 
-const moment = (millis: number | undefined) =>
+export const moment = (millis: number | undefined) =>
   millis === undefined
     ? undefined
     : Number.isFinite(millis)
       ? `${time(new Date(millis))} (${relative(millis)})`
       : "never"
 
-const Json = ({ title, value }: { readonly title: string; readonly value: unknown }) =>
+export const Json = ({ title, value }: { readonly title: string; readonly value: unknown }) =>
   value === undefined || value === null ? null : (
     <>
       <h3>{title}</h3>
@@ -65,6 +65,22 @@ const Failure = ({ failure, isOpen }: { readonly failure: Attempt; readonly isOp
     </summary>
     <pre class="stack">{failure.cause || failure.message}</pre>
   </details>
+)
+
+/** The latest is open. */
+export const Failures = ({
+  failures,
+  title
+}: {
+  readonly failures: ReadonlyArray<Attempt>
+  readonly title: string
+}) => (
+  <>
+    {failures.length > 0 && <h3>{title}</h3>}
+    {failures.map((failure, i) => (
+      <Failure key={`${failure.startedMillis} ${failure.attempt}`} failure={failure} isOpen={i === 0} />
+    ))}
+  </>
 )
 
 const Flow = ({ job: { childCount, children, parents } }: { readonly job: JobDetail }) => {
@@ -121,10 +137,7 @@ const Details = ({ job, queue }: { readonly job: JobDetail; readonly queue: Queu
       }}
     />
     {queue.mayWrite && <Buttons job={job} queue={queue.name} />}
-    {job.failures.length > 0 && <h3>Failed attempts</h3>}
-    {job.failures.map((failure, i) => (
-      <Failure key={`${failure.startedMillis} ${failure.attempt}`} failure={failure} isOpen={i === 0} />
-    ))}
+    <Failures title="Failed attempts" failures={job.failures} />
     <Json title="Value" value={job.value} />
     <Json title="Progress" value={job.progress} />
     <Json title="Result" value={job.result} />

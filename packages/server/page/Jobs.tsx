@@ -50,7 +50,7 @@ const Rate = ({ of, what }: { readonly of: Throughput | undefined; readonly what
   )
 }
 
-const Controls = ({ queue: { heldUntilMillis = 0, isPaused } }: { readonly queue: Queue }) =>
+export const Controls = ({ queue: { heldUntilMillis = 0, isPaused } }: { readonly queue: Queue }) =>
   isPaused || heldUntilMillis > 0 ? (
     <Badge tone="warn">{isPaused ? "paused" : `on hold until ${time(new Date(heldUntilMillis))}`}</Badge>
   ) : null

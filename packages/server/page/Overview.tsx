@@ -1,12 +1,25 @@
 /** The first screen of the web page: is anything wrong? */
-import type { Problem, Status } from "../src/protocol/AdminAnswers.ts"
+import type { ExecutionState, Problem, Status } from "../src/protocol/AdminAnswers.ts"
 import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"
 import { Queues, ThroughputPlot, useThroughput } from "./Jobs.tsx"
 import { Card, Heading } from "./parts.tsx"
 import { link } from "./route.ts"
+import { AllWorkflows } from "./Workflows.tsx"
 
-const linkOf = ({ collection, kind }: Problem, { queues, user }: Status): string => {
+const workflowOf = ({ collection }: Problem, { workflows }: Status) =>
+  workflows.find(({ queue }) => queue.name === collection)
+
+const executionStates: Partial<Record<Problem["kind"], ExecutionState>> = {
+  failedExecutions: "failed",
+  stalledExecutions: "stalled",
+  lostWorker: "running"
+}
+
+const linkOf = (problem: Problem, status: Status): string => {
+  const [{ collection, kind }, { queues, user }] = [problem, status]
+  if (workflowOf(problem, status))
+    return link("workflows", { queue: collection, state: executionStates[kind] ?? "ready" })
   if (kind === "store") return link(user === undefined ? "load" : "overview")
   if (kind === "inbox")
     return queues.some(({ name }) => name === collection) ? link("jobs", { queue: collection }) : link("overview")
@@ -36,7 +49,7 @@ const Problems = ({ status }: { readonly status: Status }) => {
         <a key={i} href={linkOf(problem, status)}>
           <span class={problem.level === "error" ? "dot bad" : "dot warn"} role="img" aria-label={problem.level} />
           <strong>
-            {problem.collection !== undefined && `${problem.collection}: `}
+            {problem.collection !== undefined && `${workflowOf(problem, status)?.name ?? problem.collection}: `}
             {problem.message}
           </strong>
           <span class="muted">{problem.detail}</span>
@@ -59,6 +72,11 @@ export const Overview = ({ status }: { readonly status: Status }) => {
             <Queues queues={status.queues} throughput={throughput} />
           </Card>
         </>
+      )}
+      {status.workflows.length > 0 && (
+        <Card title="Workflows">
+          <AllWorkflows workflows={status.workflows} />
+        </Card>
       )}
       <Card title="Data">
         <Collections collections={status.collections} />

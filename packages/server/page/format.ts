@@ -50,10 +50,12 @@ let storeAheadMillis = 0
 /** Notes the store's time. The own clock of the browser may be wrong, so it only counts on from there. */
 export const setStoreTime = (millis: number): void => void (storeAheadMillis = millis - Date.now())
 
+/** Returns the store's time: the own clock of the browser, corrected. */
+export const storeTime = (): number => Date.now() + storeAheadMillis
+
 /** `5 min ago`, `in 3.2 d`. */
 export const relative = (millis: number): string => {
-  // The own clock of the browser, corrected.
-  const ahead = millis - (Date.now() + storeAheadMillis)
+  const ahead = millis - storeTime()
   if (!Number.isFinite(ahead)) return "never"
   if (Math.abs(ahead) < 1_000) return "now"
   return ahead > 0 ? `in ${duration(ahead)}` : `${duration(-ahead)} ago`

@@ -11,6 +11,7 @@ import { Overview } from "./Overview.tsx"
 import { Alert, Badge, Empty, Notice } from "./parts.tsx"
 import { Clients, Locks, Spaces } from "./Processes.tsx"
 import { link, type Params, useRoute, type View } from "./route.ts"
+import { Workflows } from "./Workflows.tsx"
 
 interface Props {
   readonly status: Status
@@ -22,7 +23,7 @@ interface Props {
 const maxListed = 12
 
 const Navigation = ({ params, status, view }: Props) => {
-  const { collections, hasSpaces, problems, queues, user } = status
+  const { collections, hasSpaces, problems, queues, user, workflows } = status
   const below = params.queue ?? params.name
   const item = (to: View, title: string, badge?: ComponentChildren) => (
     <a
@@ -33,8 +34,8 @@ const Navigation = ({ params, status, view }: Props) => {
       {title} {badge}
     </a>
   )
-  const child = (to: string, name: string, badge?: ComponentChildren) => (
-    <a key={to} class="child" href={to} aria-current={name === below ? "page" : undefined}>
+  const child = (to: string, name: string, badge?: ComponentChildren, key = name) => (
+    <a key={to} class="child" href={to} aria-current={key === below ? "page" : undefined}>
       <span>{name}</span> {badge}
     </a>
   )
@@ -48,6 +49,11 @@ const Navigation = ({ params, status, view }: Props) => {
         .map(({ counts: { dead }, name }) =>
           child(link("jobs", { queue: name }), name, dead > 0 && <Badge tone="bad">{shortNumber(dead)}</Badge>)
         )}
+      {workflows.length > 0 && item("workflows", "Workflows")}
+      {workflows.slice(0, maxListed).map(({ counts: { failed, stalled }, name, queue }) => {
+        const badge = failed + stalled > 0 && <Badge tone="bad">{shortNumber(failed + stalled)}</Badge>
+        return child(link("workflows", { queue: queue.name }), name, badge, queue.name)
+      })}
       {item("data", "Data")}
       {collections.slice(0, maxListed).map(({ name }) => child(link("data", { name }), name))}
       {item("locks", "Locks")}
@@ -62,6 +68,8 @@ const Content = ({ params, status, view }: Props) => {
   switch (view) {
     case "jobs":
       return <Jobs status={status} params={params} />
+    case "workflows":
+      return <Workflows status={status} params={params} />
     case "data":
       return <Data status={status} params={params} />
     case "locks":

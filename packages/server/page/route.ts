@@ -1,9 +1,9 @@
 /** The address of the page says all that it shows, so every view can be shared: `#jobs?queue=mails&state=dead`. */
 import { useEffect, useState } from "preact/hooks"
 
-export type View = "overview" | "jobs" | "data" | "locks" | "tuples" | "clients" | "load"
+export type View = "overview" | "jobs" | "workflows" | "data" | "locks" | "tuples" | "clients" | "load"
 
-type Name = "queue" | "state" | "job" | "name" | "part" | "search" | "by" | "entry" | "cursor"
+type Name = "queue" | "state" | "job" | "execution" | "name" | "part" | "search" | "by" | "entry" | "cursor"
 
 export type Params = { readonly [N in Name]?: string | undefined }
 

@@ -4,10 +4,13 @@
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Stream from "effect/Stream"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
 import { InspectInbox } from "@weft/domain/internal"
+import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Identity } from "../auth/Authenticator.ts"
 import { noRights } from "../auth/needs.ts"
@@ -25,6 +28,7 @@ import { clients, lockRequests, processNames, spaces } from "./processes.ts"
 import { statusOf, subscriptionsOf } from "./status.ts"
 import { makeThroughput } from "./throughput.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, type Viewer, withoutPatterns } from "./Viewer.ts"
+import { executionDetail, pageOf, shortened } from "./workflows.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
 /** Makes what all users share. The context has the server's own store. `file` is where it keeps its data. */
@@ -75,6 +79,27 @@ const locks = (viewer: Viewer) =>
     return { requests: requests.filter((each) => shown.has(each)), total: requests.length }
   })
 
+/** The right to the queue comes first. The store checks those to the maps of its engine. */
+const workflowOf = Effect.fnUntraced(function* ({ asServer }: Shared, { name }: { readonly name: string }) {
+  const found = Workflows.among(yield* asServer(Catalog.names)).find(({ queue }) => queue === name)
+  return found ?? (yield* invalidInput(`${JSON.stringify(name)} is not the queue of a workflow`))
+})
+
+type Payload<Tag extends string> = Rpc.Payload<Rpc.ExtractTag<RpcGroup.Rpcs<typeof AdminRpcs>, Tag>>
+
+const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "write") => Read<Workflows.Found>) => ({
+  "Admin.executions": ({ cursor, queue, state }: Payload<"Admin.executions">) =>
+    Effect.flatMap(open(queue), (found) => pageOf(found, state, cursor)),
+  "Admin.execution": ({ id, queue }: Payload<"Admin.execution">) =>
+    Effect.flatMap(Effect.all([open(queue), asServer(processNames)]), ([found, nameOf]) =>
+      Effect.map(executionDetail(found, id, nameOf), shortened)
+    ),
+  "Admin.changeExecution": ({ action, id, queue }: Payload<"Admin.changeExecution">) =>
+    Effect.flatMap(open(queue, "write"), (found) => Workflows.change(found, id, action)),
+  "Admin.resumeFailed": ({ queue }: Payload<"Admin.resumeFailed">) =>
+    Effect.flatMap(open(queue, "write"), (found) => Workflows.resumeFailed(found))
+})
+
 /** The rights are read for each call, so a right that was taken away ends at once. */
 export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: boolean) => {
   const { asServer, samples, throughput } = shared
@@ -89,6 +114,8 @@ export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: bool
   const jobs = (name: string, access?: "write") => Effect.flatMap(any(name, access), ofKind("DJobs"))
   const map = (name: string, access?: "write") => Effect.flatMap(any(name, access), ofKind("DMap"))
   const named = (name: string) => Effect.all([jobs(name), asServer(processNames)])
+  const workflow = (name: string, access?: "write") =>
+    Effect.flatMap(jobs(name, access), (it) => workflowOf(shared, it))
   const onlyAdministrators =
     identity === undefined ? Effect.void : Effect.fail(denied("Only administrators may see the load of the store"))
   return AdminRpcs.toLayer({
@@ -108,6 +135,7 @@ export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: bool
       Effect.flatMap(jobs(queue, "write"), ({ handle }) => handle[action](id)),
     "Admin.changeQueue": ({ action, queue }) =>
       Effect.flatMap(jobs(queue, "write"), (found) => changeQueue(found, action)),
+    ...workflowHandlers(shared, workflow),
     "Admin.rows": Effect.fnUntraced(function* ({ collection, part, ...query }) {
       return yield* (yield* partOf(yield* any(collection), part)).rows(query)
     }),

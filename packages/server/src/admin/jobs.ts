@@ -46,7 +46,7 @@ const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Answ
 /** A cursor is the last job without its contents. Its id would not do: the job may have moved, or be gone. */
 const Position = JobSchemas.jobOf(Schema.Never, Schema.Never)
 
-const cursorOf = (job: DJobs.Job<unknown>): string => {
+export const cursorOf = (job: DJobs.Job<unknown>): string => {
   const none = Option.none()
   const position = {
     ...Struct.omit(job, ["unreadable", "checkpoint"]),
@@ -59,12 +59,16 @@ const cursorOf = (job: DJobs.Job<unknown>): string => {
   return JSON.stringify(toJsonBy(Position)(position))
 }
 
+/** Returns the job of a cursor. */
+export const jobAt = (cursor: string | undefined) =>
+  cursor === undefined ? Effect.undefined : fromId(Position, cursor)
+
 export const jobsIn = Effect.fnUntraced(function* (
   queue: Queue,
   { cursor, state }: { readonly state: Answers.JobState; readonly cursor?: string | undefined },
   nameOf: NameOf
 ) {
-  const after = cursor === undefined ? undefined : yield* fromId(Position, cursor)
+  const after = yield* jobAt(cursor)
   const found = yield* queue.handle.list(state, { after, limit: pageRows })
   // A page of large jobs is short, so its length doesn't show whether more follow.
   const last = found.at(-1)
@@ -72,6 +76,11 @@ export const jobsIn = Effect.fnUntraced(function* (
   const jobs = found.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: cut(row.value) }))
   return { jobs, next: isMore ? cursorOf(last) : undefined } satisfies Answers.Jobs
 })
+
+export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameOf): ReadonlyArray<Answers.Attempt> =>
+  failures
+    .toReversed()
+    .map(({ error: _, session, worker, ...attempt }) => ({ ...attempt, worker: worker ?? nameOf(session) }))
 
 /** Returns a job with its failed attempts and its flow, all of one moment. */
 export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, nameOf: NameOf) {
@@ -86,10 +95,7 @@ export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, 
     ...Struct.pick(job, ["priority", "maxAttempts", "isCancelling", "progress", "parents"]),
     group: job.group?.key,
     result: Option.getOrUndefined(Option.map(job.result, toJsonBy())),
-    failures: failures.toReversed().map(({ error: _, session, worker, ...attempt }) => ({
-      ...attempt,
-      worker: worker ?? nameOf(session)
-    })),
+    failures: attemptsOf(failures, nameOf),
     childCount: job.children,
     children: children
       .toSorted((a, b) => Number(a.state === "completed") - Number(b.state === "completed"))

@@ -4,8 +4,9 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import { InspectInbox, InspectTopics, storeNow } from "@weft/domain/internal"
+import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
-import type { Collection, Status, Subscription } from "../protocol/AdminAnswers.ts"
+import type { Collection, Status, Subscription, Workflow } from "../protocol/AdminAnswers.ts"
 import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { partsOf } from "./contents.ts"
 import { summaryOf } from "./jobs.ts"
@@ -42,6 +43,7 @@ const minutes = (millis: number) => Duration.format(Duration.minutes(Math.floor(
 interface Findings {
   readonly problems: ReadonlyArray<Problem>
   readonly queue?: Queue
+  readonly workflow?: Workflow
   readonly collection?: Collection
 }
 
@@ -74,6 +76,33 @@ const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"D
     })
   }
   return { queue, problems } satisfies Findings
+})
+
+/** The backoffs before this attempt have taken about a minute. An earlier stall may be a short outage. */
+const lateAttempt = 9
+
+/** A dead job of a workflow is a failed execution. Its other problems are those of any queue. */
+const checkWorkflow = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"DJobs">, found: Workflows.Found) {
+  const [{ problems: ofQueue, queue }, { counts, firstFailed, worstStall }] = yield* Effect.all([
+    checkJobs(viewer, entry),
+    Workflows.summaryOf(found)
+  ])
+  const { name: collection } = queue
+  const problems = ofQueue.filter(({ kind }) => kind !== "deadJobs")
+  if (firstFailed !== undefined) {
+    const [message, detail] = [some(counts.failed, "failed execution"), Workflows.whyFailed(firstFailed)]
+    problems.push({ kind: "failedExecutions", level: "error", collection, message, detail })
+  }
+  if (worstStall !== undefined) {
+    problems.push({
+      kind: "stalledExecutions",
+      level: worstStall.attempts >= lateAttempt ? "error" : "warning",
+      collection,
+      message: `${counts.stalled === Workflows.maxStalled ? "at least " : ""}${some(counts.stalled, "stalled execution")}`,
+      detail: Workflows.whyFailed(worstStall)
+    })
+  }
+  return { queue, workflow: { name: found.name, tag: found.tag, queue, counts }, problems } satisfies Findings
 })
 
 const problemsOf = (entry: Catalog.Entry): Read<ReadonlyArray<Problem>> => {
@@ -113,7 +142,11 @@ const validate = Schema.decodeUnknownEffect(
   Schema.Struct({ problems: Schema.Array(Problem), queue: Schema.optional(Queue) })
 )
 
-const check = (viewer: Viewer, entry: Catalog.Entry | Catalog.Unreadable): Read<Findings> => {
+const check = (
+  viewer: Viewer,
+  entry: Catalog.Entry | Catalog.Unreadable,
+  workflow: Workflows.Found | undefined
+): Read<Findings> => {
   const { name } = entry
   const unreadable = (kind: string, problem: string, isFault: boolean): Findings => ({
     collection: { name, kind, parts: [], problem },
@@ -124,7 +157,12 @@ const check = (viewer: Viewer, entry: Catalog.Entry | Catalog.Unreadable): Read<
   // A Schema with a type of the application's own is no fault. But then nobody here sees its dead jobs.
   if (entry.kind === "unreadable")
     return Effect.succeed(unreadable(entry.storedKind, entry.reason, ["", "DJobs"].includes(entry.storedKind)))
-  const checked: Read<Findings> = entry.kind === "DJobs" ? checkJobs(viewer, entry) : checkData(viewer, entry)
+  const checked: Read<Findings> =
+    entry.kind !== "DJobs"
+      ? checkData(viewer, entry)
+      : workflow
+        ? checkWorkflow(viewer, entry, workflow)
+        : checkJobs(viewer, entry)
   // What is wrong with one collection must not hide the others.
   return checked.pipe(
     Effect.tap(({ problems, queue }) => Effect.orDie(validate({ problems, queue }))),
@@ -199,7 +237,10 @@ export const statusOf = Effect.fnUntraced(function* (
   inboxes = InspectInbox.queues
 ) {
   const others = entries.filter((entry) => entry.kind !== "unreadable" || !isSpace(entry.storedKind))
-  const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry), { concurrency: 16 })
+  const workflows = new Map(Workflows.among(entries.map(({ name }) => name)).map((each) => [each.queue, each]))
+  const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry, workflows.get(entry.name)), {
+    concurrency: 16
+  })
   const queues = findings.flatMap(({ queue }) => queue ?? [])
   const problems = [
     ...ofStore.map((message): Problem => ({ kind: "store", level: "error", message })),
@@ -211,7 +252,8 @@ export const statusOf = Effect.fnUntraced(function* (
     user: viewer.user?.name,
     mayWrite: !viewer.isReadOnly && (viewer.user === undefined || entries.some(({ name }) => mayWrite(viewer, name))),
     problems: problems.sort((a, b) => Number(a.level === "warning") - Number(b.level === "warning")),
-    queues,
+    queues: findings.flatMap(({ queue, workflow }) => (workflow ? [] : (queue ?? []))),
+    workflows: findings.flatMap(({ workflow }) => workflow ?? []),
     collections: findings.flatMap(({ collection }) => collection ?? []),
     hasSpaces: others.length < entries.length,
     nowMillis: yield* storeTime

@@ -123,7 +123,11 @@ export const problems = Command.make(
     yield* printRows(json, json ? found : rows)
     if (found.some(({ level }) => level === "error")) return yield* new HasProblems()
   }, showStoreError)
-).pipe(Command.withDescription("Prints dead and late jobs, late subscribers and lost members. Exit code 3 for errors"))
+).pipe(
+  Command.withDescription(
+    "Prints dead and late jobs, stalled workflows, late subscribers and lost members. Exit code 3 for errors"
+  )
+)
 
 export const clients = Command.make(
   "clients",

@@ -24,6 +24,7 @@ import { clients, problems, status } from "./status.ts"
 import { token } from "./token.ts"
 import { topic } from "./topic.ts"
 import { tuple } from "./tuple.ts"
+import { workflow } from "./workflow.ts"
 
 export const weft = Command.make("weft").pipe(
   Command.withDescription("Transactional, distributed data for Effect programs"),
@@ -34,7 +35,24 @@ export const weft = Command.make("weft").pipe(
     },
     {
       group: "Collections",
-      commands: [list, get, set, remove, range, find, watch, indexes, queue, job, inbox, topic, tuple, drop, reset]
+      commands: [
+        list,
+        get,
+        set,
+        remove,
+        range,
+        find,
+        watch,
+        indexes,
+        queue,
+        job,
+        inbox,
+        workflow,
+        topic,
+        tuple,
+        drop,
+        reset
+      ]
     },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }

@@ -1,11 +1,14 @@
-/** Measures every job queue that a server offers for `/metrics`. So dead jobs raise an alert, although no worker runs. */
+/** Measures the job queues and workflows of a server for `/metrics`. So dead jobs raise an alert, although no worker runs. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Metric from "effect/Metric"
+import * as Option from "effect/Option"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/internal/Catalog"
+import * as Workflows from "@weft/domain/internal/Workflows"
 import * as DJobs from "@weft/domain/DJobs"
 import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
 import { OfferedNames } from "../auth/rawStore.ts"
 
 /** Time in which the store must answer for all queues, in milliseconds. Prometheus waits 10 seconds. */
@@ -19,30 +22,42 @@ const concurrency = 16
 
 const isMeasured = Metric.gauge("weft_jobs_measured", { description: "1 if all job queues could be read, else 0" })
 
+const executions = Metric.gauge("weft_workflows", { description: "Executions of a workflow in a state" })
+
 /** Gives an effect that sets the gauges, in the registry of whoever runs it. */
 export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Effect.gen(function* () {
   const store = Store.layer(Layer.succeed(Backend, yield* Backend))
   const offered = yield* OfferedNames
-  const read = Effect.flatMap(Catalog.jobQueues, (queues) =>
+  const ofQueue = ({ counts, name, oldestAgeMillis }: Effect.Success<typeof Catalog.jobQueues>[number]) =>
+    Effect.map(Effect.all([counts, oldestAgeMillis]), ([known, age]) =>
+      Effect.ignore(
+        DJobs.reportMetrics<never>({ name, counts: Effect.succeed(known), oldestAgeMillis: Effect.succeed(age) })
+      )
+    )
+  const ofWorkflow = (found: Workflows.Found) =>
+    Effect.map(Workflows.summaryOf(found), ({ counts }) =>
+      Effect.forEach(
+        Object.entries(counts),
+        ([state, count]) => Metric.update(Metric.withAttributes(executions, { workflow: found.name, state }), count),
+        { discard: true }
+      )
+    )
+  const isOffered = (name: string) => offered?.has(name) ?? true
+  // Each measurement is an effect that sets its gauges.
+  const read = Effect.flatMap(Effect.all([Catalog.jobQueues, Catalog.names]), ([queues, names]) =>
     Effect.forEach(
-      queues.filter(({ name }) => offered?.has(name) ?? true),
-      ({ counts, name, oldestAgeMillis }) =>
-        Effect.map(Effect.option(Effect.all({ counts, age: oldestAgeMillis })), (measured) => ({ name, measured })),
+      [
+        ...queues.filter(({ name }) => isOffered(name)).map(ofQueue),
+        ...Workflows.among(names.filter(isOffered)).map(ofWorkflow)
+      ],
+      (measure: Effect.Effect<Effect.Effect<void>, StoreError, Store>) => Effect.option(measure),
       { concurrency }
     )
   ).pipe(Effect.provide(store, { local: true }), Effect.timeout(answerMillis), Effect.option)
   const cached = yield* Effect.cachedWithTTL(read, reuseMillis)
   return Effect.gen(function* () {
-    const queues = yield* cached
-    let isWhole = queues._tag === "Some"
-    for (const { measured, name } of queues._tag === "Some" ? queues.value : []) {
-      if (measured._tag === "None") isWhole = false
-      else {
-        const { age, counts } = measured.value
-        const known = { name, counts: Effect.succeed(counts), oldestAgeMillis: Effect.succeed(age) }
-        yield* Effect.ignore(DJobs.reportMetrics<never>(known))
-      }
-    }
-    yield* Metric.update(isMeasured, isWhole ? 1 : 0)
+    const measurements = Option.getOrElse(yield* cached, () => [Option.none<Effect.Effect<void>>()])
+    for (const each of measurements) if (Option.isSome(each)) yield* each.value
+    yield* Metric.update(isMeasured, measurements.every(Option.isSome) ? 1 : 0)
   })
 })

@@ -23,6 +23,8 @@ export const Problem = Struct({
     "lostWorker",
     "inbox",
     "pausedQueue",
+    "stalledExecutions",
+    "failedExecutions",
     "deadLetters",
     "lateSubscription"
   ]),
@@ -49,6 +51,24 @@ export const Queue = Struct({
 })
 export type Queue = typeof Queue.Type
 
+/**
+ * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
+ * `interrupt`. `ended`: it has a result, which may be an error.
+ */
+export const ExecutionState = Literals(["ready", "running", "suspended", "stalled", "failed", "ended"])
+export type ExecutionState = typeof ExecutionState.Type
+
+export const Workflow = Struct({
+  /** Its tag. If its engine has a `name` of its own, that and a slash come first. */
+  name: Text,
+  tag: Text,
+  /** The job queue of its runs. Calls name the workflow by it. */
+  queue: Queue,
+  /** At most 1,000 count as stalled, and the others as suspended. */
+  counts: Struct({ ready: Num, running: Num, suspended: Num, stalled: Num, failed: Num })
+})
+export type Workflow = typeof Workflow.Type
+
 export const RowAction = Literals(["retry", "remove"])
 export type RowAction = typeof RowAction.Type
 
@@ -73,7 +93,9 @@ export const Status = Struct({
   store: Text,
   /** Errors first. */
   problems: List(Problem),
+  /** All but those of workflows. */
   queues: List(Queue),
+  workflows: List(Workflow),
   /** All but job queues and tuple spaces. */
   collections: List(Collection),
   hasSpaces: Flag,
@@ -161,6 +183,71 @@ export type JobAction = typeof JobAction.Type
 
 export const QueueAction = Literals(["pause", "resume", "retryDead", "removeDead"])
 export type QueueAction = typeof QueueAction.Type
+
+// Workflows ----------------------------------------------------------------------------------------------------------
+
+/** `race`: the winner of `DurableDeferred.raceAll`. `data`: a step that waits with `Tx.retry`. */
+const EventKind = Literals(["step", "sleep", "signal", "child", "race", "data", "interrupt"])
+
+const Ending = Literals(["success", "failure", "interrupted"])
+
+/** `workflow` is the tag of a workflow with the same engine. */
+const ExecutionRef = Struct({ workflow: Text, id: Text })
+
+export const Execution = Struct({
+  id: Text,
+  state: ExecutionState,
+  /** A list shows only its beginning. */
+  payload: optional(Json),
+  startedMillis: optional(Num),
+  /** The first 16 things that a suspended execution waits for. */
+  waitsFor: optional(List(Struct({ kind: EventKind, name: Text }))),
+  /** When its first sleep or its backoff ends. */
+  nextMillis: optional(Num),
+  /** Why its last run has failed. */
+  failure: optional(Text),
+  outcome: optional(Ending),
+  endedMillis: optional(Num)
+})
+export type Execution = typeof Execution.Type
+
+export const Executions = Struct({ rows: List(Execution), next: optional(Text) })
+export type Executions = typeof Executions.Type
+
+/** Something that an execution has done, has got, or waits for. */
+export const ExecutionEvent = Struct({
+  kind: EventKind,
+  name: Text,
+  /** `none`: it has no result, and nothing waits for one. */
+  outcome: Literals([...Ending.literals, "waiting", "none"]),
+  startMillis: Num,
+  /** Only a sleep may end in the future. */
+  endMillis: optional(Num),
+  attempt: optional(Num),
+  /** The result, or the error. */
+  value: optional(Json),
+  child: optional(ExecutionRef)
+})
+export type ExecutionEvent = typeof ExecutionEvent.Type
+
+export const ExecutionDetail = Struct({
+  ...Execution.fields,
+  /** Its value, or its error. */
+  result: optional(Json),
+  isInterrupting: Flag,
+  worker: optional(Text),
+  parents: List(ExecutionRef),
+  /** In the order of time. The page gets the last `maxRows` of `eventCount`. */
+  timeline: List(ExecutionEvent),
+  eventCount: Num,
+  /** The runs that have failed since it last suspended, the latest first. */
+  failures: List(Attempt)
+})
+export type ExecutionDetail = typeof ExecutionDetail.Type
+
+/** `abort` ends an execution at once, without its compensations. */
+export const ExecutionAction = Literals(["resume", "interrupt", "abort"])
+export type ExecutionAction = typeof ExecutionAction.Type
 
 // Data ---------------------------------------------------------------------------------------------------------------
 

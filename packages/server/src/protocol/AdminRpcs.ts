@@ -115,6 +115,15 @@ export class AdminRpcs extends RpcGroup.make(
   /** Returns the number of jobs that were retried or removed. */
   call("Admin.changeQueue", { queue, action: Answers.QueueAction }, Schema.Number),
 
+  /** `queue` is that of a workflow. */
+  call("Admin.executions", { queue, state: Answers.ExecutionState, cursor }, Answers.Executions),
+  /** `id` may also be the idempotency key. */
+  call("Admin.execution", { queue, id }, Schema.NullOr(Answers.ExecutionDetail)),
+  /** Returns whether there was such an execution that had not ended. */
+  call("Admin.changeExecution", { queue, id, action: Answers.ExecutionAction }, Schema.Boolean),
+  /** Returns the number of executions that were resumed. */
+  call("Admin.resumeFailed", { queue }, Schema.Number),
+
   /** A page of a part. `search` is the beginning of a map's key, or of an index key. `by` names where to look. */
   call(
     "Admin.rows",

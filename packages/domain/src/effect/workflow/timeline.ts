@@ -1,0 +1,115 @@
+/** Turns the journal of an execution into what people want to see: its steps and waits, in the order of time. Pure. */
+import type * as Schema from "effect/Schema"
+import { childSignal, type Control, type Entry, type Kind, labelOf, type Outcome, type Ref } from "./Executions.ts"
+
+/** Something that an execution has done, has got, or waits for. Times are in milliseconds since 1970. */
+export interface Event {
+  /** `race`: the winner of `DurableDeferred.raceAll`. `data`: a step that waits with `Tx.retry`. */
+  readonly kind: "step" | "sleep" | "signal" | "child" | "race" | "data" | "interrupt"
+  readonly name: string
+  /** `none`: it has no result, and nothing waits for one. Such is a sleep, or a child that is not awaited. */
+  readonly outcome: "success" | "failure" | "interrupted" | "waiting" | "none"
+  readonly startMillis: number
+  /** Only a sleep may end in the future. */
+  readonly endMillis?: number | undefined
+  /** Which attempt of `Activity.retry` a step is, from 1. */
+  readonly attempt?: number | undefined
+  /** The result, or the error. */
+  readonly value?: Schema.Json | undefined
+  readonly child?: { readonly workflow: string; readonly id: string } | undefined
+}
+
+/** The entries of one execution, in the order of their commits. */
+export type Journal = ReadonlyArray<readonly [Kind, name: string, Entry]>
+
+/** Effect's prefixes for the names of its own steps and signals. */
+const [ofClock, ofRetry, ofRace, ofChild] = ["DurableClock/", "Activity.retry/", "raceAll/", "child/"]
+
+/** Returns the value of an outcome, or its errors and defects. */
+export const resultOf = (
+  json: Schema.Json
+): Pick<Event, "value"> & { outcome: "success" | "failure" | "interrupted" } => {
+  // The cast is right, because the entries of steps, signals and results have an outcome.
+  const outcome = json as Outcome
+  if ("value" in outcome) return { outcome: "success", value: outcome.value ?? undefined }
+  const errors = outcome.cause.flatMap((reason) => Object.values(reason))
+  if (errors.length === 0) return { outcome: "interrupted" }
+  return { outcome: "failure", value: errors.length === 1 ? errors[0]! : errors }
+}
+
+const splitLast = (name: string) =>
+  [name.slice(0, name.lastIndexOf("/")), name.slice(name.lastIndexOf("/") + 1)] as const
+
+const sleepName = (name: string): string => {
+  const given = name.slice(ofClock.length)
+  return given.startsWith(ofRetry) ? `backoff of ${splitLast(given.slice(ofRetry.length))[0]}` : given
+}
+
+/** Says what a label of `Suspension.waitsFor` stands for. */
+export const awaited = (label: string): Pick<Event, "kind" | "name"> => {
+  const name = label.slice(label.indexOf(" ") + 1)
+  if (label === labelOf("step", name)) return { kind: "data", name: splitLast(name)[0] }
+  if (name.startsWith(ofClock)) return { kind: "sleep", name: sleepName(name) }
+  if (name.startsWith(ofChild)) return { kind: "child", name: splitLast(name.slice(ofChild.length))[0] }
+  return { kind: "signal", name }
+}
+
+const ofStep = (key: string, { at, took = 0, value }: Entry): Event | undefined => {
+  const [name, attempt] = splitLast(key)
+  const times = { startMillis: at - took, endMillis: at }
+  // `Activity.retry` reads the time in a step, and a short sleep is a step.
+  if (name.startsWith(ofRetry)) return undefined
+  if (name.startsWith(ofClock)) return { kind: "sleep", name: sleepName(name), outcome: "none", ...times }
+  return { kind: "step", name, attempt: Number(attempt), ...times, ...resultOf(value) }
+}
+
+/** `waitsFor`: the labels of what the execution has been waiting for, since `sinceMillis`. */
+export const timelineOf = (
+  journal: Journal,
+  waitsFor: ReadonlyArray<string>,
+  sinceMillis: number
+): ReadonlyArray<Event> => {
+  const signals = new Map(journal.flatMap(([kind, name, entry]) => (kind === "signal" ? [[name, entry] as const] : [])))
+  const left = new Set(waitsFor)
+  const waitingOrNone = (signal: string) => (left.delete(labelOf("signal", signal)) ? "waiting" : "none")
+  const eventOf = ([kind, name, entry]: Journal[number]): Event | undefined => {
+    const { at, value } = entry
+    if (kind === "step") return ofStep(name, entry)
+    if (kind === "clock")
+      return {
+        kind: "sleep",
+        name: sleepName(name),
+        outcome: waitingOrNone(name),
+        startMillis: at,
+        endMillis: Number(value)
+      }
+    if (kind === "signal" && !name.startsWith(ofChild)) {
+      const isRace = name.startsWith(ofRace)
+      const named = isRace ? ({ kind: "race", name: name.slice(ofRace.length) } as const) : { kind, name }
+      return { ...named, startMillis: at, endMillis: at, ...resultOf(value) }
+    }
+    if (kind === "child") {
+      // The casts are right, because the kind of an entry says what it has.
+      const ref = value as Ref
+      const end = signals.get(childSignal(ref))
+      const result = end ? resultOf(end.value) : ({ outcome: waitingOrNone(childSignal(ref)) } as const)
+      return {
+        kind,
+        name: ref[0],
+        child: { workflow: ref[0], id: ref[1] },
+        startMillis: at,
+        endMillis: end?.at,
+        ...result
+      }
+    }
+    const interrupt = kind === "control" ? (value as Control).interrupt : undefined
+    return (
+      interrupt && { kind: "interrupt", name: "", outcome: "none", startMillis: interrupt.at, endMillis: interrupt.at }
+    )
+  }
+  const stored = journal.flatMap((each) => eventOf(each) ?? []).sort((a, b) => a.startMillis - b.startMillis)
+  return [
+    ...stored,
+    ...Array.from(left, (label): Event => ({ ...awaited(label), outcome: "waiting", startMillis: sinceMillis }))
+  ]
+}

@@ -1,0 +1,197 @@
+/** One execution of a workflow on the web page: why it has stopped, and its steps on a time line. */
+import type {
+  Execution,
+  ExecutionAction,
+  ExecutionDetail,
+  ExecutionEvent,
+  Workflow
+} from "../src/protocol/AdminAnswers.ts"
+import { type Call, usePoll } from "./client.ts"
+import { count, duration, relative, storeTime, text, time } from "./format.ts"
+import { Failures, Json, moment } from "./JobPanel.tsx"
+import { Action, Alert, Badge, Empty, Facts, Loaded, Panel, type Tone } from "./parts.tsx"
+import { link } from "./route.ts"
+
+const tones: Readonly<Record<string, Tone>> = {
+  running: "good",
+  success: "good",
+  stalled: "bad",
+  failed: "bad",
+  failure: "bad",
+  interrupted: "warn"
+}
+
+export const StateBadge = ({ execution: { outcome, state } }: { readonly execution: Execution }) => (
+  <Badge tone={tones[outcome ?? state]}>{outcome ?? state}</Badge>
+)
+
+export const waitsOf = ({ waitsFor = [] }: Execution): string =>
+  waitsFor.map(({ kind, name }) => (kind === "data" ? `data for ${name}` : `${kind} ${name}`)).join(", ")
+
+/** Parents and children have the same engine, so the names of their queues differ only in the tag. */
+const linkTo = ({ queue, tag }: Workflow, to: NonNullable<ExecutionEvent["child"]>) =>
+  link("workflows", { queue: queue.name.slice(0, -tag.length) + to.workflow, execution: to.id })
+
+const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; readonly queue: string }) => {
+  const { id, isInterrupting, state } = execution
+  const change =
+    (action: ExecutionAction): Call<boolean> =>
+    (admin) =>
+      admin["Admin.changeExecution"]({ queue, id, action })
+  const props = (action: ExecutionAction, done: string) => ({
+    run: change(action),
+    done: (isChanged: boolean) => (isChanged ? done : "The execution has ended meanwhile. Nothing was changed.")
+  })
+  return (
+    <p class="buttons">
+      {(state === "failed" || state === "stalled") && (
+        <Action class="primary" {...props("resume", "It goes on as soon as it can.")}>
+          {state === "failed" ? "Resume" : "Run now"}
+        </Action>
+      )}
+      {isInterrupting ? (
+        <Action
+          key="abort"
+          class="danger"
+          confirm="End it, and never undo its other steps?"
+          {...props("abort", "It has ended.")}
+        >
+          End without compensations
+        </Action>
+      ) : (
+        <Action
+          key="interrupt"
+          class="danger"
+          confirm="Undo its steps and end it?"
+          {...props("interrupt", "A worker will run its compensations.")}
+        >
+          Interrupt
+        </Action>
+      )}
+    </p>
+  )
+}
+
+interface Scale {
+  readonly from: number
+  readonly until: number
+}
+
+const textOfTime = ({ endMillis, kind, outcome, startMillis }: ExecutionEvent, { from, until }: Scale): string => {
+  if (outcome === "waiting")
+    return endMillis === undefined ? `for ${duration(until - startMillis)}` : `ends ${relative(endMillis)}`
+  if (endMillis === undefined) return "not awaited"
+  if (kind === "sleep" && endMillis > until) return `up to ${duration(endMillis - startMillis)}`
+  if (kind === "step" || kind === "sleep" || kind === "child") return duration(Math.max(1, endMillis - startMillis))
+  return `after ${duration(Math.max(0, startMillis - from))}`
+}
+
+const Row = ({ event, scale, workflow }: { event: ExecutionEvent; scale: Scale; workflow: Workflow }) => {
+  const { attempt = 1, child, endMillis, kind, name, outcome, startMillis, value } = event
+  const percent = (millis: number) => 100 * Math.min(1, Math.max(0, (millis - scale.from) / (scale.until - scale.from)))
+  // The journal does not say when a sleep has lost its race. So such a sleep shows only its beginning.
+  const end =
+    outcome === "waiting" ? scale.until : endMillis !== undefined && endMillis <= scale.until ? endMillis : startMillis
+  const bar = { left: `${percent(startMillis)}%`, width: `${percent(end) - percent(startMillis)}%` }
+  const tone = kind === "interrupt" ? "warn" : outcome === "waiting" ? "waiting" : (tones[outcome] ?? "muted")
+  return (
+    <li>
+      <span>
+        <span class="muted">{kind === "data" ? "step" : kind}</span>{" "}
+        <strong>{child ? <a href={linkTo(workflow, child)}>{name}</a> : name}</strong>
+        {attempt > 1 && <span class="muted"> attempt {attempt}</span>}{" "}
+        {outcome !== "success" && outcome !== "none" && (
+          <Badge tone={tones[outcome]}>{kind === "data" ? "waiting for data" : outcome}</Badge>
+        )}
+      </span>
+      <span class="track" aria-hidden="true">
+        <span class={tone} style={bar} />
+      </span>
+      <time title={time(new Date(startMillis))}>{textOfTime(event, scale)}</time>
+      {(value ?? null) !== null && <code class={outcome === "failure" ? "bad" : "muted"}>{text(value)}</code>}
+    </li>
+  )
+}
+
+const Timeline = ({ execution, workflow }: { readonly execution: ExecutionDetail; readonly workflow: Workflow }) => {
+  const { endedMillis, eventCount, startedMillis, state, timeline } = execution
+  if (timeline.length === 0) return null
+  const isCut = timeline.length < eventCount
+  const from = (isCut ? undefined : startedMillis) ?? timeline[0]!.startMillis
+  // After a failure nothing more happens. The time since then would only make the steps tiny.
+  const isStopped = state === "failed" || state === "stalled"
+  const now = storeTime()
+  const last = Math.max(
+    ...timeline.map(({ endMillis = Infinity, startMillis }) => (endMillis <= now ? endMillis : startMillis))
+  )
+  const scale = { from, until: Math.max(from + 1, endedMillis ?? (isStopped ? last : Math.max(now, last))) }
+  return (
+    <>
+      <h3>Time line{isCut && `: the last ${count(timeline.length)} of ${count(eventCount)} events`}</h3>
+      <ol class="timeline">
+        {timeline.map((event, i) => (
+          <Row key={i} event={event} scale={scale} workflow={workflow} />
+        ))}
+        <li class="axis" aria-hidden="true">
+          <span>
+            <small>0</small>
+            <small>{duration(scale.until - from)}</small>
+          </span>
+        </li>
+      </ol>
+    </>
+  )
+}
+
+const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail; readonly workflow: Workflow }) => {
+  const { failure, isInterrupting, outcome, parents, state } = execution
+  return (
+    <>
+      <Alert>{state === "stalled" || state === "failed" ? failure : undefined}</Alert>
+      <Facts
+        facts={{
+          State: (
+            <>
+              <StateBadge execution={execution} /> {isInterrupting && <Badge tone="warn">interrupt requested</Badge>}
+            </>
+          ),
+          "Waits for": waitsOf(execution) || undefined,
+          Worker: execution.worker,
+          Id: <code>{execution.id}</code>,
+          Started: moment(execution.startedMillis),
+          "Next run": moment(execution.nextMillis),
+          Ended: moment(execution.endedMillis),
+          Parent:
+            parents.length > 0 &&
+            parents.map((parent) => (
+              <a key={parent.id} href={linkTo(workflow, parent)}>
+                {parent.workflow}{" "}
+              </a>
+            ))
+        }}
+      />
+      {workflow.queue.mayWrite && state !== "ended" && <Buttons execution={execution} queue={workflow.queue.name} />}
+      <Timeline execution={execution} workflow={workflow} />
+      <Json title="Payload" value={execution.payload} />
+      <Json title={outcome === "failure" ? "Error" : "Result"} value={execution.result} />
+      <Failures title="Failed runs" failures={execution.failures} />
+    </>
+  )
+}
+
+export const ExecutionPanel = ({ back, id, workflow }: { workflow: Workflow; id: string; back: string }) => {
+  const question = { queue: workflow.queue.name, id }
+  return (
+    <Panel title={`Execution of ${workflow.name}`} back={back}>
+      <Loaded answer={usePoll(question, (admin) => admin["Admin.execution"](question))}>
+        {(execution) =>
+          execution === null ? (
+            <Empty>No execution has the id or the idempotency key “{id}”. It may have expired.</Empty>
+          ) : (
+            <Details execution={execution} workflow={workflow} />
+          )
+        }
+      </Loaded>
+    </Panel>
+  )
+}

@@ -1,0 +1,191 @@
+/** The view "Workflows" of the web page: all workflows, and the executions of one. */
+import { useState } from "preact/hooks"
+import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/AdminAnswers.ts"
+import { usePoll } from "./client.ts"
+import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"
+import { count, some, summary } from "./format.ts"
+import { Controls } from "./Jobs.tsx"
+import { Action, Card, type Column, Empty, Heading, Loaded, Pages, Table, Tabs, When } from "./parts.tsx"
+import { go, link, type Params } from "./route.ts"
+
+const needsAttention = (state: ExecutionState) => state === "stalled" || state === "failed"
+
+export const AllWorkflows = ({ workflows }: Pick<Status, "workflows">) => {
+  const counted = (state: keyof Workflow["counts"], more = ""): Column<Workflow> => ({
+    title: state,
+    class: `number ${more}`,
+    cell: ({ counts, queue }) => (
+      <a
+        class={counts[state] === 0 ? "muted" : needsAttention(state) ? "bad strong" : "plain"}
+        href={link("workflows", { queue: queue.name, state })}
+      >
+        {count(counts[state])}
+      </a>
+    )
+  })
+  const named: Column<Workflow> = {
+    title: "workflow",
+    cell: ({ name, queue }) => (
+      <>
+        {name} <Controls queue={queue} />
+      </>
+    )
+  }
+  return (
+    <Table
+      rows={workflows}
+      columns={[
+        named,
+        counted("ready", "extra"),
+        counted("running", "extra"),
+        counted("suspended"),
+        counted("stalled"),
+        counted("failed")
+      ]}
+      keyOf={({ queue }) => queue.name}
+      linkOf={({ queue }) => link("workflows", { queue: queue.name })}
+      empty="There is no workflow. Each is here from its first execution on."
+    />
+  )
+}
+
+const Buttons = ({ workflow: { counts, queue: controls } }: { readonly workflow: Workflow }) => {
+  const { heldUntilMillis = 0, isPaused, name: queue } = controls
+  const action = isPaused || heldUntilMillis > 0 ? "resume" : "pause"
+  return (
+    <>
+      {counts.failed > 0 && (
+        <Action
+          class="primary"
+          confirm={`Resume ${some(counts.failed, "failed execution")}?`}
+          run={(admin) => admin["Admin.resumeFailed"]({ queue })}
+          done={(n) => `Resumed ${some(n, "execution")}. They start within the limits of the workflow.`}
+        >
+          Resume all failed
+        </Action>
+      )}
+      <Action
+        key="controls"
+        run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
+        done={() => (action === "pause" ? "Paused. Runs that have begun go on." : "The pause has ended.")}
+      >
+        {action === "pause" ? "Pause" : "End the pause"}
+      </Action>
+    </>
+  )
+}
+
+const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
+  const when = (title: string, field: `${"started" | "next" | "ended"}Millis`, more = ""): Column<Execution> => ({
+    title,
+    class: `number ${more}`,
+    cell: (row) => <When millis={row[field]} />
+  })
+  const cause: Column<Execution> = {
+    title: "cause",
+    class: "wide",
+    cell: (row) => <span class="bad">{row.failure}</span>
+  }
+  const more: Record<ExecutionState, ReadonlyArray<Column<Execution>>> = {
+    ready: [when("started", "startedMillis")],
+    running: [when("started", "startedMillis")],
+    suspended: [{ title: "waits for", class: "wide", cell: waitsOf }, when("started", "startedMillis", "extra")],
+    stalled: [cause, when("next run", "nextMillis", "extra")],
+    failed: [cause, when("started", "startedMillis", "extra")],
+    ended: [{ title: "outcome", cell: (row) => <StateBadge execution={row} /> }, when("ended", "endedMillis", "extra")]
+  }
+  // An id is a hash, so the payload says more to people.
+  return [
+    { title: "payload", class: "wide half", cell: ({ id, payload }) => summary(payload) || id },
+    ...more[state],
+    { title: "execution", class: "id extra", cell: ({ id }) => <bdi>{id}</bdi> }
+  ]
+}
+
+const Executions = ({ here, queue, state }: { queue: string; state: ExecutionState; here: Params }) => {
+  const question = { queue, state, cursor: here.cursor }
+  const at = (params: Params) => link("workflows", { ...here, ...params })
+  return (
+    <Loaded answer={usePoll(question, (admin) => admin["Admin.executions"](question))}>
+      {({ next, rows }) => (
+        <>
+          <Table
+            rows={rows}
+            columns={columnsOf(state)}
+            keyOf={({ id }) => id}
+            linkOf={({ id }) => at({ execution: id })}
+            empty={state === "ended" ? "No execution has ended, or they have expired." : `No execution is ${state}.`}
+          />
+          <Pages first={here.cursor && at({ cursor: undefined })} next={next && at({ cursor: next })} />
+        </>
+      )}
+    </Loaded>
+  )
+}
+
+const Search = ({ here }: { readonly here: Params }) => (
+  <form
+    class="search"
+    role="search"
+    onSubmit={(event) => {
+      event.preventDefault()
+      go(link("workflows", { ...here, execution: event.currentTarget.querySelector("input")!.value.trim() }))
+    }}
+  >
+    <input type="search" required aria-label="Idempotency key or id" placeholder="Idempotency key or id" />
+    <button type="submit">Find</button>
+  </form>
+)
+
+const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readonly params: Params }) => {
+  const { counts, name, queue } = workflow
+  // Chosen once, so that the list does not change under the reader's eyes.
+  const [first] = useState(
+    (["failed", "stalled", "suspended", "running", "ready"] as const).find((each) => counts[each] > 0)
+  )
+  const state = ExecutionState.literals.find((each) => each === params.state) ?? first ?? "ended"
+  const here = { ...params, state, execution: undefined }
+  const tabs = ExecutionState.literals.map((each) => ({
+    title: each,
+    to: link("workflows", { queue: queue.name, state: each }),
+    isCurrent: each === state,
+    count: each === "ended" ? undefined : count(counts[each]),
+    tone: each !== "ended" && needsAttention(each) && counts[each] > 0 ? ("bad" as const) : undefined
+  }))
+  return (
+    <>
+      <Heading title={name} note={<Controls queue={queue} />}>
+        {queue.mayWrite && <Buttons workflow={workflow} />}
+      </Heading>
+      <Card>
+        <Tabs tabs={tabs} />
+        <Search here={here} />
+        <Executions queue={queue.name} state={state} here={here} />
+      </Card>
+      {params.execution !== undefined && (
+        <ExecutionPanel
+          key={params.execution}
+          workflow={workflow}
+          id={params.execution}
+          back={link("workflows", here)}
+        />
+      )}
+    </>
+  )
+}
+
+export const Workflows = ({ params, status: { workflows } }: { readonly status: Status; readonly params: Params }) => {
+  if (params.queue === undefined) {
+    return (
+      <>
+        <Heading title="Workflows" />
+        <Card>
+          <AllWorkflows workflows={workflows} />
+        </Card>
+      </>
+    )
+  }
+  const workflow = workflows.find(({ queue }) => queue.name === params.queue)
+  if (workflow === undefined) return <Empty>There is no workflow “{params.queue}” that you may read.</Empty>
+  return <OneWorkflow key={params.queue} workflow={workflow} params={params} />
+}

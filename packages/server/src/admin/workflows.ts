@@ -1,0 +1,70 @@
+/** Shows workflows and their executions. Each is a job queue and some maps, and the rights to these apply. */
+import * as Effect from "effect/Effect"
+import * as Struct from "effect/Struct"
+import * as Workflows from "@weft/domain/internal/Workflows"
+import type { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import type * as Answers from "../protocol/AdminAnswers.ts"
+import { maxRows, pageRows } from "../protocol/AdminAnswers.ts"
+import { cut } from "./columns.ts"
+import { attemptsOf, cursorOf, jobAt } from "./jobs.ts"
+import type { NameOf } from "./processes.ts"
+import type { Read } from "./Viewer.ts"
+
+/** Returns a page of the executions in a state. */
+export const executionsIn = Effect.fnUntraced(function* (
+  workflow: Workflows.Found,
+  state: Answers.ExecutionState,
+  cursor: string | undefined,
+  limit: number
+): Effect.fn.Return<Answers.Executions, StoreError, Store> {
+  if (state === "ended") return yield* Workflows.ended(workflow, { cursor, limit })
+  const { last, rows } = yield* Workflows.unended(workflow, state, { after: yield* jobAt(cursor), limit })
+  return { rows, next: last && cursorOf(last) }
+})
+
+/** Returns the id that Effect gives to the execution with this idempotency key. */
+const idOfKey = (tag: string, key: string): Effect.Effect<string> =>
+  Effect.flatMap(
+    // Other commands should not have to load this.
+    Effect.promise(() => import("effect/workflow/Workflow")),
+    ({ make }) => make(tag, { payload: {}, idempotencyKey: () => key }).executionId({})
+  )
+
+/** People know the number of an order, but rarely the id of its execution. So `use` gets the text as both, in turn. */
+export const byIdOrKey = <A>({ tag }: Workflows.Found, text: string, use: (id: string) => Read<A>): Read<A> =>
+  Effect.flatMap(use(text), (found) => (found ? Effect.succeed(found) : Effect.flatMap(idOfKey(tag, text), use)))
+
+export const executionDetail = (
+  workflow: Workflows.Found,
+  idOrKey: string,
+  nameOf: NameOf
+): Read<Answers.ExecutionDetail | null> =>
+  Effect.map(
+    byIdOrKey(workflow, idOrKey, (id) => Workflows.show(workflow, id)),
+    (found) =>
+      found === undefined
+        ? null
+        : {
+            ...Struct.omit(found, ["session"]),
+            worker: found.session && nameOf(found.session),
+            failures: attemptsOf(found.failures, nameOf),
+            eventCount: found.timeline.length
+          }
+  )
+
+const cutIfAny = (json: Answers.Execution["payload"]) => (json === undefined ? undefined : cut(json))
+
+/** The page gets only the beginnings of long values. */
+export const pageOf = (workflow: Workflows.Found, state: Answers.ExecutionState, cursor: string | undefined) =>
+  Effect.map(executionsIn(workflow, state, cursor, pageRows), ({ next, rows }) => ({
+    rows: rows.map((row) => ({ ...row, payload: cutIfAny(row.payload) })),
+    next
+  }))
+
+/** The page gets only the latest events, and the beginnings of their values. */
+export const shortened = (detail: Answers.ExecutionDetail | null): Answers.ExecutionDetail | null =>
+  detail && {
+    ...detail,
+    timeline: detail.timeline.slice(-maxRows).map((event) => ({ ...event, value: cutIfAny(event.value) }))
+  }

@@ -1,0 +1,90 @@
+/** A shop whose workflows can be in every state, for the tests of the tools that show them. */
+import { Effect, Layer, Option, Schedule, Schema } from "effect"
+import { ClusterSchema } from "effect/cluster"
+import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
+import { DCounter, DMap, Tx } from "@weft/domain"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import * as Workflows from "@weft/domain/internal/Workflows"
+import { StoreError, Unavailable } from "@weft/domain/StoreError"
+
+export const stock = DCounter.make("stock")
+
+/** How often each step of each order has committed. */
+export const done = DMap.make("done", { key: Schema.Tuple([Schema.String, Schema.String]), value: Schema.Int })
+
+/** The beginning of `order` says where it gets stuck. */
+export const Order = Workflow.make("Order", {
+  payload: { order: Schema.String },
+  idempotencyKey: ({ order }) => order,
+  success: Schema.String,
+  error: Schema.String
+}).annotate(Workflow.SuspendOnFailure, true)
+
+const Shipment = Workflow.make("Shipment", { payload: { order: Schema.String }, idempotencyKey: ({ order }) => order })
+
+const Approval = DurableDeferred.make("approval", { success: Schema.String })
+
+const counted = (name: string, order: string, before: Effect.Effect<void, StoreError, any> = Effect.void) =>
+  Activity.make({
+    name,
+    execute: Effect.andThen(
+      before as Effect.Effect<void, StoreError, Tx.Transaction>, // The cast is right, because `Tx.transact` follows.
+      done.modifyAt([order, name], (count) => Option.some(Option.getOrElse(count, () => 0) + 1))
+    ).pipe(Tx.transact, Effect.asVoid, Effect.orDie)
+  }).annotate(ClusterSchema.WithTransaction, true)
+
+export const approve = Effect.fnUntraced(function* (order: string) {
+  const token = yield* DurableDeferred.tokenFromPayload(Approval, { workflow: Order, payload: { order } })
+  yield* DurableDeferred.succeed(Approval, { token, value: "Ada" })
+})
+
+export interface Bank {
+  isMended: boolean
+  /** How many charges run now, and the most that ever did. */
+  active: number
+  peak: number
+}
+
+const charge = (bank: Bank, order: string) =>
+  Effect.suspend(() => {
+    if (!bank.isMended && order.startsWith("declined")) return Effect.fail(`The card of ${order} was declined`)
+    if (!bank.isMended && order.startsWith("slow")) return Effect.never
+    if (!bank.isMended && order.startsWith("outage"))
+      return Effect.die(new StoreError({ reason: new Unavailable({ message: "The ledger does not answer" }) }))
+    bank.peak = Math.max(bank.peak, ++bank.active)
+    return Effect.map(Effect.replicateEffect(Effect.yieldNow, 200), () => (bank.active--, `receipt of ${order}`))
+  })
+
+const limit = Effect.as(DurableClock.sleep({ name: "limit", duration: "3 days" }), "nobody")
+
+export const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
+  Layer.merge(
+    Order.toLayer(
+      Effect.fnUntraced(function* ({ order }) {
+        const inStock = order.startsWith("rare") ? Effect.flatMap(stock.get, (left) => Tx.check(left > 0)) : undefined
+        yield* Workflow.withCompensation(counted("reserve", order, inStock), () => counted("release", order))
+        const receipt = yield* Activity.retry(
+          Activity.make({ name: "charge", success: Schema.String, error: Schema.String, execute: charge(bank, order) }),
+          { times: 1 }
+        )
+        if (order.startsWith("large")) {
+          const effects = [DurableDeferred.await(Approval), limit] as const
+          yield* DurableDeferred.raceAll({ name: "decision", success: Schema.String, error: Schema.Never, effects })
+        }
+        yield* Shipment.execute({ order })
+        return receipt
+      })
+    ),
+    Shipment.toLayer(({ order }) => counted("ship", order))
+  ).pipe(Layer.provideMerge(WeftWorkflow.layer({ grace: 0, ...options })))
+
+const [found] = Workflows.among(["workflow/journal", "workflow/runs/Order"])
+
+/** Waits until an order is in a state, and waits for no shipment. */
+export const reaches = Effect.fnUntraced(function* (order: string, state: Workflows.State) {
+  const look = Workflows.show(found!, yield* Order.executionId({ order }))
+  const isThere = (it: Effect.Success<typeof look>) =>
+    it?.state === state && !it.timeline.some(({ kind, outcome }) => kind === "child" && outcome === "waiting")
+  const isBegun = (it: Effect.Success<typeof look>) => state !== "running" || it!.timeline.length > 0
+  yield* Effect.repeat(look, { until: (it) => isThere(it) && isBegun(it), schedule: Schedule.spaced(10) })
+})

@@ -1,0 +1,247 @@
+/** What the command line, the web page and the metrics say about workflows, and what they can do to them. */
+import * as path from "node:path"
+import { Clock, Effect, Exit, Layer, Metric, Redacted, Scope } from "effect"
+import { TestClock } from "effect/testing"
+import { expect, it } from "vitest"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { Backend, Sessions, Store } from "@weft/domain"
+import type * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import type * as Workflows from "@weft/domain/internal/Workflows"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { rights } from "../../src/auth/Rights.ts"
+import { jobGauges } from "../../src/monitoring/jobGauges.ts"
+import { runWeft } from "../support/runWeft.ts"
+import { run, serve } from "../support/served.ts"
+import { directory } from "../support/serveProcess.ts"
+import { loggedIn, served } from "./servedPage.ts"
+import { approve, type Bank, done, Order, reaches, stock, workers } from "./shop.ts"
+
+const queue = "workflow/runs/Order"
+const token = Redacted.make("root")
+const users = { ada: Redacted.make("ada") }
+
+const stuck = {
+  small: "ended",
+  large: "suspended",
+  rare: "suspended",
+  declined: "failed",
+  outage: "stalled"
+} as const
+
+/** Starts workers and orders. The clock of the workers stands still, so they retry nothing by themselves. */
+const openShop = Effect.fnUntraced(function* (
+  backend: Layer.Layer<Backend, unknown>,
+  orders: Readonly<Record<string, Workflows.State>>,
+  { isMended = false, ...options }: WeftWorkflow.Options & { readonly isMended?: boolean } = {}
+) {
+  const bank: Bank = { isMended, active: 0, peak: 0 }
+  const [clock, scope] = [yield* TestClock.make(), yield* Scope.fork(yield* Effect.scope)]
+  // Others must not think that its backoffs have ended, however slow the test is.
+  yield* clock.setTime((yield* Clock.currentTimeMillis) + 100_000)
+  const context = yield* Layer.buildWithScope(
+    Layer.provideMerge(workers(bank, options), Store.layer(backend)),
+    scope
+  ).pipe(Effect.provideService(Clock.Clock, clock), Effect.provideService(Sessions.Lease, "1 day"))
+  const call = Effect.provideContext(context)
+  for (const order of Object.keys(orders))
+    yield* Effect.provideService(call(Order.execute({ order }, { discard: true })), Clock.Clock, clock)
+  for (const [order, state] of Object.entries(orders)) yield* call(reaches(order, state))
+  const steps = (order: string) =>
+    Effect.map(call(done.entries({ prefix: [order] })), (all) => all.map(([[, step], count]) => `${step} ${count}`))
+  return { bank, call, steps, clock, stop: Scope.close(scope, Exit.void) }
+})
+
+const weftAt = (environment: Readonly<Record<string, string>>) => {
+  const text = (line: string) => Effect.promise(() => runWeft(environment)(...line.split(" ")))
+  const json = (line: string) =>
+    Effect.map(text(`${line} --json`), ({ exitCode, printed }) => [
+      exitCode,
+      ...printed.split("\n").flatMap((each) => (each ? [JSON.parse(each)] : []))
+    ])
+  return { text, json }
+}
+
+const inMemory = () => Layer.succeed(Backend, MemoryBackend.make())
+
+const onFile = Effect.map(directory, (folder) => {
+  const file = path.join(folder, "shop.weft")
+  return { file, backend: FileBackend.layer({ path: file }), ...weftAt({ WEFT_STORE: `file:${file}` }) }
+})
+
+it("the command line lists executions by state, and shows their steps and why they have stopped", () =>
+  run(
+    Effect.gen(function* () {
+      const { backend, json, text } = yield* onFile
+      const { call, clock } = yield* openShop(backend, stuck)
+      expect(yield* json("workflow list")).toEqual([
+        0,
+        { name: "Order", ready: 0, running: 0, suspended: 2, stalled: 1, failed: 1 },
+        { name: "Shipment", ready: 0, running: 0, suspended: 0, stalled: 0, failed: 0 }
+      ])
+      const [declined, outage] = [
+        "The card of declined was declined",
+        expect.stringContaining("The ledger does not answer")
+      ]
+      expect(yield* json("workflow list Order")).toMatchObject([
+        0,
+        { state: "failed", payload: { order: "declined" }, failure: declined },
+        { state: "stalled", payload: { order: "outage" }, failure: outage },
+        {
+          state: "suspended",
+          waitsFor: [
+            { kind: "signal", name: "approval" },
+            { kind: "sleep", name: "limit" }
+          ]
+        },
+        { state: "suspended", waitsFor: [{ kind: "data", name: "reserve" }] }
+      ])
+      expect(yield* json("workflow list Order --state suspended --state ended --limit 1")).toHaveLength(2)
+      expect(yield* json("problems")).toMatchObject([
+        3,
+        {
+          kind: "failedExecutions",
+          level: "error",
+          collection: queue,
+          message: "1 failed execution",
+          detail: declined
+        },
+        { kind: "stalledExecutions", level: "warning", message: "1 stalled execution", detail: outage }
+      ])
+      expect((yield* text("workflow show Order declined")).printed).toMatch(
+        /state +failed\n.*step +reserve +success\n.*charge +failure +The card.*charge \(attempt 2\) +failure.*The last run has failed/s
+      )
+      const events = (order: string) =>
+        Effect.map(json(`workflow show Order ${order}`), ([, { timeline }]) =>
+          timeline.map(({ kind, name, outcome }: Record<string, string>) => `${kind} ${name}: ${outcome}`)
+        )
+      const paid = ["step reserve: success", "step charge: success"]
+      expect(yield* events("rare")).toEqual(["data reserve: waiting"])
+      expect(yield* events("large")).toEqual([...paid, "sleep limit: waiting", "signal approval: waiting"])
+      yield* call(
+        Effect.andThen(Effect.provideService(approve("large"), Clock.Clock, clock), reaches("large", "ended"))
+      )
+      // All of this has happened within one millisecond.
+      const approved = ["sleep limit: none", "signal approval: success", "race decision: success"]
+      const id = yield* Order.executionId({ order: "large" })
+      expect(yield* events(id)).toEqual([...paid, ...approved, "child Shipment: success"])
+      expect(yield* json("workflow list Order --state ended")).toContainEqual(
+        expect.objectContaining({ id, outcome: "success", payload: { order: "large" } })
+      )
+      expect(yield* json("workflow show Shipment large")).toMatchObject([0, { parents: [{ workflow: "Order", id }] }])
+      expect(yield* json("workflow show Order missing")).toEqual([2])
+      expect((yield* text("workflow list Orders")).errors).toContain("Use one of Order, Shipment")
+    })
+  ))
+
+it("through a server, a user with the right interrupts, and resumes all failed executions within their limit", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = inMemory()
+      const declined = Array.from({ length: 12 }, (_, i) => `declined-${i}`)
+      const orders = { ...stuck, ...Object.fromEntries(declined.map((order) => [order, "failed" as const])) }
+      const { bank, call, steps, stop } = yield* openShop(backend, orders, { maxActive: 2 })
+      const { json, text } = weftAt({
+        WEFT_STORE: `weft://127.0.0.1:${yield* serve({ token, users }, backend)}`,
+        WEFT_TOKEN: "ada"
+      })
+      expect(yield* json("workflow show Order large")).toEqual([1])
+      yield* call(rights.set("ada", { read: ["workflow/*"] }))
+      expect(yield* json("workflow show Order large")).toMatchObject([0, { state: "suspended" }])
+      for (const line of [
+        "interrupt Order large",
+        "interrupt Order large --force",
+        "resume Order outage",
+        "resume Order --failed"
+      ])
+        expect((yield* text(`workflow ${line}`)).errors).toMatch(/User "ada" may not .* right to write/)
+
+      yield* call(rights.set("ada", { write: ["workflow/*"] }))
+      expect(yield* json("workflow interrupt Order declined small")).toEqual([
+        2,
+        yield* Order.executionId({ order: "declined" })
+      ])
+      yield* call(reaches("declined", "ended"))
+      expect(yield* steps("declined")).toEqual(["release 1", "reserve 1"])
+
+      Object.assign(bank, { isMended: true, peak: 0 })
+      expect(yield* json("workflow resume Order")).toEqual([1])
+      expect(yield* json("workflow resume Order --failed --error declined-7")).toEqual([0, 1])
+      expect(yield* json("workflow resume Order --failed")).toEqual([0, 11])
+      expect(yield* json("workflow resume Order outage")).toHaveLength(2)
+      for (const order of [...declined, "outage"]) {
+        yield* call(reaches(order, "ended"))
+        expect(yield* steps(order)).toEqual(["reserve 1", "ship 1"])
+      }
+      expect(bank.peak).toBeLessThanOrEqual(2)
+      expect(yield* json("problems")).toEqual([0])
+
+      // An execution whose job an operator has removed is still there, and `--force` needs no worker.
+      yield* stop
+      yield* json(`job remove ${queue} ${yield* Order.executionId({ order: "large" })}`)
+      expect(yield* json("workflow show Order large")).toMatchObject([0, { state: "failed" }])
+      expect(yield* json("workflow interrupt Order large rare --force")).toHaveLength(3)
+      const [, ended] = yield* json("workflow show Order large")
+      expect([ended.outcome, ended.timeline.map(({ name }: { name: string }) => name)]).toEqual([
+        "interrupted",
+        ["reserve", "charge", "limit"]
+      ])
+      expect(yield* json("workflow list Order")).toEqual([0])
+    })
+  ))
+
+it("the page and the metrics show workflows apart from job queues, with pages and rights", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = inMemory()
+      const many = Object.fromEntries(Array.from({ length: 51 }, (_, i) => [`large-${i}`, "suspended" as const]))
+      const { call } = yield* openShop(backend, { ...many, outage: "stalled", declined: "failed" })
+      const page = yield* Layer.build(served({ token, users }, backend))
+      const ada = yield* Effect.provideContext(loggedIn("ada"), page)
+      const whyNot = <A, E>(call: Effect.Effect<A, E>) => Effect.map(Effect.flip(call), String)
+      const show = ada["Admin.execution"]({ queue, id: "declined" })
+      expect(yield* ada["Admin.status"]()).toMatchObject({ workflows: [], problems: [] })
+      yield* call(rights.set("ada", { read: [queue] }))
+      expect(yield* whyNot(show)).toMatch(/Denied.*workflow\/(journal|results)/)
+      yield* call(rights.set("ada", { read: ["workflow/*"] }))
+      expect(yield* ada["Admin.status"]()).toMatchObject({
+        queues: [],
+        workflows: [{ name: "Order", queue: { mayWrite: false }, counts: { suspended: 51, stalled: 1, failed: 1 } }]
+      })
+      const first = yield* ada["Admin.executions"]({ queue, state: "suspended" })
+      const second = yield* ada["Admin.executions"]({ queue, state: "suspended", cursor: first.next })
+      expect([first.rows.length, second.rows.length, second.next]).toEqual([50, 1, undefined])
+      expect(new Set([...first.rows, ...second.rows].map(({ id }) => id)).size).toBe(51)
+      const { id } = (yield* show)!
+      expect(yield* whyNot(ada["Admin.changeExecution"]({ queue, id, action: "abort" }))).toContain("may not write")
+      expect(yield* whyNot(ada["Admin.resumeFailed"]({ queue }))).toContain("may not write")
+
+      const gauges = yield* Effect.andThen(Effect.flatten(Effect.provide(jobGauges, backend)), Metric.snapshot).pipe(
+        Effect.provideService(Metric.MetricRegistry, new Map())
+      )
+      expect(
+        gauges.filter(({ id }) => id === "weft_workflows").map(({ attributes, state }) => [attributes, state])
+      ).toContainEqual([{ workflow: "Order", state: "stalled" }, { value: 1 }])
+    })
+  ))
+
+it("executions in every state go on after a backup and a restore, and no step counts twice", () =>
+  run(
+    Effect.gen(function* () {
+      const [old, fresh] = [yield* onFile, yield* onFile]
+      const orders = { ...stuck, slow: "running" } as const
+      yield* openShop(old.backend, orders)
+      expect(yield* old.text(`backup ${old.file}.bak`)).toMatchObject({ exitCode: 0 })
+      expect(yield* fresh.text(`restore ${old.file}.bak`)).toMatchObject({ exitCode: 0 })
+      const list = "workflow list Order --state failed --state suspended --state ended"
+      expect(yield* fresh.json(list)).toEqual(yield* old.json(list))
+
+      const { call, steps } = yield* openShop(fresh.backend, {}, { isMended: true })
+      yield* call(Effect.all([approve("large"), stock.add(1)]))
+      yield* fresh.json("workflow resume Order --failed")
+      yield* fresh.json("workflow resume Order outage")
+      for (const order of Object.keys(orders)) {
+        yield* call(reaches(order, "ended"))
+        expect([order, yield* steps(order)]).toEqual([order, ["reserve 1", "ship 1"]])
+      }
+    })
+  ))
