@@ -30,6 +30,8 @@ export class Member {
   readonly hangFile: string
   /** True while the process answers requests. */
   isReady = false
+  /** True while the spare process loads, which keeps a core busy for seconds. */
+  isLoading = false
   private readonly options: MemberOptions
   private child: ChildProcess | undefined
   private spare: ChildProcess | undefined
@@ -71,9 +73,12 @@ export class Member {
       else if (told._tag === "Ready") {
         this.isReady = true
         if (told.serverPort !== undefined) network.serverPorts.set(id, told.serverPort)
-        if (hasSpares) this.spare ??= this.load()
+        if (hasSpares && this.spare === undefined) {
+          this.isLoading = true
+          this.spare = this.load().once("message", () => (this.isLoading = false))
+        }
       } else if (told._tag === "Ends") last = told
-      else this.answered(told.id, told.answer)
+      else if (told._tag === "Answered") this.answered(told.id, told.answer)
     })
     child.once("close", (code, signal) => {
       this.isReady = false

@@ -37,6 +37,7 @@ export type Answer =
 export type End = "Unreadable" | "NoLeader" | "Stopped"
 
 export type Told =
+  | { readonly _tag: "Loaded" }
   | { readonly _tag: "Listens"; readonly port: number }
   | { readonly _tag: "Ready"; readonly serverPort: number | undefined }
   | { readonly _tag: "Answered"; readonly id: number; readonly answer: Answer }
@@ -67,7 +68,10 @@ const failed = ({ message, reason }: StoreError): Answer => {
   return reason._tag === "CommitUnknown" ? { _tag: "Unknown" } : { _tag: "Wrong", message }
 }
 
-const started = Effect.callback<void>((resume) => void process.once("message", () => resume(Effect.void)))
+const started = Effect.callback<void>((resume) => {
+  process.once("message", () => resume(Effect.void))
+  process.send!({ _tag: "Loaded" } satisfies Told)
+})
 
 const openStore = Effect.gen(function* () {
   yield* started

@@ -37,8 +37,8 @@ export type Told =
 
 const [, , name = "", url = "", seed = "1", scheme] = process.argv
 
-/** Average time between two orders of a client, in milliseconds. */
-const paceMillis = 200
+/** Average time between two orders of a client, in milliseconds. On a machine that the load saturates, stalls would measure the machine. */
+const paceMillis = 800
 /** Few enough for some conflicts, but their backoff must not hide the time of a failover. */
 const accounts = 64
 

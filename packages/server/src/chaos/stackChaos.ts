@@ -99,6 +99,7 @@ class Run {
   /** The fault lasts until all clients have gone on. Then the server recovers. */
   async fault(fault: FaultKind, atLeader: boolean): Promise<void> {
     const cluster = this.#cluster
+    await cluster.until("spare servers have loaded", () => cluster.members.every(({ isLoading }) => !isLoading))
     const leader = await cluster.leader()
     const victim = (atLeader ? leader : undefined) ?? this.#prng.pick(cluster.members.filter((each) => each !== leader))
     await this.all(`clients have connected to ${victim.id}`, { _tag: "Prepare", url: this.#url(victim) })

@@ -147,7 +147,7 @@ export const typedOver = (scheme: "weft" | "ws"): Application => ({
 const entriesInFlight = 4
 
 /** Time between two entries of a journal, in milliseconds. */
-const journalMillis = 150
+const journalMillis = 300
 
 /**
  * Publishes the numbers from 0 on until `isOver`, without waiting for the responses, and listens to the topic meanwhile.
