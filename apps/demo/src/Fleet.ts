@@ -126,7 +126,9 @@ export class Fleet {
   killOne(draw: Draw, isIdle: () => boolean, maxDelayMillis: number): Effect.Effect<void> {
     const ready = () => this.slots.filter(({ isKilled, isReady }) => isReady && !isKilled)
     const working = () => ready().filter(({ tally }) => tally.batches > 0)
-    const isTime = () => working().length > 0 || (isIdle() && ready().length > 0)
+    // Processes with addresses of their own are nodes of a cluster, which loses its majority if two are down at once.
+    const mayKill = () => new Set(this.stores).size === 1 || ready().length === this.slots.length
+    const isTime = () => mayKill() && (working().length > 0 || (isIdle() && ready().length > 0))
     return Effect.gen({ self: this }, function* () {
       while (!isTime()) yield* Effect.sleep(2)
       yield* Effect.sleep(draw(maxDelayMillis))
