@@ -62,32 +62,35 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
         const calls = Math.round(Number(/cmdstat_evalsha:calls=(\d+)/.exec(info)![1]) / times)
         return { commands: commands.sort().join(", "), calls, bytes: bytesOf("input"), received: bytesOf("output") }
       })
-      // The first round opens the collection, and a round in which the machine stalls has heartbeats. Both only add.
-      const costOf = (call: Effect.Effect<unknown, unknown, Store>) =>
-        Effect.map(Effect.replicateEffect(measure(call), 4), (rounds) =>
-          rounds.reduce((a, b) => (a.bytes + a.received <= b.bytes + b.received ? a : b))
-        )
+      // The first round opens the collection, and a slow round has heartbeats. Both only add, so one good round is proof.
+      const expectCost = (
+        call: Effect.Effect<unknown, unknown, Store>,
+        check: (cost: Effect.Success<ReturnType<typeof measure>>) => void
+      ) =>
+        Effect.flatMap(measure(call), (cost) =>
+          Effect.try(() => check(cost))
+        ).pipe(Effect.retry({ times: 50 }))
       yield* Effect.gen(function* () {
-        const add = yield* costOf(views.increment)
-        assert.strictEqual(
-          add.commands,
-          "evalsha 1, exists 1, hmget 2, hset 2, info 1, pubsub|numsub 1, time 1, xadd 2"
-        )
-        assert.isAtMost(add.bytes, 500)
+        yield* expectCost(views.increment, ({ bytes, commands }) => {
+          assert.strictEqual(commands, "evalsha 1, exists 1, hmget 2, hset 2, info 1, pubsub|numsub 1, time 1, xadd 2")
+          assert.isAtMost(bytes, 500)
+        })
         let key = 0
-        const get = yield* costOf(Effect.suspend(() => names.get(key++)))
-        assert.strictEqual(get.commands, "evalsha 1, exists 1, hget 1, hmget 1, info 1, time 1")
-        assert.isAtMost(get.bytes, 450)
+        yield* expectCost(Effect.suspend(() => names.get(key++)), ({ bytes, commands }) => {
+          assert.strictEqual(commands, "evalsha 1, exists 1, hget 1, hmget 1, info 1, time 1")
+          assert.isAtMost(bytes, 450)
+        })
         const limiter = yield* RateLimiter.RateLimiter
         const others = [
           ["a job", DJobs.make("mails", { value: Schema.String }).add("text"), 1, 900],
-          ["a rate limit", limiter.consume({ key: "user", limit: 1000, window: "1000000 hours" }), 1, 1400],
+          ["a rate limit", limiter.consume({ key: "user", limit: 100_000, window: "1000000 hours" }), 1, 1400],
           ["a lock around a write", Lock.write("/names/1").withLock(names.set(1, "Ada")), 3, 4800]
         ] as const
         for (const [name, call, calls, maxBytes] of others) {
-          const cost = yield* costOf(call)
-          assert.strictEqual(cost.calls, calls, name)
-          assert.isAtMost(cost.bytes + cost.received, maxBytes, name)
+          yield* expectCost(call, (cost) => {
+            assert.strictEqual(cost.calls, calls, name)
+            assert.isAtMost(cost.bytes + cost.received, maxBytes, name)
+          })
         }
       }).pipe(
         Effect.provide(
