@@ -1,6 +1,6 @@
 /**
- * Runs the law suites with a store that another copy of Weft has opened. The short form runs each suite on one store, and
- * `WEFT_SCALE=full` on both.
+ * Runs the law suites with a store that another copy of Weft has opened. The short form runs a third of each suite on one
+ * store, and `WEFT_SCALE=full` all on both.
  */
 import { Effect, Layer } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
@@ -13,6 +13,7 @@ import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import * as SessionSuite from "@weft/domain/testing/SessionSuite"
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import { sampleTests } from "../../packages/backends/test/services/sampleTests.ts"
 import { newFiles } from "../tuples/files.ts"
 import { suiteOptions } from "../tuples/suiteOptions.ts"
 import { loadCopy, loadWeft, second } from "./loadCopy.ts"
@@ -20,6 +21,7 @@ import { loadCopy, loadWeft, second } from "./loadCopy.ts"
 const isFull = process.env["WEFT_SCALE"] === "full"
 const copy = await loadWeft(second)
 const newFile = newFiles()
+sampleTests(3)
 
 // This suite calls `Store.layer` itself. So it is the suite that is copied, with its collections.
 const collectionSuite = (name: string, suitesBorrow: RegExp) =>

@@ -1,5 +1,9 @@
 /** The suites of the domain on a Ceph cluster. */
 import { onCeph } from "../services/onCeph.ts"
+import { sampleTests } from "../services/sampleTests.ts"
 import { storeSuites } from "../services/storeSuites.ts"
 
-onCeph("on Ceph", ({ address }) => storeSuites(address))
+onCeph("on Ceph", ({ address }) => {
+  sampleTests(4)
+  storeSuites(address)
+})

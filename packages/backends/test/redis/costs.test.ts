@@ -66,20 +66,20 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
       const expectCost = (
         call: Effect.Effect<unknown, unknown, Store>,
         check: (cost: Effect.Success<ReturnType<typeof measure>>) => void
-      ) =>
-        Effect.flatMap(measure(call), (cost) =>
-          Effect.try(() => check(cost))
-        ).pipe(Effect.retry({ times: 50 }))
+      ) => Effect.flatMap(measure(call), (cost) => Effect.try(() => check(cost))).pipe(Effect.retry({ times: 50 }))
       yield* Effect.gen(function* () {
         yield* expectCost(views.increment, ({ bytes, commands }) => {
           assert.strictEqual(commands, "evalsha 1, exists 1, hmget 2, hset 2, info 1, pubsub|numsub 1, time 1, xadd 2")
           assert.isAtMost(bytes, 500)
         })
         let key = 0
-        yield* expectCost(Effect.suspend(() => names.get(key++)), ({ bytes, commands }) => {
-          assert.strictEqual(commands, "evalsha 1, exists 1, hget 1, hmget 1, info 1, time 1")
-          assert.isAtMost(bytes, 450)
-        })
+        yield* expectCost(
+          Effect.suspend(() => names.get(key++)),
+          ({ bytes, commands }) => {
+            assert.strictEqual(commands, "evalsha 1, exists 1, hget 1, hmget 1, info 1, time 1")
+            assert.isAtMost(bytes, 450)
+          }
+        )
         const limiter = yield* RateLimiter.RateLimiter
         const others = [
           ["a job", DJobs.make("mails", { value: Schema.String }).add("text"), 1, 900],

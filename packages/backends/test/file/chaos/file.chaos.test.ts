@@ -5,10 +5,13 @@ import { Effect } from "effect"
 import { directory } from "../support.ts"
 import { chaos } from "./chaos.ts"
 
-const kills = process.env["WEFT_SCALE"] === "full" ? 250 : 6
+const isFull = process.env["WEFT_SCALE"] === "full"
+const kills = isFull ? 250 : 6
+// `crash.chaos.test.ts` cuts the writes of both journals at every step.
+const journals = isFull ? (["wal", "rollback"] as const) : (["wal"] as const)
 
 describe("kill -9 of processes that write", () => {
-  for (const journal of ["wal", "rollback"] as const) {
+  for (const journal of journals) {
     it.live(
       `${kills} kills of 4 processes: ${journal}`,
       () =>
