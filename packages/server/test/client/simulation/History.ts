@@ -99,8 +99,8 @@ class History implements Stage {
     yield* this.goOn
     if (this.#recentCommits === shortLog) yield* this.reconnectInBusyStore
     if (world.prng.chance(0.2)) yield* this.revokeAll
-    // An item may still be leased to a session that is about to end.
-    yield* this.#expect(() => checkCalls(this.#ledger), 3 * leaseMillis, this.#readQueue)
+    // An item may still be leased to a session that has ended. Servers look for those at the pace of their own, longer lease.
+    yield* this.#expect(() => checkCalls(this.#ledger), patienceMillis, this.#readQueue)
   })
 
   private readonly revokeAll = Effect.gen({ self: this }, function* () {
