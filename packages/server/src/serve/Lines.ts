@@ -56,7 +56,8 @@ const entriesOf = (store: StoreKey<any>) => {
 /** The calls of one line on one connection. */
 interface Line {
   last: Place | undefined
-  count: number
+  /** The calls that have not ended. */
+  readonly open: Set<Place>
   /** Numbers of calls that have failed, and that their client may send again. The calls after them must fail, too. */
   readonly owed: Set<number>
 }
@@ -69,20 +70,27 @@ export class Place {
    */
   lastWrite: AnyEffect | undefined
   readonly #order: Order
-  readonly #line: Line
   #previous: Place | undefined
   #hasLeft = false
   #isEarly = false
   #wasChecked = false
+  /** Whether the call before it has failed. A new copy of that call does not change this: it arrives behind this one. */
+  #followsFailure: boolean
   /** How often it has written the entry. */
   #writes = 0
   #waiting: Array<() => void> = []
 
   constructor(order: Order, line: Line) {
     this.#order = order
-    this.#line = line
     this.#previous = line.last
+    this.#followsFailure = line.owed.has(order.previous)
     line.last = this
+    line.open.add(this)
+  }
+
+  /** Notes that the call with this number has failed, and may come again. */
+  noteFailure(number: number): void {
+    if (this.#order.previous === number) this.#followsFailure = true
   }
 
   /** The call that must commit before this one. */
@@ -117,9 +125,8 @@ export class Place {
 
   /** `last`: the highest number that the line has recorded. */
   #refusal(last: number): Effect.Effect<never, StoreError> | undefined {
-    const { number, previous } = this.#order
-    if (last > number) return refusal(overtakenName, "a later call of this client has taken effect first")
-    if (this.#line.owed.has(previous)) return refusal(lostStoreName, "the store has failed at the call before it")
+    if (last > this.#order.number) return refusal(overtakenName, "a later call of this client has taken effect first")
+    if (this.#followsFailure) return refusal(lostStoreName, "the store has failed at the call before it")
     return undefined
   }
 
@@ -272,14 +279,19 @@ export class Lines {
     let lines = this.#connections.get(client)
     if (lines === undefined) this.#connections.set(client, (lines = new Map()))
     return Effect.withFiber((fiber) => {
-      const line: Line = lines.get(order.line) ?? { last: undefined, count: 0, owed: new Set() }
-      if (line.count++ === 0) lines.set(order.line, line)
-      if (order.previous === 0 && line.owed.size > 0) line.owed.clear()
-      else line.owed.delete(order.number)
+      const line: Line = lines.get(order.line) ?? { last: undefined, open: new Set(), owed: new Set() }
+      if (line.open.size === 0) lines.set(order.line, line)
+      line.owed.delete(order.number)
+      // All earlier calls have ended in the client. Later ones may still come again.
+      if (order.previous === 0) for (const number of line.owed) if (number < order.number) line.owed.delete(number)
       const place = new Place(order, line)
       return Effect.onExitPrimitive(run(place), (exit) => {
-        if (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain)) line.owed.add(order.number)
-        if (--line.count === 0 && line.owed.size === 0) lines.delete(order.line)
+        line.open.delete(place)
+        if (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain)) {
+          line.owed.add(order.number)
+          for (const other of line.open) other.noteFailure(order.number)
+        }
+        if (line.open.size === 0 && line.owed.size === 0) lines.delete(order.line)
         return void place.leave(fiber)
       })
     })

@@ -1,0 +1,44 @@
+/** The order of a line when a call fails, and its client sends it again while later calls still run. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Latch } from "effect"
+import { ServerClient } from "effect/rpc/Rpc"
+import { unavailable } from "@weft/domain/internal/errors"
+import { Lines } from "../../src/serve/Lines.ts"
+
+/** Returns a function that starts call `number` of one line. The call is checked when `ready` has ended. */
+const lineOf = (line: string) => {
+  const [lines, client] = [new Lines(), new ServerClient(1)]
+  return (number: number, ready: Effect.Effect<unknown, unknown>) =>
+    lines
+      .call(client, { line, number, previous: number - 1, followsUnknown: false }, (place) =>
+        Effect.andThen(ready, place.checkedInMemory(Effect.void))
+      )
+      .pipe(Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }), (call) =>
+        // The check in memory needs no service.
+        Effect.forkChild(call as Effect.Effect<string>, { startImmediately: true })
+      )
+}
+
+const outage = Effect.fail(unavailable("the store does not answer"))
+
+it.effect("a call behind a failed one is refused, although a new copy of that one has arrived", () =>
+  Effect.gen(function* () {
+    const [call, first, second] = [lineOf("arrived"), Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const failing = yield* call(1, Effect.andThen(first.await, outage))
+    const behind = yield* call(2, second.await)
+    yield* Effect.andThen(first.open, Fiber.join(failing))
+    yield* call(1, Effect.never)
+    yield* second.open
+    assert.strictEqual(yield* Fiber.join(behind), "refused")
+  })
+)
+
+it.effect("a new copy of the first call does not let the third pass the second", () =>
+  Effect.gen(function* () {
+    const call = lineOf("passes")
+    for (const number of [1, 2]) yield* Fiber.join(yield* call(number, outage))
+    assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void)), "ran")
+    assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
+    for (const number of [2, 3]) assert.strictEqual(yield* Fiber.join(yield* call(number, Effect.void)), "ran")
+  })
+)
