@@ -33,6 +33,7 @@ import { installSql } from "./internal/postgres/schemaSql.ts"
 import * as Server from "./internal/postgres/Server.ts"
 import { PostgresSettings, SchemaName } from "./internal/postgres/settings.ts"
 import { makeStoreInDatabase } from "./internal/postgres/withSql/commitOn.ts"
+import { checkEffectKeys } from "./internal/postgres/withSql/effectKeys.ts"
 import { inTime } from "./internal/postgres/withSql/inTime.ts"
 import { isSqlId, sqlOutcome } from "./internal/postgres/withSql/sqlIds.ts"
 import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
@@ -181,6 +182,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const { announce } = notifier
   const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeBackoff)() }
   const clock = yield* StoreClock.make(`the server of ${place}`)
+  yield* checkEffectKeys
   const store = new PostgresStore({ server, announce, schema, clock, ...own })
   const { cache, commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)

@@ -11,14 +11,20 @@
  * )
  * ```
  *
- * docs/guide/sql.md has a whole program.
+ * `transact` is for `@effect/sql-pg`, and `transactOn` for Drizzle, Kysely, Prisma and `pg`. docs/guide/sql.md has whole
+ * programs.
  */
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as Tx from "@weft/domain/Tx"
 import type * as Effect from "effect/Effect"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
+import type { Driver, Query } from "./internal/postgres/withSql/drivers/Driver.ts"
+import { onDriver } from "./internal/postgres/withSql/drivers/onDriver.ts"
 import { jointTransaction } from "./internal/postgres/withSql/jointTransaction.ts"
+
+export { drizzle, kysely, pg, prisma } from "./internal/postgres/withSql/drivers/clients.ts"
+export type { Driver, Query }
 
 /** The options of `Tx.transactWith`. */
 export interface Options extends Tx.Options {
@@ -82,3 +88,58 @@ export const transact = <A, E, R, const O extends Options = {}>(
   E | SqlError | StoreError | Tx.RetryError<O> | Tx.TimeoutError<O>,
   SqlClient | Tx.StoreOf<O> | Tx.Needs<R, Tx.StoreOf<O>>
 > => jointTransaction(body, options ?? {})
+
+/**
+ * Like `transact`, on a transaction of Drizzle, Kysely, Prisma or `pg`. Use it instead of the client's own `transaction`.
+ * The body runs its SQL by `query`, which passes the client's transaction to a function that returns a promise.
+ *
+ * A nested `Tx.transact`, a nested `transactOn` with the same driver, and each side of `Tx.orElse`, is a savepoint for both
+ * sides. A savepoint of the client itself must begin and end within one `query`. An interruption takes effect at once, and
+ * the rollback follows when the running query has ended.
+ *
+ * - Errors: as `transact`. Also `InvalidInput` if a query has ended the SQL transaction, or has returned to a savepoint from
+ *   before a write to the store.
+ * - Conflicts: as `transact`.
+ * - Cost: as `transact`, and two more round trips, or three with Kysely and Prisma. A query that follows both a query and a
+ *   write to the store takes one more, and so does the commit then.
+ *
+ * @example
+ * ```ts run postgres
+ * import { Effect, Schema } from "effect"
+ * import pg from "pg"
+ * import { PostgresBackend, PostgresTx } from "@weft/backends"
+ * import { DJobs, Store } from "@weft/domain"
+ *
+ * const url = process.env["DATABASE_URL"]!
+ * const pool = new pg.Pool({ connectionString: url })
+ * await pool.query("create table orders (item text primary key)")
+ * const driver = PostgresTx.pg(pool)
+ * const parcels = DJobs.make("parcels", { value: Schema.String })
+ *
+ * const order = (item: string) =>
+ *   PostgresTx.transactOn(driver, (query) =>
+ *     Effect.andThen(
+ *       parcels.add(item),
+ *       query((tx) => tx.query("insert into orders values ($1)", [item]))
+ *     )
+ *   )
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* order("tea")
+ *   yield* Effect.ignore(order("tea")) // violates the primary key
+ *   console.log((yield* parcels.counts).waiting) // => 1
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layer(PostgresBackend.layer({ url }))), Effect.runPromise)
+ * await pool.end()
+ * ```
+ */
+export const transactOn = <T, A, E, R, const O extends Options = {}>(
+  driver: Driver<T>,
+  body: (query: Query<T>) => Effect.Effect<A, E, R>,
+  options?: O
+): Effect.Effect<
+  A,
+  E | SqlError | StoreError | Tx.RetryError<O> | Tx.TimeoutError<O>,
+  Tx.StoreOf<O> | Tx.Needs<R, Tx.StoreOf<O>>
+> => onDriver(driver, body, options ?? {})

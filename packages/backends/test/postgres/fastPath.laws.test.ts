@@ -12,7 +12,7 @@ import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { Backoff, MakeBackoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
-import type { DriverConnection } from "../../src/internal/postgres/withSql/JointConnection.ts"
+import { type DriverConnection, senderOf } from "../../src/internal/postgres/withSql/JointConnection.ts"
 import { storeInDatabase } from "../../src/internal/postgres/withSql/StoreInDatabase.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../src/PostgresTx.ts"
@@ -202,7 +202,7 @@ const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
   const connection = (yield* sql.reserve) as DriverConnection
   const rollBack = connection.executeUnprepared("ROLLBACK", [], undefined)
   return (store: Service, request: CommitRequest) =>
-    Effect.tap(storeInDatabase(store)!.commitOn(connection, ["BEGIN"], request), ({ _tag }) =>
+    Effect.tap(storeInDatabase(store)!.commitOn((call) => senderOf(connection).commitWith(["BEGIN"], call), request), ({ _tag }) =>
       _tag === "Committed" ? Effect.void : rollBack
     )
 })

@@ -186,6 +186,11 @@ export class PostgresServer {
     await this.start(more)
   }
 
+  /** What it has logged, while it runs. */
+  log(): string {
+    return fs.readFileSync(this.running!.log, "utf8")
+  }
+
   /** Kills all its processes, as by `kill -9`. The next `start` recovers from the write-ahead log. */
   async crash(): Promise<void> {
     const running = this.running!

@@ -1,10 +1,12 @@
 /** A table and collections that tests change together, and a proxy that loses commits. */
+import assert from "node:assert"
 import * as net from "node:net"
 import * as PgClient from "@effect/sql-pg/PgClient"
 import { Effect, Layer, Redacted, Schema } from "effect"
 import { SqlClient } from "effect/sql/SqlClient"
 import * as DMap from "@weft/domain/DMap"
 import { Store, type StoreOptions } from "@weft/domain/Store"
+import { StoreError } from "@weft/domain/StoreError"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import type { PostgresServer } from "../../services/postgres.ts"
 
@@ -26,6 +28,17 @@ export const clientLayer = (url: string, config: PgClient.PgPoolConfig = {}) =>
 
 export const bothLayers = (place: Place, config?: PgClient.PgPoolConfig, options?: StoreOptions) =>
   Layer.merge(storeLayer(place, options), clientLayer(place.url, config))
+
+/** Returns the message of the `InvalidInput` with which an effect fails. */
+export const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.flip(self), (error) => {
+    assert(error instanceof StoreError && error.reason._tag === "InvalidInput", String(error))
+    return String(error)
+  })
+
+/** Runs an effect as another process would: with a store of its own, and outside all transactions. */
+export const elsewhere = <A, E>(place: Place, self: Effect.Effect<A, E, Store>) =>
+  Effect.promise(() => Effect.runPromise(Effect.provide(self, storeLayer(place))))
 
 export const names = DMap.make("names", { key: Schema.String, value: Schema.Int })
 

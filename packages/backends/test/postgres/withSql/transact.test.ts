@@ -6,12 +6,12 @@ import * as Persistence from "effect/persistence/Persistence"
 import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
 import { DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
 import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
+import { CurrentSqlTransaction } from "@weft/domain/internal/CurrentSqlTransaction"
 import * as Lock from "@weft/domain/Lock"
-import { StoreError } from "@weft/domain/StoreError"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../services/onPostgres.ts"
 import { sessionOf, untilRow } from "../operations/support.ts"
-import { bothLayers, clientLayer, makeTable, names, type Place, placeAt, storeLayer } from "./support.ts"
+import { bothLayers, clientLayer, elsewhere, makeTable, names, type Place, placeAt, refusal, storeLayer } from "./support.ts"
 
 type Table = Effect.Success<ReturnType<typeof makeTable>> & { readonly place: Place }
 type Services = Store | SqlClient | PgClient.PgClient | Scope.Scope
@@ -32,17 +32,6 @@ const testOn =
     })
 
 const both = (...expected: Array<string>) => [expected, expected]
-
-/** Returns the message of the `InvalidInput` with which an effect fails. */
-const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) =>
-  Effect.map(Effect.flip(self), (error) => {
-    assert.isTrue(error instanceof StoreError && error.reason._tag === "InvalidInput", String(error))
-    return String(error)
-  })
-
-/** Runs an effect as another process would: with a store of its own, and outside all transactions. */
-const elsewhere = <A, E>(place: Place, self: Effect.Effect<A, E, Store>) =>
-  Effect.promise(() => Effect.runPromise(Effect.provide(self, storeLayer(place))))
 
 const basics = (test: ReturnType<typeof testOn>): void => {
   test("commits both sides or neither, and then runs what waits for the commit", function* (t) {
@@ -378,6 +367,22 @@ onPostgres("PostgresTx", (on) => {
     yield* refusal(withTransaction(Tx.transact(t.write("a"))))
     yield* refusal(Tx.transact(withTransaction(t.write("a"))))
     assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("so is a write in a bare transaction of a second client, inside or around PostgresTx.transact", function* (t) {
+    const second = yield* Effect.provide(makeTable(t.place), yield* Layer.build(Layer.fresh(clientLayer(t.place.url))))
+    const { withTransaction } = second.sql
+    assert.include(yield* refusal(PostgresTx.transact(withTransaction(second.write("a")))), "after a rollback")
+    assert.include(yield* refusal(withTransaction(PostgresTx.transact(t.write("a")))), "inside sql.withTransaction")
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("a store does not open if it can't see sql.withTransaction any more", function* (t) {
+    // A later version of Effect could rename the key in this way.
+    const { key } = CurrentSqlTransaction
+    const rename = (to: string) => Effect.sync(() => Object.assign(CurrentSqlTransaction, { key: to }))
+    const open = Effect.andThen(rename("renamed"), Layer.build(Layer.fresh(storeLayer(t.place))))
+    assert.include(yield* refusal(Effect.ensuring(open, rename(key))), "this version of Effect")
   })
 
   test("reads, locks, caches and later writes are not refused there", function* (t) {

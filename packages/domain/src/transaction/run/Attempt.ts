@@ -196,7 +196,6 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   /** Refuses a write inside a SQL transaction of the user that this attempt is not part of. A rollback would not undo it. */
   private checkWrite({ context }: Fiber.Fiber<any, any>): void {
-    if (this.transaction.options.external !== undefined) return
     const error = this.engine.backend.external?.refuseWrite(context)
     if (error !== undefined && writesData(this.journal)) throw error
   }

@@ -1,22 +1,19 @@
 /**
  * The connection that the body of `PostgresTx.transact` uses. It passes statements on to the user's own connection, and
- * keeps the savepoints of both sides in step: a branch of the engine gets a savepoint (`Savepoints.ts`), and a nested
- * `sql.withTransaction` becomes a branch.
+ * makes a nested `sql.withTransaction` a branch of the engine.
  */
 import { attemptOf, beginSavepoint, endSavepoint, type ExternalCommit } from "@weft/domain/internal"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
-import * as Latch from "effect/Latch"
 import * as Scope from "effect/Scope"
-import * as Semaphore from "effect/Semaphore"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { Connection } from "effect/sql/SqlConnection"
-import { SqlError, UnknownError } from "effect/sql/SqlError"
+import type { SqlError } from "effect/sql/SqlError"
 import * as Stream from "effect/Stream"
 import { typeId } from "@weft/domain/core/typeId"
-import type { InTime } from "./inTime.ts"
-import { Savepoints } from "./Savepoints.ts"
+import { JointAttempt, refusal, type Sender } from "./JointAttempt.ts"
+import type { StoreInDatabase } from "./StoreInDatabase.ts"
 import { transactionControlOf } from "./transactionControl.ts"
 
 /** A connection of `@effect/sql-pg`. `PgClient` reaches into its `connection`, for `queryTextValues`. */
@@ -32,32 +29,28 @@ type Transform = Parameters<Connection["execute"]>[2]
 /** What a nested `sql.withTransaction` sends, with its depth. */
 const nestedControl = /^(SAVEPOINT|ROLLBACK TO SAVEPOINT|RELEASE SAVEPOINT) effect_sql_(\d+)$/
 
-const refusal = (message: string) =>
-  new SqlError({ reason: new UnknownError({ message, cause: undefined, operation: "execute" }) })
+const withoutParams = (statements: ReadonlyArray<string>) => statements.map((sql) => [sql, []] as const)
+
+export const senderOf = (connection: DriverConnection): Sender => ({
+  beforeStatement: (savepoints) => savepoints,
+  send: (statements) => connection.executeBatch(withoutParams(statements)),
+  commitWith: (before, call) =>
+    Effect.map(connection.executeBatch([...withoutParams(before), call, ["COMMIT", []]]), (rows) => rows.at(-2)![0]),
+  askId: (before, sql) => Effect.map(connection.executeBatch(withoutParams([...before, sql])), (rows) => rows.at(-1)![0]),
+  commitAlone: () => connection.executeUnprepared("COMMIT", [], undefined)
+})
 
 export class JointConnection implements DriverConnection {
   static readonly is = typeId(this, "JointConnection")
   /** The user's connection itself. */
   readonly inner: DriverConnection
-  /** A deadlock or a serialization failure that a statement has had, whatever the body has made of it. */
-  conflict: SqlError | undefined = undefined
-  /** Why nobody knows which savepoints the server has. Then the transaction can only roll back. */
-  lost: SqlError | undefined = undefined
-  private readonly commit: ExternalCommit
+  readonly attempt: JointAttempt
   private readonly client: SqlClient
-  private readonly inTime: InTime
-  private readonly savepoints = new Savepoints()
-  /** Held from the savepoints that a statement needs to its response. */
-  private readonly lock = Semaphore.makeUnsafe(1)
-  /** Closed while a stream has the connection. The time limit of a savepoint must not run meanwhile. */
-  private readonly noStream = Latch.makeUnsafe(true)
-  private hasEnded = false
 
-  constructor(inner: DriverConnection, client: SqlClient, commit: ExternalCommit, inTime: InTime) {
+  constructor(inner: DriverConnection, client: SqlClient, commit: ExternalCommit, store: StoreInDatabase) {
     this.inner = inner
     this.client = client
-    this.commit = commit
-    this.inTime = inTime
+    this.attempt = new JointAttempt(commit, store, senderOf(inner))
   }
 
   execute(sql: string, params: Params, transform: Transform) {
@@ -88,10 +81,11 @@ export class JointConnection implements DriverConnection {
   }
 
   executeStream(sql: string, params: Params, transform: Transform) {
-    const rows = Stream.tapError(this.inner.executeStream(sql, params, transform), (error) => this.notice(error))
+    const { attempt } = this
+    const rows = Stream.tapError(this.inner.executeStream(sql, params, transform), (error) => Effect.sync(() => attempt.notice(error)))
     // The lock is held until the stream has begun. From then on, the driver keeps the connection for it.
     const pull = Effect.andThen(
-      Effect.acquireRelease(this.noStream.close, () => this.noStream.open),
+      Effect.acquireRelease(attempt.idle.close, () => attempt.idle.open),
       Stream.toPull(rows)
     )
     const begin = (scope: Scope.Scope) => this.run([sql], Scope.provide(pull, scope))
@@ -104,20 +98,6 @@ export class JointConnection implements DriverConnection {
     return Object.create(connection, { queryTextValues: { value: queryTextValues } })
   }
 
-  /** Ends the transaction by `last`, which gets the statements that must precede a `COMMIT`. No statement follows it. */
-  end<E>(last: (before: ReadonlyArray<string>) => Effect.Effect<void, E>): Effect.Effect<void, E> {
-    return Effect.suspend(() => {
-      this.hasEnded = true
-      return this.lock.withPermit(Effect.suspend(() => last(this.savepoints.closeAll())))
-    })
-  }
-
-  notice(error: SqlError): Effect.Effect<void> {
-    const { _tag } = error.reason
-    if (_tag === "DeadlockError" || _tag === "SerializationError") this.conflict = error
-    return Effect.void
-  }
-
   /** `noRows` is given for the methods by which `sql.withTransaction` sends its savepoints. */
   private run<A>(
     texts: ReadonlyArray<string>,
@@ -127,7 +107,7 @@ export class JointConnection implements DriverConnection {
     const nested = noRows === undefined ? null : nestedControl.exec(texts[0]!)
     if (nested !== null && noRows !== undefined) return Effect.as(this.nest(nested[1]!, Number(nested[2])), noRows)
     const control = texts.map(transactionControlOf).find((keyword) => keyword !== undefined)
-    if (control === undefined) return Effect.tapError(this.inTurn(self), (error) => this.notice(error))
+    if (control === undefined) return this.attempt.run(self)
     return Effect.fail(
       refusal(
         `${control} can't run inside PostgresTx.transact, because the store would not follow it. ` +
@@ -136,48 +116,17 @@ export class JointConnection implements DriverConnection {
     )
   }
 
-  private inTurn<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
-    const { lock, noStream, savepoints } = this
-    const turn = Effect.withFiber((fiber): Effect.Effect<Effect.Effect<A, SqlError>, SqlError> => {
-      if (this.hasEnded) return Effect.fail(refusal("The transaction has already ended. The statement was not sent."))
-      if (this.lost !== undefined) return Effect.fail(this.lost)
-      const attempt = attemptOf(fiber)
-      // Without one, the engine runs a function of the user for itself: a Schema, when it builds an index.
-      const isOurs = attempt?.root === this.commit.attempt
-      if (isOurs) attempt.check()
-      const obstacle = !noStream.isOpen() ? noStream : isOurs ? savepoints.obstacleOf(attempt) : undefined
-      if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.inTurn(self)))
-      const before = this.send(() => (isOurs ? savepoints.enter(attempt) : savepoints.closeEnded()))
-      return Effect.map(Effect.andThen(before, self), Effect.succeed)
-    })
-    return Effect.flatten(lock.withPermit(turn))
-  }
-
-  /** The stack of savepoints has changed when `statements` returns, so they are sent in any case. */
-  private send(statements: () => ReadonlyArray<string>): Effect.Effect<unknown, SqlError> {
-    const sent = Effect.suspend(() => {
-      const batch = statements().map((sql) => [sql, []] as const)
-      return batch.length === 0 ? Effect.void : this.inTime("a savepoint", this.inner.executeBatch(batch))
-    })
-    // An error of the server aborts the transaction by itself.
-    const remember = (error: SqlError) =>
-      Effect.sync(() => {
-        if (error.reason._tag === "ConnectionError") this.lost = error
-      })
-    return Effect.uninterruptible(Effect.tapError(sent, remember))
-  }
-
   private nest(control: string, depth: number): Effect.Effect<unknown, SqlError> {
     return Effect.withFiber((fiber) => {
       const attempt = attemptOf(fiber)
-      if (attempt?.root !== this.commit.attempt)
+      if (attempt?.root !== this.attempt.commit.attempt)
         return Effect.fail(refusal("sql.withTransaction can't run here, in a part of the store's own work."))
       if (control === "SAVEPOINT") {
         beginSavepoint(attempt, (other) => this.depthOf(other) >= depth)
         return Effect.void
       }
       // A rollback is followed by a release, which then finds nothing open.
-      endSavepoint(this.commit, fiber, control === "RELEASE SAVEPOINT")
+      endSavepoint(this.attempt.commit, fiber, control === "RELEASE SAVEPOINT")
       return Effect.void
     })
   }

@@ -9,21 +9,23 @@ import type * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { activeTransactionConnection, type TransactionConnection } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
+import type { CommitRow } from "../PostgresStore.ts"
 import type { InTime } from "./inTime.ts"
-import type { DriverConnection } from "./JointConnection.ts"
+import { JointConnection } from "./JointConnection.ts"
+import type { SqlIdRow } from "./sqlIds.ts"
+
+export type Call = readonly [sql: string, params: ReadonlyArray<unknown>]
 
 export interface StoreInDatabase extends ExternalTransactions {
   readonly inTime: InTime
-  /** Sends `before`, the request and `COMMIT` on a connection of the user. Commits only if the reply is `Committed`. */
+  /** Lets `send` send the request and `COMMIT` on a connection of the user. Commits only if the reply is `Committed`. */
   readonly commitOn: (
-    connection: DriverConnection,
-    before: ReadonlyArray<string>,
+    send: (call: Call) => Effect.Effect<CommitRow, SqlError>,
     request: CommitRequest
   ) => Effect.Effect<Reply, SqlError | StoreError>
-  /** Sends `before`, and returns an id for the outcome of the SQL transaction itself, unless that has written nothing. */
+  /** Returns an id for the outcome of the SQL transaction itself, unless that has written nothing. */
   readonly sqlIdOn: (
-    connection: DriverConnection,
-    before: ReadonlyArray<string>
+    ask: (sql: string) => Effect.Effect<SqlIdRow, SqlError>
   ) => Effect.Effect<CommitId | undefined, SqlError | StoreError>
 }
 
@@ -37,9 +39,15 @@ export const storeInDatabase = ({ external }: Backend["Service"]): StoreInDataba
 export const isOpen = (transaction: TransactionConnection.Service | undefined): boolean =>
   transaction !== undefined && Exit.isExit(activeTransactionConnection(transaction))
 
-export const refuseWrite: ExternalTransactions["refuseWrite"] = (context) => {
+/** Whether the innermost `sql.withTransaction` of a context is open, and is not one that the store commits with. */
+export const isInBareTransaction = (context: Context.Context<never>): boolean => {
   const service = Context.get(context, CurrentSqlTransaction)
-  if (service === undefined || !isOpen(Context.getOrUndefined(context, service))) return undefined
+  const transaction = service === undefined ? undefined : Context.getOrUndefined(context, service)
+  return isOpen(transaction) && !JointConnection.is(transaction?.[0])
+}
+
+export const refuseWrite: ExternalTransactions["refuseWrite"] = (context) => {
+  if (!isInBareTransaction(context)) return undefined
   return invalidInput(
     "A write to the store inside sql.withTransaction would stay after a rollback. It was refused. " +
       "Use PostgresTx.transact instead of sql.withTransaction to commit both together, or write after the transaction."

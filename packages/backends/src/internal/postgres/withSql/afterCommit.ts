@@ -9,11 +9,10 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import { CurrentLoggers, TracerEnabled } from "effect/References"
-import { makeWithTransaction, type SqlClient } from "effect/sql/SqlClient"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { withoutStatements } from "./effectKeys.ts"
 import { JointConnection } from "./JointConnection.ts"
 import { isOpen } from "./StoreInDatabase.ts"
-
-const nothing = () => Effect.void
 
 /** Returns the context for a branch. */
 export const withOwnAfterCommit = (
@@ -25,17 +24,7 @@ export const withOwnAfterCommit = (
   // The caller has left the SQL transaction, or has outlived its savepoint.
   if (!JointConnection.is(outer?.[0]) || !isOpen(outer)) return context
   let transaction = outer
-  const [connection] = outer
-  const withTransaction = makeWithTransaction({
-    transactionService,
-    spanAttributes: [],
-    acquireConnection: () => Effect.succeed(connection),
-    begin: nothing,
-    commit: nothing,
-    rollback: nothing,
-    savepoint: nothing,
-    rollbackSavepoint: nothing
-  })
+  const withTransaction = withoutStatements(transactionService, outer[0])
   const isCommitted = Latch.makeUnsafe()
   const hold = Effect.withFiber((fiber) => {
     transaction = Context.getUnsafe(fiber.context, transactionService)

@@ -8,11 +8,11 @@ import type { SqlError } from "effect/sql/SqlError"
 import { decodeReplies } from "../commitCodec.ts"
 import { sqlStates } from "../openSql.ts"
 import { migrationAdvice, toStoreError } from "../postgresError.ts"
-import type { CommitRow, PostgresStore } from "../PostgresStore.ts"
+import type { PostgresStore } from "../PostgresStore.ts"
 import type { Server } from "../Server.ts"
 import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
 import type { InTime } from "./inTime.ts"
-import { type SqlIdRow, sqlIdSql } from "./sqlIds.ts"
+import { sqlIdSql } from "./sqlIds.ts"
 import { refuseWrite, type StoreInDatabase } from "./StoreInDatabase.ts"
 
 interface Options {
@@ -29,22 +29,19 @@ const databaseIds = new WeakMap<Server, string>()
 
 export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
   const { inTime, limits, server, store } = options
-  const commitOn: StoreInDatabase["commitOn"] = Effect.fnUntraced(function* (connection, before, request) {
+  const commitOn: StoreInDatabase["commitOn"] = Effect.fnUntraced(function* (send, request) {
     const refused = Limits.check(limits, request, 0)
     if (refused !== undefined) return refused
     const databaseId = databaseIds.get(server) ?? (yield* askDatabaseId(options))
     const { accept, params } = store.encodeWithSql(request)
     const call = store.statement("commit_with_sql", [...params, databaseId])
-    const statements = [...before.map((each) => [each, []] as const), call]
-    return yield* Effect.matchEffect(inTime("COMMIT", connection.executeBatch([...statements, ["COMMIT", []]])), {
-      onSuccess: (results) => Effect.sync(() => accept(results[before.length]![0] satisfies CommitRow)[0]!),
+    return yield* Effect.matchEffect(inTime("COMMIT", send(call)), {
+      onSuccess: (row) => Effect.sync(() => accept(row)[0]!),
       onFailure: (error) => explain(options, error, request, databaseId)
     })
   })
-  const sqlIdOn: StoreInDatabase["sqlIdOn"] = Effect.fnUntraced(function* (connection, before) {
-    const statements = [...before, sqlIdSql].map((each) => [each, []] as const)
-    const results = yield* inTime("COMMIT", connection.executeBatch(statements))
-    const { client, database, sequence }: SqlIdRow = results.at(-1)![0]
+  const sqlIdOn: StoreInDatabase["sqlIdOn"] = Effect.fnUntraced(function* (ask) {
+    const { client, database, sequence } = yield* inTime("COMMIT", ask(sqlIdSql))
     // Another server would tell the outcome of another transaction.
     if (database !== databaseIds.get(server) && database !== (yield* askDatabaseId(options)))
       return yield* otherDatabase(options.label)
@@ -107,19 +104,19 @@ const explain = Effect.fnUntraced(function* (
 
 const clientDenied = (label: string, said: string) =>
   denied(
-    `The role of the SqlClient of PostgresTx.transact may not commit to ${label}: ${said}. Nothing was written. ` +
+    `The role of the SQL client of PostgresTx may not commit to ${label}: ${said}. Nothing was written. ` +
       `If the body has run SET ROLE, end it with SET LOCAL ROLE NONE. Otherwise: ${migrationAdvice}`
   )
 
 const wrongIsolation = () =>
   invalidInput(
-    "PostgresTx.transact needs the isolation level READ COMMITTED, because an older snapshot hides the newest commits of " +
-      "the store. Nothing was written. Provide SqlClient.BeginTransaction as BEGIN ISOLATION LEVEL READ COMMITTED, and " +
+    "PostgresTx needs the isolation level READ COMMITTED, because an older snapshot hides the newest commits of " +
+      "the store. Nothing was written. Begin the body with SET TRANSACTION ISOLATION LEVEL READ COMMITTED, and " +
       "protect the rows that you read by SELECT FOR UPDATE."
   )
 
 const otherDatabase = (label: string) =>
   invalidInput(
-    `The SqlClient of PostgresTx.transact is connected to another database or server than the store in ${label}. ` +
-      "Nothing was written. Open the store with the settings of the client: PostgresBackend.layer({ client })."
+    `The SQL client of PostgresTx is connected to another database or server than the store in ${label}. ` +
+      "Nothing was written. Open the store with the address of the client."
   )

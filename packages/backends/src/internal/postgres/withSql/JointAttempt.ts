@@ -1,0 +1,134 @@
+/**
+ * One attempt of a transaction on the user's connection, whichever client that belongs to. It lets the body's statements
+ * take turns, gives each branch its savepoint (`Savepoints.ts`), and commits both sides.
+ */
+import { type Attempt, attemptOf, type ExternalCommit } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Semaphore from "effect/Semaphore"
+import { isSqlError, SqlError, UnknownError } from "effect/sql/SqlError"
+import type { CommitRow } from "../PostgresStore.ts"
+import { Savepoints } from "./Savepoints.ts"
+import type { SqlIdRow } from "./sqlIds.ts"
+import type { Call, StoreInDatabase } from "./StoreInDatabase.ts"
+
+type Statements = ReadonlyArray<string>
+
+/** Sends Weft's own statements on the user's connection. */
+export interface Sender {
+  /** Returns what must precede a statement of the body. It gets what the savepoints need. */
+  readonly beforeStatement: (savepoints: Statements, attempt: Attempt) => Statements
+  readonly send: (statements: Statements) => Effect.Effect<unknown, SqlError>
+  /** Sends `before`, and then the call and `COMMIT` in one message. */
+  readonly commitWith: (before: Statements, call: Call) => Effect.Effect<CommitRow, SqlError>
+  /** Sends `before` and the query for the id of the transaction. */
+  readonly askId: (before: Statements, sql: string) => Effect.Effect<SqlIdRow, SqlError>
+  readonly commitAlone: () => Effect.Effect<unknown, SqlError>
+}
+
+export const refusal = (message: string): SqlError =>
+  new SqlError({ reason: new UnknownError({ message, cause: undefined, operation: "execute" }) })
+
+export class JointAttempt {
+  readonly commit: ExternalCommit
+  readonly store: StoreInDatabase
+  /**
+   * Closed while a stream or a promise has the connection beyond its turn. The time limit of a savepoint must not run
+   * meanwhile.
+   */
+  readonly idle = Latch.makeUnsafe(true)
+  /** A deadlock or a serialization failure that a statement has had, whatever the body has made of it. */
+  private conflict: SqlError | undefined = undefined
+  /** Why nobody knows which savepoints the server has. Then the transaction can only roll back. */
+  private lost: SqlError | undefined = undefined
+  private readonly sender: Sender
+  private readonly savepoints = new Savepoints()
+  /** Held from the savepoints that a statement needs to its response. */
+  private readonly lock = Semaphore.makeUnsafe(1)
+  private hasEnded = false
+
+  constructor(commit: ExternalCommit, store: StoreInDatabase, sender: Sender) {
+    this.commit = commit
+    this.store = store
+    this.sender = sender
+  }
+
+  /** Runs a statement of the body, in the savepoint of the caller's branch. */
+  run<A>(statement: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
+    return Effect.tapError(this.inTurn(statement), (error) => Effect.sync(() => this.notice(error)))
+  }
+
+  notice(error: SqlError): void {
+    const { _tag } = error.reason
+    if (_tag === "DeadlockError" || _tag === "SerializationError") this.conflict = error
+  }
+
+  /** Ends the transaction by `last`, which gets the statements that must precede a `COMMIT`. No statement follows it. */
+  end<E>(last: (before: Statements) => Effect.Effect<void, E>): Effect.Effect<void, E> {
+    return Effect.suspend(() => {
+      this.hasEnded = true
+      return this.lock.withPermit(Effect.suspend(() => last(this.savepoints.closeAll())))
+    })
+  }
+
+  /** Commits the SQL transaction and the prepared request. Run it uninterruptibly. */
+  commitBoth(): Effect.Effect<void, SqlError | StoreError> {
+    const { commit, sender, store } = this
+    return this.end((before) => {
+      if (this.lost !== undefined) return Effect.fail(this.lost)
+      const committed = commit.usesStore
+        ? commit.commit((request) => store.commitOn((call) => sender.commitWith(before, call), request))
+        : // The id needs a round trip of its own. Otherwise it would be lost together with the response to `COMMIT`.
+          Effect.flatMap(
+            store.sqlIdOn((sql) => sender.askId(before, sql)),
+            (id) => commit.commitAlone(id, store.inTime("COMMIT", sender.commitAlone()))
+          )
+      return Effect.tapError(committed, (error) => Effect.sync(() => isSqlError(error) && this.notice(error)))
+    })
+  }
+
+  /** Ends an attempt that has failed. After a conflict in SQL, the body runs again. */
+  fail<E>(cause: Cause.Cause<E>): Effect.Effect<never, E> {
+    const { commit, conflict } = this
+    return conflict === undefined || commit.attempt.isDecided === true || Cause.hasInterruptsOnly(cause)
+      ? Effect.failCause(cause)
+      : commit.conflict({ keys: [], ranges: [], local: false, cause: conflict })
+  }
+
+  private inTurn<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
+    const { idle, lock, savepoints, sender } = this
+    const turn = Effect.withFiber((fiber): Effect.Effect<Effect.Effect<A, SqlError>, SqlError> => {
+      if (this.hasEnded) return Effect.fail(refusal("The transaction has already ended. The statement was not sent."))
+      if (this.lost !== undefined) return Effect.fail(this.lost)
+      const attempt = attemptOf(fiber)
+      // Without one, the engine runs a function of the user for itself: a Schema, when it builds an index.
+      const isOurs = attempt?.root === this.commit.attempt
+      if (isOurs) attempt.check()
+      const obstacle = !idle.isOpen() ? idle : isOurs ? savepoints.obstacleOf(attempt) : undefined
+      if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.inTurn(self)))
+      const before = this.send(() =>
+        isOurs
+          ? sender.beforeStatement(savepoints.enter(attempt), attempt)
+          : sender.beforeStatement(savepoints.closeEnded(), this.commit.attempt)
+      )
+      return Effect.map(Effect.andThen(before, self), Effect.succeed)
+    })
+    return Effect.flatten(lock.withPermit(turn))
+  }
+
+  /** The stack of savepoints has changed when `statements` returns, so they are sent in any case. */
+  private send(statements: () => Statements): Effect.Effect<unknown, SqlError> {
+    const sent = Effect.suspend(() => {
+      const batch = statements()
+      return batch.length === 0 ? Effect.void : this.store.inTime("a savepoint", this.sender.send(batch))
+    })
+    // An error of the server aborts the transaction by itself.
+    const remember = (error: SqlError) =>
+      Effect.sync(() => {
+        if (error.reason._tag === "ConnectionError") this.lost = error
+      })
+    return Effect.uninterruptible(Effect.tapError(sent, remember))
+  }
+}

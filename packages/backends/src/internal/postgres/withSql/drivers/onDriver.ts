@@ -1,0 +1,110 @@
+/** Runs each attempt of `PostgresTx.transactOn` in a transaction of the driver. */
+import { attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { Store } from "@weft/domain/Store"
+import * as Tx from "@weft/domain/Tx"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { isSqlError, type SqlError } from "effect/sql/SqlError"
+import { JointAttempt } from "../JointAttempt.ts"
+import { storeForOutermost } from "../outermost.ts"
+import type { StoreInDatabase } from "../StoreInDatabase.ts"
+import type { Driver, Query } from "./Driver.ts"
+import { queryError } from "./driverError.ts"
+import { DriverTransaction } from "./DriverTransaction.ts"
+import { markIsMissing } from "./Marks.ts"
+
+type AnyEffect = Effect.Effect<any, any, any>
+
+/** The attempt that a fiber is in, for a nested call. */
+const Open = Context.Service<{ readonly driver: Driver<any>; readonly query: Query<any> }>("weft/PostgresTx/Open")
+
+const external = {
+  contextOfBranch: (context: Context.Context<never>) => context,
+  contextAfterCommit: Context.omit(Open),
+  isAfterCommit: () => false
+}
+
+export const onDriver = <T>(driver: Driver<T>, body: (query: Query<T>) => AnyEffect, options: Tx.Options): AnyEffect =>
+  Effect.withFiber((fiber): AnyEffect => {
+    const open = Context.getOrUndefined(fiber.context, Open)
+    if (open?.driver === driver && attemptOf(fiber) !== undefined)
+      return Tx.transactWith(
+        Effect.suspend(() => body(open.query)),
+        options
+      )
+    return Effect.flatMap(storeForOutermost(fiber, options), (store) =>
+      transactExternally((commit) => runAttempt(driver, body, commit, store), options.store ?? Store, {
+        ...options,
+        external
+      })
+    )
+  })
+
+const runAttempt = <T>(
+  driver: Driver<T>,
+  body: (query: Query<T>) => AnyEffect,
+  commit: ExternalCommit,
+  store: StoreInDatabase
+): AnyEffect =>
+  Effect.uninterruptibleMask((restore) => {
+    const transaction = new DriverTransaction(driver)
+    const attempt = new JointAttempt(commit, store, transaction)
+    const query: Query<T> = (run) => attempt.run(runQuery(attempt, () => transaction.use(run)))
+    const prepared = Effect.gen(function* () {
+      yield* store.inTime("BEGIN", transaction.begin())
+      const value = yield* Effect.provideService(body(query), Open, { driver, query })
+      // The body may have stopped waiting for a query. Its end is no part of the commit, whose time is limited.
+      yield* attempt.idle.await
+      yield* commit.prepare(value)
+      return value
+    })
+    const close = (exit: Exit.Exit<unknown, unknown>) =>
+      attempt.end(() => {
+        const { isBusy } = transaction
+        const closed = transaction.close(Exit.isSuccess(exit))
+        // The outcome is decided. A promise that is still running may take any time, and the driver ends after it.
+        if (isBusy) return Effect.void
+        const what = Exit.isSuccess(exit) ? "COMMIT" : "ROLLBACK"
+        return Effect.ignore(
+          store.inTime(
+            what,
+            Effect.promise(() => closed)
+          )
+        )
+      })
+    return restore(prepared).pipe(
+      Effect.tap(() => Effect.mapError(attempt.commitBoth(), explain)),
+      Effect.onExit(close),
+      Effect.catchCause((cause) => attempt.fail(cause))
+    )
+  })
+
+/** If the caller is interrupted, the promise still has the connection, and its conflict still counts. */
+const runQuery = <A>(attempt: JointAttempt, start: () => Promise<A>): Effect.Effect<A, SqlError> =>
+  Effect.callback((resume) => {
+    attempt.idle.closeUnsafe()
+    const end = (exit: Exit.Exit<A, SqlError>) => {
+      attempt.idle.openUnsafe()
+      resume(exit)
+    }
+    const fail = (thrown: unknown) => {
+      const error = queryError(thrown)
+      attempt.notice(error)
+      end(Exit.fail(error))
+    }
+    start().then((value) => end(Exit.succeed(value)), fail)
+  })
+
+/** The SQLSTATE of `COMMIT AND CHAIN` outside a transaction. */
+const noTransaction = "25P01"
+
+const explain = <E>(error: E) =>
+  isSqlError(error) && [noTransaction, markIsMissing].includes(Object(error.reason.cause).code)
+    ? invalidInput(
+        "A query of PostgresTx.transactOn has ended the SQL transaction, or has returned to a savepoint of an earlier query. " +
+          "The store can't follow that, so nothing was written to it. Only rows that the body has committed itself stay. " +
+          "Use a nested Tx.transact for a savepoint, and let the body fail for a rollback."
+      )
+    : error

@@ -1,0 +1,29 @@
+/** Checks that a transaction with the user's SQL can begin where it is called. */
+import { attemptOf } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Store } from "@weft/domain/Store"
+import type * as Tx from "@weft/domain/Tx"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import { isInBareTransaction, type StoreInDatabase, storeInDatabase } from "./StoreInDatabase.ts"
+
+export const refuse = (
+  what: string,
+  advice = "Keep the store in the database of your tables, and connect to it directly."
+): Effect.Effect<never, StoreError> => Effect.fail(invalidInput(`PostgresTx ${what}. The body did not run. ${advice}`))
+
+/** Returns the store, if it is in PostgreSQL and the fiber is in no other transaction. */
+export const storeForOutermost = (
+  fiber: Fiber.Fiber<unknown, unknown>,
+  options: Tx.Options
+): Effect.Effect<StoreInDatabase, StoreError> => {
+  const { backend } = Context.getUnsafe(fiber.context, options.store ?? Store).engine
+  const store = storeInDatabase(backend)
+  const advice = "Use it for the outermost transaction, and for parts of that with the same client or driver."
+  if (store === undefined) return refuse(`needs a store of PostgresBackend, not "${backend.capabilities.name}"`)
+  if (attemptOf(fiber) !== undefined) return refuse("can't run inside Tx.transact, or on a second connection", advice)
+  if (isInBareTransaction(fiber.context)) return refuse("can't run inside sql.withTransaction", advice)
+  return Effect.succeed(store)
+}

@@ -1,0 +1,106 @@
+/** The real SQL clients, each with its own words for what the tests do to the table `users`. */
+import { Effect } from "effect"
+import pg from "pg"
+import * as PostgresTx from "../../../../src/PostgresTx.ts"
+
+export interface Client<T = any> {
+  readonly driver: PostgresTx.Driver<T>
+  readonly insert: (tx: T, name: string) => PromiseLike<unknown>
+  /** Runs `body` in a savepoint of the client itself. */
+  readonly savepoint: (tx: T, body: (inner: T) => Promise<unknown>) => Promise<unknown>
+  /** Makes a driver of a transaction instead of the client. */
+  readonly driverOf: (tx: T) => unknown
+  readonly close: () => Promise<unknown>
+}
+
+const ignore = () => {}
+
+/** Drizzle and Kysely leave it to the application to listen to a connection that is in use. */
+const listeningPool = (url: string, max: number) =>
+  new pg.Pool({ connectionString: url, max }).on("error", ignore).on("connect", (each) => each.on("error", ignore))
+
+/** For the clients that have no nested transactions. */
+const savepointBy =
+  <T>(send: (tx: T, sql: string) => Promise<unknown>): Client<T>["savepoint"] =>
+  async (tx, body) => {
+    await send(tx, "savepoint own")
+    await body(tx).catch(async (error: unknown) => {
+      await send(tx, "rollback to own")
+      throw error
+    })
+  }
+
+const client = <T>(driver: PostgresTx.Driver<T>, rest: Omit<Client<NoInfer<T>>, "driver">): Client => ({ driver, ...rest })
+
+const drizzleTable = async () => {
+  const { pgTable, text } = await import("drizzle-orm/pg-core")
+  return pgTable("users", { name: text().notNull() })
+}
+
+/** Each loads its package only when it is used, because some tests start many processes. */
+const opening = {
+  pg: async (url: string, max: number) => {
+    const pool = new pg.Pool({ connectionString: url, max }).on("error", ignore)
+    return client(PostgresTx.pg(pool), {
+      insert: (tx, name) => tx.query("insert into users values ($1)", [name]),
+      savepoint: savepointBy((tx, sql) => tx.query(sql)),
+      driverOf: (tx) => PostgresTx.pg(tx as never),
+      close: () => pool.end()
+    })
+  },
+  Drizzle: async (url: string, max: number) => {
+    const [{ drizzle }, users] = await Promise.all([import("drizzle-orm/node-postgres"), drizzleTable()])
+    const db = drizzle(listeningPool(url, max))
+    return client(PostgresTx.drizzle(db), {
+      insert: (tx, name) => tx.insert(users).values({ name }),
+      savepoint: (tx, body) => tx.transaction(body),
+      driverOf: (tx) => PostgresTx.drizzle(tx),
+      close: () => db.$client.end()
+    })
+  },
+  "Drizzle on Postgres.js": async (url: string, max: number) => {
+    const [{ drizzle }, users] = await Promise.all([import("drizzle-orm/postgres-js"), drizzleTable()])
+    const { default: postgres } = await import("postgres")
+    const db = drizzle(postgres(url, { max, prepare: false, backoff: () => 0 }))
+    return client(PostgresTx.drizzle(db), {
+      insert: (tx, name) => tx.insert(users).values({ name }),
+      savepoint: (tx, body) => tx.transaction(body),
+      driverOf: (tx) => PostgresTx.drizzle(tx),
+      close: () => db.$client.end({ timeout: 0 })
+    })
+  },
+  Kysely: async (url: string, max: number) => {
+    const { Kysely, ParseJSONResultsPlugin, PostgresDialect, sql } = await import("kysely")
+    const dialect = new PostgresDialect({ pool: listeningPool(url, max) })
+    const db = new Kysely<{ users: { name: string } }>({ dialect, plugins: [new ParseJSONResultsPlugin()] })
+    return client(PostgresTx.kysely(db), {
+      insert: (tx, name) => tx.insertInto("users").values({ name }).execute(),
+      savepoint: savepointBy((tx, text) => sql.raw(text).execute(tx)),
+      driverOf: (tx) => PostgresTx.kysely(tx),
+      close: () => db.destroy()
+    })
+  },
+  Prisma: async (url: string, max: number) => {
+    const [{ PrismaPg }, { makePrismaClient }] = await Promise.all([import("@prisma/adapter-pg"), import("./prismaClient.ts")])
+    const prisma = makePrismaClient(new PrismaPg({ connectionString: url, max }))
+    return client(PostgresTx.prisma(prisma, { maxWait: 600_000, timeout: 600_000 }), {
+      insert: (tx, name) => tx.users.create({ data: { name } }),
+      savepoint: (tx, body) => tx.$transaction(body),
+      driverOf: (tx) => PostgresTx.prisma(tx),
+      close: () => prisma.$disconnect()
+    })
+  }
+}
+
+export type ClientName = keyof typeof opening
+
+export const clientNames = Object.keys(opening) as ReadonlyArray<ClientName>
+
+export const openClient = (name: ClientName, url: string, maxConnections = 4) =>
+  Effect.acquireRelease(
+    Effect.promise(() => opening[name](url, maxConnections)),
+    ({ close }) => Effect.promise(close)
+  )
+
+/** Sends one statement. */
+export const send = <T>({ driver }: Client<T>, tx: T, sql: string) => (driver.execute ?? driver.query)(tx, sql)

@@ -1,0 +1,228 @@
+/** `PostgresTx.transactOn` with each real client: what commits, what runs again, and what is refused. */
+import { assert, beforeAll, describe, it } from "@effect/vitest"
+import { Deferred, Effect, Fiber, Option, Schema, type Scope } from "effect"
+import type { SqlClient } from "effect/sql/SqlClient"
+import type { SqlError } from "effect/sql/SqlError"
+import { DJobs, DMap, DQueue, type Store, Tx } from "@weft/domain"
+import * as PostgresTx from "../../../../src/PostgresTx.ts"
+import { onPostgres, type OnPostgres } from "../../../services/onPostgres.ts"
+import { query as ask } from "../../../services/postgres.ts"
+import { sessionOf } from "../../operations/support.ts"
+import { bothLayers, elsewhere, makeTable, names, placeAt, refusal, startProxy } from "../support.ts"
+import { type ClientName, clientNames, openClient, send } from "./clients.ts"
+
+type Query = PostgresTx.Query<unknown>
+
+/** The client has one connection, so a test hangs if a transaction keeps it. */
+const setUp = Effect.fnUntraced(function* (on: OnPostgres, name: ClientName) {
+  const proxy = yield* startProxy(on.url())
+  const client = yield* openClient(name, proxy.url, 1)
+  const admin = yield* sessionOf(on.url())
+  yield* admin("delete from users")
+  const rows = Effect.promise(async () => (await ask(on.url(), "select name from users order by 1")).map((row) => row["name"]))
+  const insert = (query: Query, text: string) => query((tx) => client.insert(tx, text))
+  return {
+    client,
+    proxy,
+    admin,
+    insert,
+    transact: <A, E, R>(body: (query: Query) => Effect.Effect<A, E, R>) => PostgresTx.transactOn(client.driver, body),
+    send: (query: Query, sql: string) => query((tx) => send(client, tx, sql)),
+    write: (query: Query, text: string) => Effect.andThen(insert(query, text), names.set(text, 1)),
+    written: Effect.map(Effect.all([rows, names.keys()]), (sides): Array<ReadonlyArray<unknown>> => sides)
+  }
+})
+
+type Kit = Effect.Success<ReturnType<typeof setUp>> & { readonly place: ReturnType<typeof placeAt> }
+type Steps = Generator<Effect.Effect<unknown, unknown, Store | SqlClient | Scope.Scope>, void, never>
+type Test = (name: string, body: (kit: Kit) => Steps) => void
+
+const testWith =
+  (on: OnPostgres, client: ClientName): Test =>
+  (name, body) =>
+    it.live(name, () => {
+      const place = placeAt(on.url())
+      return Effect.flatMap(setUp(on, client), (kit) => Effect.gen(() => body({ ...kit, place }))).pipe(
+        Effect.scoped,
+        Effect.provide(bothLayers(place))
+      )
+    })
+
+const both = (...expected: Array<string>) => [expected, expected]
+
+const raise = (code: string) => `do $$ begin raise 'lost' using errcode = '${code}'; end $$`
+
+/** What depends on how a client sends statements, and reports results and errors. */
+const ofEachClient = (test: Test): void => {
+  test("commits both sides or neither, completes a job, and says which constraint has failed", function* (t) {
+    const jobs = DJobs.make("jobs", { value: Schema.String })
+    const signUp = t.transact((query) => Effect.andThen(jobs.add("done"), t.insert(query, "added")))
+    yield* signUp
+    const { reason } = yield* Effect.flip(signUp)
+    assert.include(reason, { _tag: "UniqueViolation", constraint: "users_pkey" })
+    assert.strictEqual(yield* Effect.flip(t.transact((query) => Effect.andThen(t.write(query, "a"), Effect.fail(1)))), 1)
+    yield* jobs.process((name, run) => t.transact((query) => Effect.andThen(t.insert(query, name), run.complete())))
+    yield* t.transact((query) => t.insert(query, "only SQL"))
+    assert.deepStrictEqual(yield* t.written, [["added", "done", "only SQL"], []])
+    assert.include(yield* jobs.counts, { active: 0, waiting: 0 })
+  })
+
+  test("runs again after a conflict in the store, a deadlock or a serialization failure", function* (t) {
+    const body = Effect.fnUntraced(function* (query: Query) {
+      const { number } = yield* Tx.attempt
+      yield* Effect.andThen(names.get("flag"), t.write(query, `attempt ${number}`))
+      if (number === 1) yield* elsewhere(t.place, names.set("flag", 1))
+      if (number === 2) yield* Effect.orDie(t.send(query, raise("40P01")))
+      if (number === 3) yield* Effect.ignore(t.send(query, raise("40001")))
+    })
+    yield* t.transact(body)
+    assert.deepStrictEqual(yield* t.written, [["attempt 4"], ["attempt 4", "flag"]])
+  })
+
+  test("commits nothing after a statement that has failed, even if the query hides that", function* (t) {
+    const hidden = (query: Query) => query(async (tx) => send(t.client, tx, "select 1 / 0").then(undefined, () => {}))
+    for (const first of [t.write, t.insert]) {
+      const error = yield* Effect.flip(t.transact((query) => Effect.andThen(first(query, "a"), hidden(query))))
+      assert.strictEqual(error._tag, "SqlError")
+    }
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("a branch is a savepoint for both sides, and the client's own works within a query", function* (t) {
+    const body = Effect.fnUntraced(function* (query: Query) {
+      const dropped = (name: string) => Effect.andThen(t.write(query, name), t.send(query, "select 1 / 0"))
+      yield* t.write(query, "a")
+      yield* Effect.ignore(Tx.transact(dropped("x1")))
+      yield* Tx.transact(Effect.andThen(Effect.ignore(t.transact(() => dropped("x2"))), t.write(query, "b")))
+      yield* Tx.orElse(Effect.andThen(t.write(query, "x3"), Tx.retry), () => t.transact((inner) => t.write(inner, "c")))
+      const failing = async (inner: unknown) => {
+        await t.client.insert(inner, "x4")
+        await t.client.insert(inner, "a")
+      }
+      yield* Effect.ignore(query((tx) => t.client.savepoint(tx, failing)))
+      yield* Effect.ignore(Tx.transact(dropped("x5")))
+    })
+    yield* t.transact(body)
+    assert.deepStrictEqual(yield* t.written, both("a", "b", "c"))
+  })
+
+  test("no write stays if a query rolls the SQL back behind the store's back", function* (t) {
+    for (const statement of ["rollback to own", "rollback", "rollback and chain"]) {
+      const body = (query: Query) => Effect.all([t.send(query, "savepoint own"), t.write(query, "a"), t.send(query, statement)])
+      assert.include(yield* refusal(t.transact(body)), "The store can't follow that")
+    }
+    const first = (query: Query) => Effect.andThen(names.set("a", 1), t.send(query, "rollback"))
+    assert.include(yield* refusal(t.transact(first)), "The store can't follow that")
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("tells the true outcome if the connection is lost around the commit", function* (t) {
+    for (const [fault, write] of [["unanswered", t.write], ["unanswered", t.insert], ["unsent", t.write]] as const) {
+      const name = `${fault} ${write === t.write ? "both" : "row"}`
+      const body = (query: Query) => Effect.map(write(query, name), () => t.proxy.faults.push(fault))
+      assert.strictEqual(yield* Effect.isSuccess(t.transact(body)), fault === "unanswered")
+    }
+    assert.deepStrictEqual(yield* t.written, [["unanswered both", "unanswered row"], ["unanswered both"]])
+  })
+
+  test("nothing is written after the connection is lost in the body", function* (t) {
+    const body = Effect.fnUntraced(function* (query: Query) {
+      yield* t.write(query, "before")
+      yield* t.admin("select pg_terminate_backend(pid, 60000) from pg_stat_activity where state = 'idle in transaction'")
+      yield* Effect.ignore(t.write(query, "after"))
+      yield* Effect.ignore(t.write(query, "later"))
+    })
+    assert.strictEqual((yield* Effect.flip(t.transact(body)))._tag, "SqlError")
+    yield* t.transact((query) => t.write(query, "next"))
+    assert.deepStrictEqual(yield* t.written, both("next"))
+  })
+
+  test("a transaction is not taken for a client", function* (t) {
+    const error = yield* Effect.flip(t.transact((query) => query(async (tx) => t.client.driverOf(tx))))
+    assert.include(error.message, "needs a connection of its own")
+  })
+}
+
+const ofAnyClient = (test: Test, on: OnPostgres): void => {
+  test("an interruption does not wait for a query, whose later statements are rolled back, too", function* (t) {
+    const [hasBegun, mayGoOn] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+    const slow = async (tx: unknown) => {
+      await Effect.runPromise(Effect.andThen(Deferred.succeed(hasBegun, undefined), Deferred.await(mayGoOn)))
+      await t.client.insert(tx, "late")
+    }
+    const first = yield* Effect.forkChild(t.transact((query) => Effect.andThen(t.write(query, "a"), query(slow))))
+    yield* Deferred.await(hasBegun)
+    yield* Fiber.interrupt(first)
+    const next = yield* Effect.forkChild(t.transact((query) => t.write(query, "next")))
+    yield* t.written
+    yield* Deferred.succeed(mayGoOn, undefined)
+    yield* Fiber.join(next)
+    assert.deepStrictEqual(yield* t.written, both("next"))
+  })
+
+  test("waits for a change without a connection, and runs its hooks outside the transaction", function* (t) {
+    const queue = DQueue.make("queue", { value: Schema.String })
+    const hasBegun = yield* Deferred.make<void>()
+    let kept: Query
+    const body = Effect.fnUntraced(function* (query: Query) {
+      kept = query
+      yield* Effect.andThen(t.insert(query, "before"), Deferred.succeed(hasBegun, undefined))
+      yield* t.write(query, yield* queue.take)
+      yield* Tx.onCommit(Effect.orDie(t.transact((later) => t.write(later, "hook"))))
+    })
+    const taker = yield* Effect.forkChild(t.transact(body))
+    yield* Deferred.await(hasBegun)
+    yield* t.transact(() => queue.offer("item"))
+    yield* Fiber.join(taker)
+    const late: SqlError = yield* Effect.flip(t.insert(kept!, "late"))
+    assert.include(late.message, "already ended")
+    assert.deepStrictEqual(yield* t.written, [["before", "hook", "item"], ["hook", "item"]])
+  })
+
+  test("concurrent branches that fail or run again neither leave nor double a row", function* (t) {
+    const branch = Effect.fnUntraced(function* (query: Query, i: number) {
+      const count = Option.getOrElse(yield* names.get("count"), () => 0)
+      yield* Effect.all([t.insert(query, `${i} first`), names.set("count", count + 1), t.insert(query, `${i} second`)])
+      if (i % 2 === 1) return yield* Effect.fail("no")
+    })
+    const all = (query: Query) => [0, 1, 2, 3].map((i) => Effect.ignore(Tx.transact(branch(query, i))))
+    yield* t.transact((query) => Effect.all([...all(query), t.insert(query, "outer")], { concurrency: "unbounded" }))
+    assert.deepStrictEqual((yield* t.written)[0], ["0 first", "0 second", "2 first", "2 second", "outer"])
+    assert.deepStrictEqual(yield* names.get("count"), Option.some(2))
+  })
+
+  test("any bytes arrive, whatever the session's settings, and a conflict logs none of them", function* (t) {
+    const files = DMap.make("files", { key: Schema.String, value: Schema.String })
+    const value = `secret value '"\\ $1 \0 ${"é".repeat(100_000)}`
+    const body = Effect.fnUntraced(function* (query: Query) {
+      yield* t.send(query, "set local bytea_output = escape")
+      yield* Effect.andThen(names.get("flag"), files.set("'\\ $2", value))
+      if ((yield* Tx.attempt).number === 1) yield* elsewhere(t.place, names.set("flag", 1))
+    })
+    yield* t.transact(body)
+    for (const get of [files.get("'\\ $2"), elsewhere(t.place, files.get("'\\ $2"))])
+      assert.deepStrictEqual(yield* get, Option.some(value))
+    assert.include(on.server().log(), "commit_with_sql")
+    assert.notInclude(on.server().log(), Buffer.from("secret value").toString("hex"))
+  })
+
+  test("refuses another isolation level, and any other transaction around it", function* (t) {
+    const isolation = (query: Query) => t.send(query, "set transaction isolation level serializable")
+    assert.include(yield* refusal(t.transact((query) => Effect.andThen(isolation(query), t.write(query, "a")))), "READ COMMITTED")
+    yield* t.transact((query) => Effect.andThen(isolation(query), t.send(query, "set transaction read only")))
+    const write = t.transact((query) => t.write(query, "a"))
+    const { sql } = yield* makeTable(t.place)
+    assert.include(yield* refusal(Tx.transact(write)), "inside Tx.transact")
+    assert.include(yield* refusal(PostgresTx.transact(write)), "second connection")
+    assert.include(yield* refusal(PostgresTx.transactOn({ ...t.client.driver }, () => write)), "second connection")
+    assert.include(yield* refusal(sql.withTransaction(write)), "inside sql.withTransaction")
+    assert.include(yield* refusal(t.transact(() => sql.withTransaction(names.set("a", 1)))), "inside sql.withTransaction")
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+}
+
+onPostgres("PostgresTx.transactOn", (on) => {
+  beforeAll(() => ask(on.url(), "create table users (name text primary key)"))
+  for (const name of clientNames) describe(name, () => ofEachClient(testWith(on, name)))
+  ofAnyClient(testWith(on, "pg"), on)
+})
