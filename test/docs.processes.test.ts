@@ -156,7 +156,7 @@ const mostCalled = {
   TupleSpace: ["out", "take", "read"],
   FileBackend: ["layer"],
   Backends: ["layer", "layerConfig"],
-  PostgresTx: ["transact"],
+  PostgresTx: ["transact", "transactOn"],
   StoreServer: ["layerWith"],
   Client: ["layer"],
   Collections: ["remote"],

@@ -109,7 +109,7 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
     client.on("data", (bytes) => {
       // The driver has given up, and would wait some more seconds.
       if (isCancelRequest(bytes)) silent?.destroy()
-      if (bytes.includes("COMMIT")) fault = faults.shift()
+      if (/\bcommit\b/i.test(bytes.toString("latin1"))) fault = faults.shift()
       if (silencingText !== undefined && bytes.includes(silencingText)) [fault, silencingText] = ["silent", undefined]
       if (fault === "silent") silent = client
       if (fault === "delayed") deliver = (done) => void upstream.once("data", done).write(bytes)

@@ -1,11 +1,14 @@
 /** The real SQL clients, each with its own words for what the tests do to the table `users`. */
 import { Effect } from "effect"
 import pg from "pg"
+import type { SqlCall } from "@weft/domain/DJobs"
 import * as PostgresTx from "../../../../src/PostgresTx.ts"
 
 export interface Client<T = any> {
   readonly driver: PostgresTx.Driver<T>
   readonly insert: (tx: T, name: string) => PromiseLike<unknown>
+  /** Sends the result of `toSql`. */
+  readonly call: (tx: T, call: SqlCall) => PromiseLike<unknown>
   /** Runs `body` in a savepoint of the client itself. */
   readonly savepoint: (tx: T, body: (inner: T) => Promise<unknown>) => Promise<unknown>
   /** Makes a driver of a transaction instead of the client. */
@@ -34,7 +37,8 @@ const client = <T>(driver: PostgresTx.Driver<T>, rest: Omit<Client<NoInfer<T>>, 
 
 const drizzleTable = async () => {
   const { pgTable, text } = await import("drizzle-orm/pg-core")
-  return pgTable("users", { name: text().notNull() })
+  const { sql } = await import("drizzle-orm")
+  return { sql, users: pgTable("users", { name: text().notNull() }) }
 }
 
 /** Each loads its package only when it is used, because some tests start many processes. */
@@ -43,27 +47,30 @@ const opening = {
     const pool = new pg.Pool({ connectionString: url, max }).on("error", ignore)
     return client(PostgresTx.pg(pool), {
       insert: (tx, name) => tx.query("insert into users values ($1)", [name]),
+      call: (tx, { text, values }) => tx.query(text, values),
       savepoint: savepointBy((tx, sql) => tx.query(sql)),
       driverOf: (tx) => PostgresTx.pg(tx as never),
       close: () => pool.end()
     })
   },
   Drizzle: async (url: string, max: number) => {
-    const [{ drizzle }, users] = await Promise.all([import("drizzle-orm/node-postgres"), drizzleTable()])
+    const [{ drizzle }, { sql, users }] = await Promise.all([import("drizzle-orm/node-postgres"), drizzleTable()])
     const db = drizzle(listeningPool(url, max))
     return client(PostgresTx.drizzle(db), {
       insert: (tx, name) => tx.insert(users).values({ name }),
+      call: (tx, { strings, values }) => tx.execute(sql(strings, ...values)),
       savepoint: (tx, body) => tx.transaction(body),
       driverOf: (tx) => PostgresTx.drizzle(tx),
       close: () => db.$client.end()
     })
   },
   "Drizzle on Postgres.js": async (url: string, max: number) => {
-    const [{ drizzle }, users] = await Promise.all([import("drizzle-orm/postgres-js"), drizzleTable()])
+    const [{ drizzle }, { sql, users }] = await Promise.all([import("drizzle-orm/postgres-js"), drizzleTable()])
     const { default: postgres } = await import("postgres")
     const db = drizzle(postgres(url, { max, prepare: false, backoff: () => 0 }))
     return client(PostgresTx.drizzle(db), {
       insert: (tx, name) => tx.insert(users).values({ name }),
+      call: (tx, { strings, values }) => tx.execute(sql(strings, ...values)),
       savepoint: (tx, body) => tx.transaction(body),
       driverOf: (tx) => PostgresTx.drizzle(tx),
       close: () => db.$client.end({ timeout: 0 })
@@ -75,6 +82,7 @@ const opening = {
     const db = new Kysely<{ users: { name: string } }>({ dialect, plugins: [new ParseJSONResultsPlugin()] })
     return client(PostgresTx.kysely(db), {
       insert: (tx, name) => tx.insertInto("users").values({ name }).execute(),
+      call: (tx, { strings, values }) => sql(strings, ...values).execute(tx),
       savepoint: savepointBy((tx, text) => sql.raw(text).execute(tx)),
       driverOf: (tx) => PostgresTx.kysely(tx),
       close: () => db.destroy()
@@ -85,6 +93,7 @@ const opening = {
     const prisma = makePrismaClient(new PrismaPg({ connectionString: url, max }))
     return client(PostgresTx.prisma(prisma, { maxWait: 600_000, timeout: 600_000 }), {
       insert: (tx, name) => tx.users.create({ data: { name } }),
+      call: (tx, { strings, values }) => tx.$queryRaw(strings, ...values),
       savepoint: (tx, body) => tx.$transaction(body),
       driverOf: (tx) => PostgresTx.prisma(tx),
       close: () => prisma.$disconnect()

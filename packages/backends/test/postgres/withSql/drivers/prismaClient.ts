@@ -30,7 +30,7 @@ const Client = getPrismaClient({
   activeProvider: "postgresql",
   inlineSchema: 'datasource db {\n provider = "postgresql"\n}\nmodel users {\n name String @id\n}',
   runtimeDataModel: {
-    models: { users: { fields: [{ name: "name", kind: "scalar", type: "String" } as never], dbName: null } },
+    models: { users: { fields: [{ name: "name", kind: "scalar", type: "String" }], dbName: null } as never },
     enums: {},
     types: {}
   },
