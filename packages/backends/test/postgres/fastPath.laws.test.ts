@@ -202,8 +202,9 @@ const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
   const connection = (yield* sql.reserve) as DriverConnection
   const rollBack = connection.executeUnprepared("ROLLBACK", [], undefined)
   return (store: Service, request: CommitRequest) =>
-    Effect.tap(storeInDatabase(store)!.commitOn((call) => senderOf(connection).commitWith(["BEGIN"], call), request), ({ _tag }) =>
-      _tag === "Committed" ? Effect.void : rollBack
+    Effect.tap(
+      storeInDatabase(store)!.commitOn((call) => senderOf(connection).commitWith(["BEGIN"], call), request),
+      ({ _tag }) => (_tag === "Committed" ? Effect.void : rollBack)
     )
 })
 

@@ -11,7 +11,17 @@ import * as Lock from "@weft/domain/Lock"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../services/onPostgres.ts"
 import { sessionOf, untilRow } from "../operations/support.ts"
-import { bothLayers, clientLayer, elsewhere, makeTable, names, type Place, placeAt, refusal, storeLayer } from "./support.ts"
+import {
+  bothLayers,
+  clientLayer,
+  elsewhere,
+  makeTable,
+  names,
+  type Place,
+  placeAt,
+  refusal,
+  storeLayer
+} from "./support.ts"
 
 type Table = Effect.Success<ReturnType<typeof makeTable>> & { readonly place: Place }
 type Services = Store | SqlClient | PgClient.PgClient | Scope.Scope

@@ -36,7 +36,8 @@ export const senderOf = (connection: DriverConnection): Sender => ({
   send: (statements) => connection.executeBatch(withoutParams(statements)),
   commitWith: (before, call) =>
     Effect.map(connection.executeBatch([...withoutParams(before), call, ["COMMIT", []]]), (rows) => rows.at(-2)![0]),
-  askId: (before, sql) => Effect.map(connection.executeBatch(withoutParams([...before, sql])), (rows) => rows.at(-1)![0]),
+  askId: (before, sql) =>
+    Effect.map(connection.executeBatch(withoutParams([...before, sql])), (rows) => rows.at(-1)![0]),
   commitAlone: () => connection.executeUnprepared("COMMIT", [], undefined)
 })
 
@@ -82,7 +83,9 @@ export class JointConnection implements DriverConnection {
 
   executeStream(sql: string, params: Params, transform: Transform) {
     const { attempt } = this
-    const rows = Stream.tapError(this.inner.executeStream(sql, params, transform), (error) => Effect.sync(() => attempt.notice(error)))
+    const rows = Stream.tapError(this.inner.executeStream(sql, params, transform), (error) =>
+      Effect.sync(() => attempt.notice(error))
+    )
     // The lock is held until the stream has begun. From then on, the driver keeps the connection for it.
     const pull = Effect.andThen(
       Effect.acquireRelease(attempt.idle.close, () => attempt.idle.open),

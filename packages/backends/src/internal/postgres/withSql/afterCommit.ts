@@ -12,7 +12,7 @@ import { CurrentLoggers, TracerEnabled } from "effect/References"
 import type { SqlClient } from "effect/sql/SqlClient"
 import { withoutStatements } from "./effectKeys.ts"
 import { JointConnection } from "./JointConnection.ts"
-import { isOpen } from "./StoreInDatabase.ts"
+import { isOpen } from "./bareTransaction.ts"
 
 /** Returns the context for a branch. */
 export const withOwnAfterCommit = (

@@ -13,7 +13,8 @@ import type { Server } from "../Server.ts"
 import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
 import type { InTime } from "./inTime.ts"
 import { sqlIdSql } from "./sqlIds.ts"
-import { refuseWrite, type StoreInDatabase } from "./StoreInDatabase.ts"
+import { refuseWrite } from "./bareTransaction.ts"
+import type { StoreInDatabase } from "./StoreInDatabase.ts"
 
 interface Options {
   readonly store: PostgresStore

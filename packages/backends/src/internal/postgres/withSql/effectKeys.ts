@@ -12,7 +12,7 @@ import * as Exit from "effect/Exit"
 import type * as Semaphore from "effect/Semaphore"
 import { makeWithTransaction, type SqlClient, TransactionConnection } from "effect/sql/SqlClient"
 import type { Connection } from "effect/sql/SqlConnection"
-import { isInBareTransaction } from "./StoreInDatabase.ts"
+import { isInBareTransaction } from "./bareTransaction.ts"
 
 type Client = Pick<SqlClient, "transactionService" | "withTransaction">
 type NestingKey = Context.Key<Semaphore.Semaphore, Semaphore.Semaphore>
@@ -36,7 +36,8 @@ export const nestingKeyOf = (client: Client): Effect.Effect<NestingKey, StoreErr
   const nested = Context.makeUnsafe(new Map([[client.transactionService.key, [undefined, 0]]]))
   return Effect.flatMap(Effect.exit(Effect.setContext(client.withTransaction(Effect.void), nested)), (exit) => {
     const error = Exit.isFailure(exit) ? Cause.squash(exit.cause) : undefined
-    if (!Context.isServiceNotFoundError(error)) return Effect.fail(unknownVersion("follow a nested sql.withTransaction"))
+    if (!Context.isServiceNotFoundError(error))
+      return Effect.fail(unknownVersion("follow a nested sql.withTransaction"))
     const key = Context.Service<Semaphore.Semaphore>(error.key)
     nestingKeys.set(client.transactionService, key)
     return Effect.succeed(key)

@@ -26,19 +26,23 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     if (client.driver !== "pg") return refuse(`needs a SqlClient of @effect/sql-pg, not of "${client.driver}"`)
     if (attemptOf(fiber) !== undefined && JointConnection.is(open?.[0])) return Tx.transactWith(body, options)
     const outside = Context.omit(client.transactionService)
-    const run = Effect.flatMap(Effect.zip(storeForOutermost(fiber, options), nestingKeyOf(client)), ([store, nesting]) => {
-      const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
-      const external = {
-        // Concurrent branches take turns by `Savepoints`. With one semaphore for all, each could wait for the other.
-        contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
-          withOwnAfterCommit(client, withOwnNesting(context), branch),
-        contextAfterCommit: outside,
-        isAfterCommit: (context: Context.Context<never>) =>
-          !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
+    const run = Effect.flatMap(
+      Effect.zip(storeForOutermost(fiber, options), nestingKeyOf(client)),
+      ([store, nesting]) => {
+        const withOwnNesting = (context: Context.Context<never>) =>
+          Context.add(context, nesting, Semaphore.makeUnsafe(1))
+        const external = {
+          // Concurrent branches take turns by `Savepoints`. With one semaphore for all, each could wait for the other.
+          contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
+            withOwnAfterCommit(client, withOwnNesting(context), branch),
+          contextAfterCommit: outside,
+          isAfterCommit: (context: Context.Context<never>) =>
+            !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
+        }
+        const inside = Effect.updateContext(body, withOwnNesting)
+        return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })
       }
-      const inside = Effect.updateContext(body, withOwnNesting)
-      return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })
-    })
+    )
     return open === undefined ? run : Effect.updateContext(run, (context: Context.Context<any>) => outside(context))
   })
 

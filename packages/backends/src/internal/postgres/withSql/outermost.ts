@@ -7,7 +7,8 @@ import type * as Tx from "@weft/domain/Tx"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
-import { isInBareTransaction, type StoreInDatabase, storeInDatabase } from "./StoreInDatabase.ts"
+import { isInBareTransaction } from "./bareTransaction.ts"
+import { type StoreInDatabase, storeInDatabase } from "./StoreInDatabase.ts"
 
 export const refuse = (
   what: string,

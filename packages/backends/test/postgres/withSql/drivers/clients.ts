@@ -1,6 +1,6 @@
 /** The real SQL clients, each with its own words for what the tests do to the table `users`. */
 import { Effect } from "effect"
-import pg from "pg"
+import { Pool } from "pg"
 import type { SqlCall } from "@weft/domain/DJobs"
 import * as PostgresTx from "../../../../src/PostgresTx.ts"
 
@@ -20,7 +20,7 @@ const ignore = () => {}
 
 /** Drizzle and Kysely leave it to the application to listen to a connection that is in use. */
 const listeningPool = (url: string, max: number) =>
-  new pg.Pool({ connectionString: url, max }).on("error", ignore).on("connect", (each) => each.on("error", ignore))
+  new Pool({ connectionString: url, max }).on("error", ignore).on("connect", (each) => each.on("error", ignore))
 
 /** For the clients that have no nested transactions. */
 const savepointBy =
@@ -33,7 +33,10 @@ const savepointBy =
     })
   }
 
-const client = <T>(driver: PostgresTx.Driver<T>, rest: Omit<Client<NoInfer<T>>, "driver">): Client => ({ driver, ...rest })
+const client = <T>(driver: PostgresTx.Driver<T>, rest: Omit<Client<NoInfer<T>>, "driver">): Client => ({
+  driver,
+  ...rest
+})
 
 const drizzleTable = async () => {
   const { pgTable, text } = await import("drizzle-orm/pg-core")
@@ -44,7 +47,7 @@ const drizzleTable = async () => {
 /** Each loads its package only when it is used, because some tests start many processes. */
 const opening = {
   pg: async (url: string, max: number) => {
-    const pool = new pg.Pool({ connectionString: url, max }).on("error", ignore)
+    const pool = new Pool({ connectionString: url, max }).on("error", ignore)
     return client(PostgresTx.pg(pool), {
       insert: (tx, name) => tx.query("insert into users values ($1)", [name]),
       call: (tx, { text, values }) => tx.query(text, values),
@@ -89,7 +92,10 @@ const opening = {
     })
   },
   Prisma: async (url: string, max: number) => {
-    const [{ PrismaPg }, { makePrismaClient }] = await Promise.all([import("@prisma/adapter-pg"), import("./prismaClient.ts")])
+    const [{ PrismaPg }, { makePrismaClient }] = await Promise.all([
+      import("@prisma/adapter-pg"),
+      import("./prismaClient.ts")
+    ])
     const prisma = makePrismaClient(new PrismaPg({ connectionString: url, max }))
     return client(PostgresTx.prisma(prisma, { maxWait: 600_000, timeout: 600_000 }), {
       insert: (tx, name) => tx.users.create({ data: { name } }),

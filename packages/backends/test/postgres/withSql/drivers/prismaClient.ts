@@ -15,7 +15,10 @@ export interface PrismaClient {
   $queryRawUnsafe<T = unknown>(sql: string, ...values: Array<unknown>): Promise<T>
   $queryRaw<T = unknown>(sql: TemplateStringsArray, ...values: Array<unknown>): Promise<T>
   $transaction<P extends Array<Promise<unknown>>>(all: [...P]): Promise<unknown>
-  $transaction<R>(body: (tx: PrismaTransaction) => Promise<R>, options?: { maxWait?: number; timeout?: number }): Promise<R>
+  $transaction<R>(
+    body: (tx: PrismaTransaction) => Promise<R>,
+    options?: { maxWait?: number; timeout?: number }
+  ): Promise<R>
 }
 
 /** The types of Node lack it. */

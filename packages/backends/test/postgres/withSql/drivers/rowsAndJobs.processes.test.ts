@@ -20,7 +20,13 @@ const program = new URL("withFaults.ts", import.meta.url).pathname
 
 const linesOf = async (load: ClientLoad): Promise<ReadonlyArray<string>> => {
   const lines: Array<string> = []
-  if (!isFull) return Effect.runPromise(Effect.as(runWithFaults(load, (line) => lines.push(line)), lines))
+  if (!isFull)
+    return Effect.runPromise(
+      Effect.as(
+        runWithFaults(load, (line) => lines.push(line)),
+        lines
+      )
+    )
   return new Promise((resolve, reject) => {
     execFile(process.execPath, [program, JSON.stringify(load)], (error, stdout) =>
       error === null || error.signal === "SIGKILL" ? resolve(stdout.split("\n")) : reject(error)
@@ -44,7 +50,10 @@ const match = Effect.fnUntraced(function* (on: OnPostgres, load: ClientLoad) {
   const ran: Array<string> = []
   yield* Effect.forkScoped(jobs.worker((name) => Effect.sync(() => void ran.push(name)), { concurrency: 16 }))
   const said = yield* Effect.promise(() => runAll(load))
-  yield* untilRow(on.server(), "select where not exists (select from pg_stat_activity where usename = 'weft' and backend_xid is not null)")
+  yield* untilRow(
+    on.server(),
+    "select where not exists (select from pg_stat_activity where usename = 'weft' and backend_xid is not null)"
+  )
   // Rows of the inbox become jobs, so they are counted first.
   const isDone = Effect.gen(function* () {
     const inbox = yield* Effect.promise(() => query(on.url(), "select from weft.inbox"))

@@ -19,7 +19,9 @@ const setUp = Effect.fnUntraced(function* (on: OnPostgres, name: ClientName) {
   const client = yield* openClient(name, proxy.url, 1)
   const admin = yield* sessionOf(on.url())
   yield* admin("delete from users")
-  const rows = Effect.promise(async () => (await ask(on.url(), "select name from users order by 1")).map((row) => row["name"]))
+  const rows = Effect.promise(async () =>
+    (await ask(on.url(), "select name from users order by 1")).map((row) => row["name"])
+  )
   const insert = (query: Query, text: string) => query((tx) => client.insert(tx, text))
   return {
     client,
@@ -60,7 +62,10 @@ const ofEachClient = (test: Test): void => {
     yield* signUp
     const { reason } = yield* Effect.flip(signUp)
     assert.include(reason, { _tag: "UniqueViolation", constraint: "users_pkey" })
-    assert.strictEqual(yield* Effect.flip(t.transact((query) => Effect.andThen(t.write(query, "a"), Effect.fail(1)))), 1)
+    assert.strictEqual(
+      yield* Effect.flip(t.transact((query) => Effect.andThen(t.write(query, "a"), Effect.fail(1)))),
+      1
+    )
     yield* jobs.process((name, run) => t.transact((query) => Effect.andThen(t.insert(query, name), run.complete())))
     yield* t.transact((query) => t.insert(query, "only SQL"))
     assert.deepStrictEqual(yield* t.written, [["added", "done", "only SQL"], []])
@@ -108,7 +113,8 @@ const ofEachClient = (test: Test): void => {
 
   test("no write stays if a query rolls the SQL back behind the store's back", function* (t) {
     for (const statement of ["rollback to own", "rollback", "rollback and chain"]) {
-      const body = (query: Query) => Effect.all([t.send(query, "savepoint own"), t.write(query, "a"), t.send(query, statement)])
+      const body = (query: Query) =>
+        Effect.all([t.send(query, "savepoint own"), t.write(query, "a"), t.send(query, statement)])
       assert.include(yield* refusal(t.transact(body)), "The store can't follow that")
     }
     const first = (query: Query) => Effect.andThen(names.set("a", 1), t.send(query, "rollback"))
@@ -117,7 +123,11 @@ const ofEachClient = (test: Test): void => {
   })
 
   test("tells the true outcome if the connection is lost around the commit", function* (t) {
-    for (const [fault, write] of [["unanswered", t.write], ["unanswered", t.insert], ["unsent", t.write]] as const) {
+    for (const [fault, write] of [
+      ["unanswered", t.write],
+      ["unanswered", t.insert],
+      ["unsent", t.write]
+    ] as const) {
       const name = `${fault} ${write === t.write ? "both" : "row"}`
       const body = (query: Query) => Effect.map(write(query, name), () => t.proxy.faults.push(fault))
       assert.strictEqual(yield* Effect.isSuccess(t.transact(body)), fault === "unanswered")
@@ -128,7 +138,9 @@ const ofEachClient = (test: Test): void => {
   test("nothing is written after the connection is lost in the body", function* (t) {
     const body = Effect.fnUntraced(function* (query: Query) {
       yield* t.write(query, "before")
-      yield* t.admin("select pg_terminate_backend(pid, 60000) from pg_stat_activity where state = 'idle in transaction'")
+      yield* t.admin(
+        "select pg_terminate_backend(pid, 60000) from pg_stat_activity where state = 'idle in transaction'"
+      )
       yield* Effect.ignore(t.write(query, "after"))
       yield* Effect.ignore(t.write(query, "later"))
     })
@@ -176,7 +188,10 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
     yield* Fiber.join(taker)
     const late: SqlError = yield* Effect.flip(t.insert(kept!, "late"))
     assert.include(late.message, "already ended")
-    assert.deepStrictEqual(yield* t.written, [["before", "hook", "item"], ["hook", "item"]])
+    assert.deepStrictEqual(yield* t.written, [
+      ["before", "hook", "item"],
+      ["hook", "item"]
+    ])
   })
 
   test("concurrent branches that fail or run again neither leave nor double a row", function* (t) {
@@ -208,7 +223,10 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
 
   test("refuses another isolation level, and any other transaction around it", function* (t) {
     const isolation = (query: Query) => t.send(query, "set transaction isolation level serializable")
-    assert.include(yield* refusal(t.transact((query) => Effect.andThen(isolation(query), t.write(query, "a")))), "READ COMMITTED")
+    assert.include(
+      yield* refusal(t.transact((query) => Effect.andThen(isolation(query), t.write(query, "a")))),
+      "READ COMMITTED"
+    )
     yield* t.transact((query) => Effect.andThen(isolation(query), t.send(query, "set transaction read only")))
     const write = t.transact((query) => t.write(query, "a"))
     const { sql } = yield* makeTable(t.place)
@@ -216,7 +234,10 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
     assert.include(yield* refusal(PostgresTx.transact(write)), "second connection")
     assert.include(yield* refusal(PostgresTx.transactOn({ ...t.client.driver }, () => write)), "second connection")
     assert.include(yield* refusal(sql.withTransaction(write)), "inside sql.withTransaction")
-    assert.include(yield* refusal(t.transact(() => sql.withTransaction(names.set("a", 1)))), "inside sql.withTransaction")
+    assert.include(
+      yield* refusal(t.transact(() => sql.withTransaction(names.set("a", 1)))),
+      "inside sql.withTransaction"
+    )
     assert.deepStrictEqual(yield* t.written, both())
   })
 }

@@ -5,6 +5,7 @@
 import { writeSync } from "node:fs"
 import { Effect, Exit, Schema } from "effect"
 import * as DJobs from "@weft/domain/DJobs"
+import type { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as PostgresTx from "../../../../src/PostgresTx.ts"
 import type { Fate, Load } from "../rowsAndJobsWorker.ts"
@@ -27,9 +28,14 @@ const byTransactOn = (client: Client, meet: Meet, name: string, fate: Fate) =>
   PostgresTx.transactOn(
     client.driver,
     Effect.fnUntraced(function* (query) {
-      const write = (text: string) => Effect.andThen(query((tx) => client.insert(tx, text)), jobs.add(text))
+      const write = (text: string) =>
+        Effect.andThen(
+          query((tx) => client.insert(tx, text)),
+          jobs.add(text)
+        )
       yield* write(name)
-      if (fate === "savepoint") yield* Effect.ignore(Tx.transact(Effect.andThen(write(`dropped ${name}`), Effect.fail("no"))))
+      if (fate === "savepoint")
+        yield* Effect.ignore(Tx.transact(Effect.andThen(write(`dropped ${name}`), Effect.fail("no"))))
       yield* query((tx) => meet(tx, fate))
     })
   )
@@ -52,6 +58,8 @@ const byToSql = Effect.fnUntraced(function* (client: Client, meet: Meet, name: s
   )
 })
 
+const ways = { transactOn: byTransactOn, toSql: byToSql }
+
 export const runWithFaults = (load: ClientLoad, say: (line: string) => void) =>
   Effect.gen(function* () {
     const proxy = yield* startProxy(load.place.url)
@@ -66,9 +74,8 @@ export const runWithFaults = (load: ClientLoad, say: (line: string) => void) =>
     }
     const each = Effect.fnUntraced(function* ([name, fate]: Load["transactions"][number]) {
       say(`begun ${name}`)
-      const exit = yield* load.way === "toSql"
-        ? Effect.exit(byToSql(client, meet, name, fate))
-        : Effect.exit(byTransactOn(client, meet, name, fate))
+      const transaction: Effect.Effect<void, Error, Store> = ways[load.way](client, meet, name, fate)
+      const exit = yield* Effect.exit(transaction)
       if (Exit.isSuccess(exit)) say(`committed ${name}`)
       // A client itself can't tell whether its commit has failed, or only the response.
       else if (load.way === "transactOn" && !String(exit.cause).includes("Store.outcome")) say(`failed ${name}`)

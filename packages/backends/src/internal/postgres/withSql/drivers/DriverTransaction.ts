@@ -105,7 +105,10 @@ export class DriverTransaction<T> implements Sender {
       yield* this.send(staging)
       if (this.driver.execute === undefined)
         return rowFromJson(yield* this.replyOf(`select to_json(r)::text as reply from ${source}; COMMIT AND CHAIN`))
-      yield* this.send([`select set_config('weft.reply', to_json(r)::text, false) is null from ${source}`, "COMMIT AND CHAIN"])
+      yield* this.send([
+        `select set_config('weft.reply', to_json(r)::text, false) is null from ${source}`,
+        "COMMIT AND CHAIN"
+      ])
       const take = "select current_setting('weft.reply') as reply, set_config('weft.reply', '', false) as emptied"
       return rowFromJson(yield* this.replyOf(take))
     })

@@ -14,7 +14,7 @@ const maxCauses = 8
 /** Returns an error and its causes. Prisma has the cause in `meta`. */
 const causesOf = (error: unknown): ReadonlyArray<Record<string, any>> => {
   const causes: Array<Record<string, any>> = []
-  for (let next: any = error; typeof next === "object" && next !== null && causes.length < maxCauses; ) {
+  for (let next: any = error; typeof next === "object" && next !== null && causes.length < maxCauses;) {
     causes.push(next)
     next = next.meta?.driverAdapterError ?? next.cause
   }

@@ -1,0 +1,27 @@
+/** Refuses a write to the store inside a `sql.withTransaction` that the store does not commit with. */
+import type { ExternalTransactions } from "@weft/domain/Backend"
+import { CurrentSqlTransaction } from "@weft/domain/internal/CurrentSqlTransaction"
+import { invalidInput } from "@weft/domain/internal/errors"
+import * as Context from "effect/Context"
+import * as Exit from "effect/Exit"
+import { activeTransactionConnection, type TransactionConnection } from "effect/sql/SqlClient"
+import { JointConnection } from "./JointConnection.ts"
+
+/** Whether a transaction is open. A fiber that was forked inside one may have outlived it. */
+export const isOpen = (transaction: TransactionConnection.Service | undefined): boolean =>
+  transaction !== undefined && Exit.isExit(activeTransactionConnection(transaction))
+
+/** Whether the innermost `sql.withTransaction` of a context is open, and is not one that the store commits with. */
+export const isInBareTransaction = (context: Context.Context<never>): boolean => {
+  const service = Context.get(context, CurrentSqlTransaction)
+  const transaction = service === undefined ? undefined : Context.getOrUndefined(context, service)
+  return isOpen(transaction) && !JointConnection.is(transaction?.[0])
+}
+
+export const refuseWrite: ExternalTransactions["refuseWrite"] = (context) => {
+  if (!isInBareTransaction(context)) return undefined
+  return invalidInput(
+    "A write to the store inside sql.withTransaction would stay after a rollback. It was refused. " +
+      "Use PostgresTx.transact instead of sql.withTransaction to commit both together, or write after the transaction."
+  )
+}
