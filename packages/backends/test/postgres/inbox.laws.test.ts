@@ -17,10 +17,7 @@ const session = (url: string) =>
       (client) => Effect.promise(() => client.end())
     ),
     (client) => (text: string, values?: Array<unknown>) =>
-      Effect.map(
-        Effect.tryPromise({ try: () => client.query(text, values), catch: (error) => error as Error }),
-        ({ rows }) => rows
-      )
+      Effect.map(Effect.tryPromise({ try: () => client.query(text, values), catch: String }), ({ rows }) => rows)
   )
 
 const toolsAt = Effect.fnUntraced(function* (place: Place) {
@@ -264,7 +261,7 @@ onPostgres("the inbox", (on) => {
     const backUp = Effect.map(Stream.runCollect(Backup.stream()), Stream.fromIterable)
     yield* mails.add("direct")
     // No cache may remember that this backup has found no row.
-    yield* backUp
+    yield* Effect.asVoid(backUp)
     yield* Effect.all([t.add("mails", '"waits"'), t.add("mails", `"${"long".repeat(99)}"`)])
     const backup = yield* backUp
     const restored = Effect.gen(function* () {

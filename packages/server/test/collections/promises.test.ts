@@ -1,4 +1,6 @@
 /** A handler or a body that returns a promise does not compile, and dies. So nothing counts as done before its work is. */
+// These tests make the mistakes that the two rules report.
+// @effect-diagnostics promiseInEffectSuccess:off lazyPromiseInEffectSync:off
 import { Cause, Context, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"

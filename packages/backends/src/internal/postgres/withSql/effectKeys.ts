@@ -68,5 +68,5 @@ export const checkEffectKeys: Effect.Effect<void, StoreError> = Effect.gen(funct
   const withTransaction = withoutStatements(transactionService, {} as Connection)
   const isSeen = yield* Effect.orDie(withTransaction(Effect.map(Effect.context<never>(), isInBareTransaction)))
   if (!isSeen) return yield* unknownVersion("tell whether it is used inside sql.withTransaction")
-  yield* nestingKeyOf({ transactionService, withTransaction })
+  yield* Effect.asVoid(nestingKeyOf({ transactionService, withTransaction }))
 }).pipe(Effect.withTracerEnabled(false))
