@@ -55,12 +55,21 @@ interface WorkerSteps {
   ) => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
-/** Logs a failure that ends a worker. Workers usually run in fibers that nothing waits for, so it would go unnoticed. */
-export const loggingItsEnd = <A, E, R>(label: string, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+/**
+ * Logs a failure that ends a worker. Workers usually run in fibers that nothing waits for, so it would go unnoticed. A
+ * program that ends may close its store before it interrupts its worker, which is no failure.
+ */
+export const loggingItsEnd = <A, E, R, R2 = never>(
+  label: string,
+  self: Effect.Effect<A, E, R>,
+  isClosing: Effect.Effect<boolean, never, R2> = Effect.succeed(false)
+): Effect.Effect<A, E, R | R2> =>
   Effect.tapCause(self, (cause) =>
-    Cause.hasInterruptsOnly(cause)
-      ? Effect.void
-      : Effect.logError(`${label}: a worker has ended by an error, and runs no more jobs. Start it again.`, cause)
+    Effect.flatMap(isClosing, (ends) =>
+      ends || Cause.hasInterruptsOnly(cause)
+        ? Effect.void
+        : Effect.logError(`${label}: a worker has ended by an error, and runs no more jobs. Start it again.`, cause)
+    )
   )
 
 /**
@@ -125,4 +134,4 @@ export const runWorker = ({
         return yield* exit
       })
     )
-  }).pipe((worker) => loggingItsEnd(label, worker))
+  }).pipe((worker) => loggingItsEnd(label, worker, isClosing))
