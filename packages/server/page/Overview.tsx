@@ -24,6 +24,7 @@ const linkOf = (problem: Problem, status: Status): string => {
   if (kind === "inbox")
     return queues.some(({ name }) => name === collection) ? link("jobs", { queue: collection }) : link("overview")
   if (kind === "deadJobs") return link("jobs", { queue: collection, state: "dead" })
+  if (kind === "failingJobs") return link("jobs", { queue: collection, state: "failing" })
   if (kind === "lostWorker") return link("jobs", { queue: collection, state: "active" })
   if (kind === "lateJobs" || kind === "pausedQueue") return link("jobs", { queue: collection, state: "waiting" })
   return link("data", { name: collection, part: kind === "deadLetters" ? "dead" : undefined })
@@ -41,7 +42,7 @@ const Problems = ({ status }: { readonly status: Status }) => {
       </h2>
       {problems.length === 0 && (
         <p class="muted">
-          No job is dead or late, no subscriber is behind, and the store answers.
+          No job is dead, failing or late, no subscriber is behind, and the store answers.
           {status.user !== undefined && " This covers only what you may read."}
         </p>
       )}

@@ -7,7 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import type * as DJobs from "@weft/domain/DJobs"
-import { InspectCollections, toJsonBy } from "@weft/domain/internal"
+import { InspectCollections, InspectJobs, toJsonBy } from "@weft/domain/internal"
 import { JobSchemas } from "@weft/domain/internal/client"
 import * as Tx from "@weft/domain/Tx"
 import type * as Answers from "../protocol/AdminAnswers.ts"
@@ -21,10 +21,11 @@ type Queue = EntryOf<"DJobs">
 /** Returns the counts and controls of a queue. */
 export const summaryOf = (viewer: Viewer, { handle, name }: Queue): Read<Answers.Queue> =>
   Effect.map(
-    Effect.all([handle.counts, handle.oldestAgeMillis, handle.controls], { concurrency: 3 }),
-    ([counts, oldestAgeMillis, { heldUntilMillis, isPaused }]) => ({
+    Effect.all([handle.counts, handle.oldestAgeMillis, handle.controls, InspectJobs.failing(name)], { concurrency: 4 }),
+    ([counts, oldestAgeMillis, { heldUntilMillis, isPaused }, failing]) => ({
       name,
       counts,
+      failing: failing.count,
       oldestAgeMillis,
       isPaused,
       heldUntilMillis,

@@ -1,9 +1,10 @@
 /** Answers the first question of the person on call: is anything wrong? It costs a few reads for each collection. */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
-import { InspectInbox, InspectTopics, storeNow } from "@weft/domain/internal"
+import { InspectInbox, InspectJobs, InspectTopics, storeNow } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Collection, Status, Subscription, Workflow } from "../protocol/AdminAnswers.ts"
@@ -53,6 +54,25 @@ const whyIdle = ({ blocked, waiting }: Queue["counts"]): string =>
     ? "No job runs. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker runs"
     : "No job runs. Check that a worker runs, and the limits of the queue"
 
+/** One failure is no problem. Jobs keep failing if one has failed so often, or if so many fail at once. */
+const keepsFailing = { failures: 3, jobs: 10 }
+
+/** After so many failures of one job, it is an error. */
+const manyFailures = 5
+
+const checkFailing = Effect.fnUntraced(function* ({ handle, name: collection }: EntryOf<"DJobs">) {
+  const { count, worst } = yield* InspectJobs.failing(collection)
+  if (worst === undefined || (worst.failures < keepsFailing.failures && count < keepsFailing.jobs)) return undefined
+  const times = `${count === 1 ? "" : "up to "}${some(worst.failures, "time")}`
+  return {
+    kind: "failingJobs",
+    level: worst.failures >= manyFailures ? "error" : "warning",
+    collection,
+    message: `${some(count, "job")} ${count === 1 ? "keeps" : "keep"} failing, ${times} so far`,
+    detail: Option.getOrUndefined(yield* handle.get(worst.id))?.failure
+  } satisfies Problem
+})
+
 const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"DJobs">) {
   const queue = yield* summaryOf(viewer, entry)
   const { counts, heldUntilMillis, isPaused, name: collection, oldestAgeMillis } = queue
@@ -62,6 +82,8 @@ const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"D
     const message = some(counts.dead, "dead job")
     problems.push({ kind: "deadJobs", level: "error", collection, message, detail: first?.failure })
   }
+  const failing = queue.failing > 0 ? yield* checkFailing(entry) : undefined
+  if (failing !== undefined) problems.push(failing)
   if (isPaused || heldUntilMillis !== undefined) {
     const message = `${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, "job")} waiting`
     problems.push({ kind: "pausedQueue", level: "warning", collection, message })
@@ -81,14 +103,14 @@ const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"D
 /** The backoffs before this attempt have taken about a minute. An earlier stall may be a short outage. */
 const lateAttempt = 9
 
-/** A dead job of a workflow is a failed execution. Its other problems are those of any queue. */
+/** A dead job of a workflow is a failed execution, and a failing job a stalled one. Its other problems are those of any queue. */
 const checkWorkflow = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"DJobs">, found: Workflows.Found) {
   const [{ problems: ofQueue, queue }, { counts, firstFailed, worstStall }] = yield* Effect.all([
     checkJobs(viewer, entry),
     Workflows.summaryOf(found)
   ])
   const { name: collection } = queue
-  const problems = ofQueue.filter(({ kind }) => kind !== "deadJobs")
+  const problems = ofQueue.filter(({ kind }) => kind !== "deadJobs" && kind !== "failingJobs")
   if (firstFailed !== undefined) {
     const [message, detail] = [some(counts.failed, "failed execution"), Workflows.whyFailed(firstFailed)]
     problems.push({ kind: "failedExecutions", level: "error", collection, message, detail })

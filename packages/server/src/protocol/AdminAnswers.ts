@@ -19,6 +19,7 @@ export const Problem = Struct({
     "store",
     "unreadable",
     "deadJobs",
+    "failingJobs",
     "lateJobs",
     "lostWorker",
     "inbox",
@@ -43,6 +44,8 @@ export type JobState = typeof JobState.Type
 export const Queue = Struct({
   name: Text,
   counts: Schema.Record(JobState, Num),
+  /** The delayed jobs that have failed, and wait for their next attempt. The other delayed jobs are planned. */
+  failing: Num,
   /** For how long the oldest job has waited that could start. */
   oldestAgeMillis: Num,
   isPaused: Flag,

@@ -7,7 +7,7 @@ import * as Coordination from "@weft/domain/Coordination"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
-import { InspectProcesses } from "@weft/domain/internal"
+import { InspectJobs, InspectProcesses } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -54,6 +54,27 @@ describe("what is wrong", () => {
       assert.deepStrictEqual(yield* problems, ["error: jobs are 2m late", 'warning: subscriber "archive" is 2m behind'])
       yield* Effect.all([addDead("m1"), mails.pause, reader.process(() => Effect.void)])
       assert.deepStrictEqual(yield* problems, ["error: 1 dead job", "warning: paused, with 1 job waiting"])
+    }).pipe(Effect.provide(Store.layerMemory))
+  )
+
+  it.effect("is a job that keeps failing, also behind many planned ones, until it is retried or removed", () =>
+    Effect.gen(function* () {
+      const problems = problemsBy(awaitWorkers)
+      const failAgain = (times: number) => Effect.replicateEffect(Effect.andThen(mails.retry("m1"), failOne), times)
+      yield* mails.addMany(Array.range(1, 300).map(() => ({ value: "planned", delay: 1 })))
+      yield* Effect.andThen(mails.add("hello", { id: "m1" }), failOne)
+      yield* failAgain(1)
+      assert.deepStrictEqual(yield* problems, [])
+      yield* failAgain(1)
+      assert.deepStrictEqual(yield* problems, ["warning: 1 job keeps failing, 3 times so far"])
+      yield* failAgain(2)
+      yield* Effect.andThen(mails.add("hello", { id: "m2" }), failOne)
+      const status = yield* statusOf(administrator, yield* Catalog.list, [], awaitWorkers)
+      const message = "2 jobs keep failing, up to 5 times so far"
+      assert.deepInclude(status.problems[0], { level: "error", collection: "mails", message, detail: "mailbox full" })
+      assert.deepStrictEqual([status.queues[0]!.failing, status.queues[0]!.counts.delayed], [2, 302])
+      yield* Effect.andThen(mails.retry("m1"), mails.remove("m2"))
+      assert.deepStrictEqual(yield* InspectJobs.failing("mails"), { count: 0, worst: undefined })
     }).pipe(Effect.provide(Store.layerMemory))
   )
 

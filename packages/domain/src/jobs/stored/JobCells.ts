@@ -125,6 +125,14 @@ const isLocatedAlike = (before: JobRecord, after: JobRecord): boolean => {
   return isSameKey && placeOf(before).every((part, i) => part === place[i])
 }
 
+/** Moves the cell of a job in an index. Returns by how many cells the index grows. */
+const moveMarker = (tx: TxView, from: Key | undefined, to: Key | undefined): number => {
+  if (from === to) return 0
+  if (from !== undefined) tx.delete(from)
+  if (to !== undefined) tx.set(to, marker)
+  return Number(to !== undefined) - Number(from !== undefined)
+}
+
 export class JobCells extends JobKeys {
   readonly idleWorkers: IdleWorkers
   readonly cancelledRuns: CancelledRuns
@@ -355,10 +363,9 @@ export class JobCells extends JobKeys {
 
   #updateIndexes(tx: TxView, before: StoredJob | undefined, after: StoredJob | undefined): void {
     if ((before?.record.group ?? after?.record.group) !== undefined) this.groups.update(tx, before, after)
-    const from = before && this.#indexKey(before)
-    const to = after && this.#indexKey(after)
-    if (from !== to && from !== undefined) tx.delete(from)
-    if (from !== to && to !== undefined) tx.set(to, marker)
+    moveMarker(tx, before && this.#indexKey(before), after && this.#indexKey(after))
+    const growth = moveMarker(tx, before && this.failingKey(before), after && this.failingKey(after))
+    if (growth !== 0) tx.add(this.failingCounter, growth)
   }
 
   #indexKey(job: StoredJob): Key | undefined {

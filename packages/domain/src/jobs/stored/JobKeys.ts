@@ -105,6 +105,13 @@ export class JobKeys {
   readonly scheduler: Key
   /** `(name, null, "urgent", priority, time, id)`: an index of the delayed jobs that have a priority (`dueJobs.ts`). */
   readonly urgent: Key
+  /**
+   * `(name, null, "failing", failures, id)`: an index of the delayed jobs that have failed. Behind many planned jobs,
+   * nobody would find them.
+   */
+  readonly failing: Key
+  /** `(name, null, "failing jobs")`: the counter of the cells in `failing`. */
+  readonly failingCounter: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
   /** `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`ReportPlaces.ts`). */
@@ -129,6 +136,8 @@ export class JobKeys {
     this.outcomes = others + encodePart("outcome")
     this.scheduler = others + encodePart("scheduler") + signalPart(name)
     this.urgent = others + encodePart("urgent")
+    this.failing = others + encodePart("failing")
+    this.failingCounter = others + encodePart("failing jobs")
     this.children = others + encodePart("children")
     this.parentQueues = others + encodePart("parent queue")
     this.schedules = others + encodePart("schedule")
@@ -147,6 +156,11 @@ export class JobKeys {
   urgentKey({ id, record }: StoredJob): Key | undefined {
     if (record.state !== "delayed" || record.priority === 0) return undefined
     return this.urgent + encode([record.priority, record.ready, id])
+  }
+
+  /** Returns the key of a job in the index of failing jobs. Its failures include those before a `retry`. */
+  failingKey({ id, record: { failure, logged = 0, state } }: StoredJob): Key | undefined {
+    return state === "delayed" && failure !== undefined ? this.failing + encode([logged, id]) : undefined
   }
 
   valueKey(id: string, serial = 0): Key {

@@ -21,9 +21,10 @@ export const queues = Command.make(
   Effect.fnUntraced(function* ({ json }) {
     const entries = (yield* readable).filter((entry) => entry.kind === "DJobs")
     const summaries = yield* Effect.forEach(entries, (entry) => summaryOf(administrator, entry))
-    const rows = summaries.map(({ counts, isPaused, name, oldestAgeMillis }) => ({
+    const rows = summaries.map(({ counts, failing, isPaused, name, oldestAgeMillis }) => ({
       name,
       ...counts,
+      failing,
       oldestAgeMillis,
       paused: isPaused
     }))

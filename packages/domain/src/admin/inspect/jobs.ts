@@ -1,0 +1,41 @@
+/** Finds the jobs of a queue that are in trouble: those that keep failing, and the one that has run longest. */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { successor } from "../../core/keys/Key.ts"
+import { decode } from "../../core/keys/KeyDecode.ts"
+import { toCounter } from "../../core/values/Value.ts"
+import { JobCells } from "../../jobs/stored/JobCells.ts"
+import { keysAfter } from "../../jobs/stored/JobKeys.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import { Store } from "../../transaction/Store.ts"
+
+export interface Failing {
+  /** The delayed jobs that have failed. */
+  readonly count: number
+  /** The one that has failed most often. `failures` includes those before a `retry`. */
+  readonly worst: { readonly id: string; readonly failures: number } | undefined
+}
+
+/** Reads two cells, however many jobs there are. Workers change them all the time, so they stay out of the read set. */
+export const failing = (queue: string): Effect.Effect<Failing, StoreError, Store> =>
+  Operation.make(Store, "inspect.failing", (tx) => {
+    const cells = new JobCells(queue)
+    const counter = { start: cells.failingCounter, end: successor(cells.failingCounter) }
+    const last = { ...keysAfter(cells.failing), limit: 1, reverse: true }
+    tx.prefetch([], [counter, last])
+    const [[count], [worst]] = [tx.peek(counter), tx.peek(last)]
+    if (count === undefined || worst === undefined) return { count: 0, worst: undefined }
+    const [failures, id] = decode(worst.key.slice(cells.failing.length))
+    return { count: toCounter(count.value) ?? 0, worst: { id: String(id), failures: Number(failures) } }
+  })
+
+/** Returns the active job that has started first. Reads every active job. */
+export const longestRunning = (
+  queue: string
+): Effect.Effect<{ readonly id: string; readonly startedMillis: number } | undefined, StoreError, Store> =>
+  Operation.make(Store, "inspect.running", (tx) => {
+    const cells = new JobCells(queue)
+    const runs = tx.peek(keysAfter(cells.lists.active)).map((entry) => cells.jobAt(entry))
+    const [first] = runs.sort((a, b) => a.record.started! - b.record.started!)
+    return first && { id: first.id, startedMillis: first.record.started! }
+  })
