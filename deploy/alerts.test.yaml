@@ -140,6 +140,18 @@ tests:
             exp_annotations:
               summary: "A job of the queue mails has waited for more than 5 minutes. Its workers are gone or too few."
   - input_series:
+      - { series: 'weft_workflows{instance="a",workflow="Order",state="stalled"}', values: 0 0 3x20 }
+      - { series: 'weft_workflows{instance="a",workflow="Trial",state="suspended"}', values: 9x22 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftStalledWorkflows, eval_time: 4m }
+      - alertname: WeftStalledWorkflows
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { workflow: Order, severity: warning }
+            exp_annotations:
+              summary: "Executions of the workflow Order can't go on. Run weft problems for the cause, which is often a bad deploy or a database that is down."
+  - input_series:
       - { series: 'weft_jobs_measured{job="weft",instance="a"}', values: 1 1 0x20 }
     interval: 1m
     alert_rule_test:

@@ -72,6 +72,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A job of the queue {{ $labels.queue }} has waited for more than 5 minutes. Its workers are gone or too few."
+      - alert: WeftStalledWorkflows
+        expr: max by (job, workflow) (weft_workflows{state="stalled"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Executions of the workflow {{ $labels.workflow }} can't go on. Run weft problems for the cause, which is often a bad deploy or a database that is down."
       - alert: WeftJobsNotMeasured
         expr: max by (job) (weft_jobs_measured) == 0
         for: 10m
