@@ -81,7 +81,7 @@ export interface Options extends Tx.Options {
  * ```
  */
 export const transact = <A, E, R, const O extends Options = {}>(
-  body: Effect.Effect<A, E, R>,
+  body: Effect.Effect<A, E, R> & Tx.NoPromise<A>,
   options?: O
 ): Effect.Effect<
   A,
@@ -136,7 +136,7 @@ export const transact = <A, E, R, const O extends Options = {}>(
  */
 export const transactOn = <T, A, E, R, const O extends Options = {}>(
   driver: Driver<T>,
-  body: (query: Query<T>) => Effect.Effect<A, E, R>,
+  body: (query: Query<T>) => Effect.Effect<A, E, R> & Tx.NoPromise<A>,
   options?: O
 ): Effect.Effect<
   A,

@@ -3,6 +3,7 @@
  * so spans, `BeginTransaction` and `sql.afterCommit` work as in `sql.withTransaction`. Only its `COMMIT` differs.
  */
 import { type Attempt, attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
+import { withoutPromise } from "@weft/domain/internal/client"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as Context from "effect/Context"
@@ -39,7 +40,8 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
           isAfterCommit: (context: Context.Context<never>) =>
             !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
         }
-        const inside = Effect.updateContext(body, withOwnNesting)
+        // The engine would see a promise only after the commit.
+        const inside = Effect.updateContext(withoutPromise("transaction", body), withOwnNesting)
         return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })
       }
     )

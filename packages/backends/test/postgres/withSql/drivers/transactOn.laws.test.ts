@@ -28,7 +28,7 @@ const setUp = Effect.fnUntraced(function* (on: OnPostgres, name: ClientName) {
     proxy,
     admin,
     insert,
-    transact: <A, E, R>(body: (query: Query) => Effect.Effect<A, E, R>) => PostgresTx.transactOn(client.driver, body),
+    transact: <A, E, R>(body: (query: Query) => Effect.Effect<A, E, R> & Tx.NoPromise<A>) => PostgresTx.transactOn(client.driver, body),
     send: (query: Query, sql: string) => query((tx) => send(client, tx, sql)),
     write: (query: Query, text: string) => Effect.andThen(insert(query, text), names.set(text, 1)),
     written: Effect.map(Effect.all([rows, names.keys()]), (sides): Array<ReadonlyArray<unknown>> => sides)
@@ -219,6 +219,21 @@ const ofAnyClient = (test: Test, on: OnPostgres): void => {
       assert.deepStrictEqual(yield* get, Option.some(value))
     assert.include(on.server().log(), "commit_with_sql")
     assert.notInclude(on.server().log(), Buffer.from("secret value").toString("hex"))
+  })
+
+  test("a body that returns a promise does not compile, and commits nothing", function* (t) {
+    const { write, written } = yield* makeTable(t.place)
+    // Such are the queries of Drizzle and Prisma, if the body forgets to wait for one.
+    const unsent: PromiseLike<void> = { then: (...next) => Promise.resolve().then(...next) }
+    const bodies: ReadonlyArray<Effect.Effect<unknown, unknown, Store | SqlClient>> = [
+      // @ts-expect-error the result is a promise
+      PostgresTx.transact(Effect.as(write("a"), unsent)),
+      // @ts-expect-error the result is a promise
+      PostgresTx.transactOn(t.client.driver, (query) => Effect.as(t.write(query, "b"), unsent)),
+      t.transact((async () => {}) as never)
+    ]
+    for (const body of bodies) assert.include(String(yield* Effect.exit(body)), "has returned a promise")
+    assert.deepStrictEqual([yield* t.written, yield* written], [both(), both()])
   })
 
   test("refuses another isolation level, and any other transaction around it", function* (t) {

@@ -1,5 +1,6 @@
 /** Runs each attempt of `PostgresTx.transactOn` in a transaction of the driver. */
 import { attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
+import { withoutPromise } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
@@ -31,7 +32,7 @@ export const onDriver = <T>(driver: Driver<T>, body: (query: Query<T>) => AnyEff
     const open = Context.getOrUndefined(fiber.context, Open)
     if (open?.driver === driver && attemptOf(fiber) !== undefined)
       return Tx.transactWith(
-        Effect.suspend(() => body(open.query)),
+        Effect.suspend(() => withoutPromise("transaction", body(open.query))),
         options
       )
     return Effect.flatMap(storeForOutermost(fiber, options), (store) =>
@@ -54,7 +55,7 @@ const runAttempt = <T>(
     const query: Query<T> = (run) => attempt.run(runQuery(attempt, () => transaction.use(run)))
     const prepared = Effect.gen(function* () {
       yield* store.inTime("BEGIN", transaction.begin())
-      const value = yield* Effect.provideService(body(query), Open, { driver, query })
+      const value = yield* Effect.provideService(withoutPromise("transaction", body(query)), Open, { driver, query })
       // The body may have stopped waiting for a query. Its end is no part of the commit, whose time is limited.
       yield* attempt.idle.await
       yield* commit.prepare(value)
