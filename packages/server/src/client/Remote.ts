@@ -72,6 +72,8 @@ export interface RemoteShape {
   readonly session: (store?: string) => Effect.Effect<ClientSession>
   /** Calls an operation whose result is a stream. With `resume`, it goes on after a lost connection. */
   readonly feed: (tag: string, payload: unknown, resume?: Resume<any, any>) => Stream.Stream<any, StoreError>
+  /** Whether the scope of this connection has begun to close. */
+  readonly isClosing: () => boolean
   readonly live: LiveClient
   /** Streams the results that a query has in the snapshots of `live`. */
   readonly follow: <A, E>(query: LiveQuery<A, E>) => Stream.Stream<A, E | StoreError>
@@ -106,6 +108,8 @@ export const make = (
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
     const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
     const write = writer(client, connection, yield* datedCalls, live, routes)
+    let isClosing = false
+    yield* Effect.addFinalizer(() => Effect.sync(() => (isClosing = true)))
 
     const call: RemoteShape["call"] = (tag, payload) => {
       // `ask` refuses a call without a route.
@@ -131,7 +135,7 @@ export const make = (
         Effect.withFiber(outsideTransaction(query["~request"].tag, () => Effect.succeed(live.stream(query))))
       )
 
-    return { weftVersion, call, session, feed, live, follow }
+    return { weftVersion, call, session, feed, isClosing: () => isClosing, live, follow }
   })
 
 /** A remote call can't join a transaction, so there it is a defect. */

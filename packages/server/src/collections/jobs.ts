@@ -37,7 +37,7 @@ import type { JobsForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../client/fences.ts"
-import type { Remote } from "../client/Remote.ts"
+import { Remote } from "../client/Remote.ts"
 import { RequestId } from "../locks/fields.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
 import { Gap, wire, type Wire } from "../protocol/Wire.ts"
@@ -280,7 +280,7 @@ const workersOf = <A, B>(
     runWorker({
       label,
       options,
-      isClosing: Effect.succeed(false),
+      isClosing: Effect.map(Remote, ({ isClosing }) => isClosing()),
       scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
       start: (length, running) => ({
         loops: Array.from({ length }, () =>

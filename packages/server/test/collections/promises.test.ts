@@ -101,6 +101,21 @@ it("a transaction that returns a promise writes nothing, and work under a lock d
     yield* dies(LocalLock.make("tree").write("/a").withLock(sent))
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
+it.each(["store", "connection"])("a worker logs nothing when its program closes the %s", async (what) => {
+  const log: Array<unknown> = []
+  const logger = Logger.make(({ message }) => log.push(message))
+  const { jobs } = what === "store" ? local : (Collections.remote(local) as unknown as typeof local)
+  const start = Effect.gen(function* () {
+    const worker = yield* Effect.forkDetach(jobs.worker(() => Effect.void))
+    yield* jobs.add("ada")
+    yield* until(Effect.map(jobs.counts, ({ active, waiting }) => active + waiting === 0))
+    return worker
+  })
+  const closed = what === "store" ? Effect.provide(start, Store.layerMemory) : asClient(start)
+  await run(Effect.provide(Effect.flatMap(closed, Fiber.await), Logger.layer([logger])) as Effect.Effect<unknown>)
+  expect(log).toEqual([])
+})
+
 it("a worker that ends by an error says so in the log, and one that is interrupted does not", async () => {
   const log: Array<string> = []
   const logger = Logger.make(({ cause, logLevel, message }) =>
