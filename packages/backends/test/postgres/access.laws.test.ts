@@ -109,9 +109,10 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and p
       assert.strictEqual(yield* compare(`${url.replace("//weft@", "//tls_only@")}?connect_timeout=30`), "true")
       yield* compare(`postgres://weft@/weft?host=${server.directory}&port=${server.port}&sslmode=require`)
       yield* compare(`${url}?ssl=true`)
+      yield* compare(`${url}?sslmode=prefer&sslmode=verify-full`)
 
-      // These ask for more than encryption, in the words of Neon, Prisma and libpq 16.
-      for (const query of ["sslmode=require&channel_binding=require", "sslaccept=strict", "sslrootcert=system"])
+      // These ask for more than encryption, in the words of Neon, Prisma, libpq 16 and Postgres.js.
+      for (const query of ["sslmode=require&channel_binding=require", "sslaccept=strict", "sslrootcert=system", "ssl=verify-full"])
         assert.match(yield* open(`${url}?${query}`), /^Denied.*certificate/)
       for (const query of ["sslmode=no-verify", `sslmode=require&sslaccept=strict&sslcert=${own.certFile}`])
         assert.strictEqual(yield* open(`${url.replace("//weft@", "//tls_only@")}?${query}`), "opened")

@@ -64,7 +64,9 @@ type Way = ConnectionOptions | false
 
 /** The `sslmode` of an address. Other tools have words of their own for it, and certificates ask for a check. */
 const modeOf = (parameters: URLSearchParams, hasCertificates: boolean): string => {
-  const named = parameters.get("sslmode") ?? { true: "require", false: "disable" }[parameters.get("ssl") ?? ""]
+  // As in libpq, the last one counts. Postgres.js and asyncpg take any mode for `ssl`.
+  const [mode, ssl] = [parameters.getAll("sslmode").at(-1), parameters.getAll("ssl").at(-1)]
+  const named = mode ?? { true: "require", 1: "require", false: "disable", 0: "disable" }[ssl ?? ""] ?? ssl
   if (named === "disable" || named === "verify-ca") return named
   if (parameters.get("sslaccept") === "accept_invalid_certs")
     return named === "require" ? "no-verify" : (named ?? "prefer")
