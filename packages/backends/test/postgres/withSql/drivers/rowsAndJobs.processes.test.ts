@@ -1,8 +1,10 @@
 /** With each client, a job runs if and only if its row exists. Only the full size also kills processes. */
 import { execFile } from "node:child_process"
 import { assert, beforeAll, it } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Fiber } from "effect"
+import { chunksOf } from "effect/Array"
 import * as Prng from "@weft/domain/testing/Prng"
+import { until } from "@weft/domain/testing/until"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../../services/onPostgres.ts"
 import { query } from "../../../services/postgres.ts"
 import { untilRow } from "../../operations/support.ts"
@@ -16,52 +18,58 @@ const count = isFull ? 2_000 : 16
 
 const faults: ReadonlyArray<Fate> = ["rollback", "savepoint", "terminated", "unsent", "unanswered"]
 
+/** A new connection costs as much as 20 transactions, so at full size only one fault in five loses one. */
+const weightedFaults: ReadonlyArray<Fate> = [...faults, ...Array<Fate>(5).fill("rollback"), ...Array<Fate>(5).fill("savepoint")]
+
+/** Transactions run in parts of this length. A part that kills its process runs in a child, and the others run here. */
+const partLength = 20
+
 const program = new URL("withFaults.ts", import.meta.url).pathname
 
-const linesOf = async (load: ClientLoad): Promise<ReadonlyArray<string>> => {
-  const lines: Array<string> = []
-  if (!isFull)
-    return Effect.runPromise(
-      Effect.as(
-        runWithFaults(load, (line) => lines.push(line)),
-        lines
-      )
-    )
-  return new Promise((resolve, reject) => {
-    execFile(process.execPath, [program, JSON.stringify(load)], (error, stdout) =>
-      error === null || error.signal === "SIGKILL" ? resolve(stdout.split("\n")) : reject(error)
+/** An interruption kills the child, as when the test has timed out. */
+const linesOfChild = (load: ClientLoad) =>
+  Effect.callback<ReadonlyArray<string>>((resume, signal) => {
+    execFile(process.execPath, [program, JSON.stringify(load)], { signal, killSignal: "SIGKILL" }, (error, stdout) =>
+      resume(error === null || error.signal === "SIGKILL" ? Effect.succeed(stdout.split("\n")) : Effect.die(error))
     )
   })
-}
 
-/** Goes on until each transaction has begun. Returns the last word that was said about each. */
-const runAll = async (load: ClientLoad): Promise<Map<string, string>> => {
+/** Returns the last word that was said about each transaction. What a child has not begun runs here, too. */
+const runAll = Effect.fnUntraced(function* (load: ClientLoad) {
   const said = new Map<string, string>()
-  for (let left = load.transactions; left.length > 0; left = left.filter(([name]) => !said.has(name)))
-    for (const line of await linesOf({ ...load, transactions: left })) {
-      const [, word, name] = /^(begun|committed|failed) (\d+)$/.exec(line) ?? []
-      if (name !== undefined) said.set(name, word!)
-    }
+  const hear = (line: string) => {
+    const [, word, name] = /^(begun|committed|failed) (.+)$/.exec(line) ?? []
+    if (name !== undefined) said.set(name, word!)
+  }
+  const parts = chunksOf(load.transactions, partLength)
+  for (const transactions of parts.filter((part) => part.some(([, fate]) => fate.startsWith("killed"))))
+    (yield* linesOfChild({ ...load, transactions })).forEach(hear)
+  yield* runWithFaults({ ...load, transactions: load.transactions.filter(([name]) => !said.has(name)) }, hear)
+  assert.strictEqual(said.size, count)
   return said
-}
+})
 
 const match = Effect.fnUntraced(function* (on: OnPostgres, load: ClientLoad) {
-  yield* Effect.promise(() => query(on.url(), "delete from users"))
+  const { namespace } = load.place
+  const ask = (sql: string) => Effect.promise(() => query<{ name: string }>(on.url(), sql, [namespace]))
   const ran: Array<string> = []
-  yield* Effect.forkScoped(jobs.worker((name) => Effect.sync(() => void ran.push(name)), { concurrency: 16 }))
-  const said = yield* Effect.promise(() => runAll(load))
+  const worker = yield* Effect.forkScoped(
+    jobs.worker((name) => Effect.sync(() => void ran.push(name)), { concurrency: 16 })
+  )
+  const said = yield* runAll(load)
   yield* untilRow(
     on.server(),
     "select where not exists (select from pg_stat_activity where usename = 'weft' and backend_xid is not null)"
   )
   // Rows of the inbox become jobs, so they are counted first.
   const isDone = Effect.gen(function* () {
-    const inbox = yield* Effect.promise(() => query(on.url(), "select from weft.inbox"))
+    const inbox = yield* ask("select from weft.inbox where namespace = $1")
     const { active, waiting } = yield* jobs.counts
     return inbox.length + active + waiting === 0
   })
-  while (!(yield* isDone)) yield* Effect.sleep(10)
-  const found = yield* Effect.promise(() => query<{ name: string }>(on.url(), "select name from users"))
+  yield* Effect.raceFirst(until(isDone), Fiber.join(worker))
+  // All tests share the table, because Prisma's model names it.
+  const found = yield* ask("select name from users where name like '% of ' || $1")
   const rows = found.map(({ name }) => name)
   assert.deepStrictEqual(ran.toSorted(), rows.toSorted())
   assert.isEmpty(rows.filter((name) => name.startsWith("dropped")))
@@ -80,11 +88,11 @@ const register = (on: OnPostgres): void => {
       it.live(`${client}, ${way}: ${count} transactions, half of them with a fault (seed ${seed})`, () => {
         const random = Prng.make(seed)
         const fateOf = (i: number): Fate => {
-          if (isFull && i % 500 === 250) return i % 1000 === 250 ? "killed" : "killedInCommit"
-          return i % 2 === 0 ? "commit" : isFull ? random.pick(faults) : faults[i % faults.length]!
+          if (isFull && i % 1000 === 509) return i < 1000 ? "killed" : "killedInCommit"
+          return i % 2 === 0 ? "commit" : isFull ? random.pick(weightedFaults) : faults[i % faults.length]!
         }
         const place = placeAt(on.url())
-        const transactions = Array.from({ length: count }, (_, i) => [String(i), fateOf(i)] as const)
+        const transactions = Array.from({ length: count }, (_, i) => [`${i} of ${place.namespace}`, fateOf(i)] as const)
         return Effect.provide(Effect.scoped(match(on, { place, client, way, transactions })), storeLayer(place))
       })
 }
