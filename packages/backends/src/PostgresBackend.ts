@@ -23,6 +23,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
+import { maxKeyBytes } from "./internal/postgres/columns.ts"
 import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
 import { callOf } from "./internal/postgres/inboxSql.ts"
 import { dropStore, hasStore, install } from "./internal/postgres/install.ts"
@@ -94,8 +95,6 @@ export interface Options {
   /** `keyBytes` is at most 2,048, because an index of PostgreSQL takes no much longer keys. */
   readonly limits?: Partial<Limits> | undefined
 }
-
-const maxKeyBytes = 2048
 
 /** Default limits. A batch holds the lock of its store, so it must not take long. */
 export const defaultLimits: Partial<Limits> = {

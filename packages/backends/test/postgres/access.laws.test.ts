@@ -112,7 +112,12 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "PostgreSQL with TLS and p
       yield* compare(`${url}?sslmode=prefer&sslmode=verify-full`)
 
       // These ask for more than encryption, in the words of Neon, Prisma, libpq 16 and Postgres.js.
-      for (const query of ["sslmode=require&channel_binding=require", "sslaccept=strict", "sslrootcert=system", "ssl=verify-full"])
+      for (const query of [
+        "sslmode=require&channel_binding=require",
+        "sslaccept=strict",
+        "sslrootcert=system",
+        "ssl=verify-full"
+      ])
         assert.match(yield* open(`${url}?${query}`), /^Denied.*certificate/)
       for (const query of ["sslmode=no-verify", `sslmode=require&sslaccept=strict&sslcert=${own.certFile}`])
         assert.strictEqual(yield* open(`${url.replace("//weft@", "//tls_only@")}?${query}`), "opened")

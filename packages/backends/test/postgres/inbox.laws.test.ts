@@ -1,14 +1,17 @@
 /** Jobs that any SQL transaction adds: `add_job`, `toSql`, and the relay, on a real server. */
 import { assert, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Layer, Option, Queue, Schema, type Scope, Stream } from "effect"
+import { Duration, Effect, Fiber, Layer, Option, Queue, Schema, SchemaGetter, type Scope, Stream } from "effect"
 import { TestClock } from "effect/testing"
-import { Backup, DJobs, Store } from "@weft/domain"
+import { Archive, Backup, DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import { InspectInbox } from "@weft/domain/internal"
 import { until } from "@weft/domain/testing/until"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../services/onPostgres.ts"
 import { connect, query, runProgram } from "../services/postgres.ts"
 import { type Place, placeAt, storeLayer } from "./withSql/support.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
+const filler = DMap.make("filler", { key: Schema.Int, value: Schema.Int })
 
 const session = (url: string) =>
   Effect.map(
@@ -33,7 +36,18 @@ const toolsAt = Effect.fnUntraced(function* (place: Place) {
         on("select weft.add_job($1, $2, $3, $4) as id", [queue, value, options, namespace]),
         ([row]): string => row.id
       ),
-    inbox: sql("select queue, id, value, error from weft.inbox where namespace = $1", [namespace])
+    /** Adds the numbers from 1 on, in one group. */
+    addMany: (queue: string, count: number) =>
+      sql(`select weft.add_job($1, to_jsonb(n), '{"group": "all"}', $2) from generate_series(1, $3) n`, [
+        queue,
+        namespace,
+        count
+      ]),
+    /** Counts the rows and their id cells. */
+    cells: Effect.flatMap(Store, ({ engine }) =>
+      Effect.map(engine.backend.read({ keys: [], ranges: [InboxCells.all] }), ({ ranges }) => ranges[0]!.length)
+    ),
+    inbox: sql("select queue, id, value::text, error from weft.inbox where namespace = $1", [namespace])
   }
 })
 
@@ -71,7 +85,7 @@ const basics = (test: ReturnType<typeof testOn>): void => {
     const worker = yield* workerOf(mails)
     yield* add("last")
     assert.deepStrictEqual(yield* worker.take(3), ["first", "second", "last"])
-    assert.deepStrictEqual(yield* t.inbox, [])
+    assert.strictEqual(yield* t.cells, 0)
   })
 
   test("an idle worker is woken, also for a row that commits after a later one", function* (t) {
@@ -134,6 +148,7 @@ onPostgres("the inbox", (on) => {
     assert.include(yield* refusal(`null, '1', '{}', ${own}`), "needs the name of a queue")
     assert.include(yield* refusal(`'mails', '1', '[]', ${own}`), "an object as options")
     assert.include(yield* refusal(`'mails', to_jsonb(repeat('x', 1048576)), '{}', ${own}`), "maxInboxRowBytes")
+    assert.include(yield* refusal(`'mails', '1', jsonb_build_object('id', repeat('x', 2000)), ${own}`), "too long")
     const calls = [
       mails.toSql(1 as never),
       mails.toSql("a", { priority: Number.NaN }),
@@ -277,6 +292,126 @@ onPostgres("the inbox", (on) => {
     yield* Effect.promise(() => query(t.place.url, "alter sequence weft.inbox_order restart"))
     yield* t.add("mails", '"after the restore"')
     assert.deepStrictEqual(yield* (yield* workerOf(mails)).take(4), [...expected, "after the restore"])
+  })
+
+  test("a backup is one snapshot, though rows are added and relayed while it runs", function* (t) {
+    const numbers = DJobs.make("numbers", { value: Schema.Int })
+    yield* Tx.transact(Effect.forEach(Array(100).keys(), (n) => filler.set(n, n)))
+    // Both the rows and their id cells fill more than a page.
+    const backlog = 1100
+    yield* Effect.all([numbers.pause, t.addMany("numbers", backlog)])
+    const isRelayed = Effect.map(t.inbox, (rows) => rows.every(({ queue }) => queue !== "numbers"))
+    let steps = 0
+    const write = Effect.fnUntraced(function* (chunk: Uint8Array) {
+      // Each commit follows its row. So a backup that has the commit must have the row.
+      yield* Effect.all([t.add("mails", `"${++steps}"`), filler.set(-1, steps)])
+      // Only a page of the inbox is as large.
+      if (chunk.length > 50_000) yield* Effect.scoped(Effect.andThen(workerOf(numbers), until(isRelayed)))
+    })
+    const backup = Stream.fromIterable(yield* Stream.runCollect(Stream.tap(Backup.stream(), write)))
+    assert.isTrue(yield* isRelayed)
+    const restored = Effect.gen(function* () {
+      yield* Backup.restore(backup)
+      const last = Option.getOrThrow(yield* filler.get(-1))
+      const rows = yield* InspectInbox.list("mails", 100)
+      assert.deepStrictEqual(
+        rows.map(({ value }) => Number(value)),
+        Array.from({ length: last }, (_, i) => i + 1)
+      )
+      assert.include(yield* numbers.counts, { waiting: 0, blocked: 0 })
+      assert.lengthOf(yield* InspectInbox.list("numbers", 2 * backlog), backlog)
+    })
+    yield* Effect.provide(restored, Store.layerMemory)
+  })
+
+  test("awaitResult waits for a job in the inbox, and not for an older one with its id", function* (t) {
+    const doubles = DJobs.make("doubles", { value: Schema.Int, result: Schema.Int })
+    const double = (n: number) => Effect.succeed(2 * n)
+    const own = "o\u0001wn ü"
+    yield* Effect.andThen(doubles.add(1, { id: own }), doubles.process(double))
+    const ids = [
+      yield* Effect.flatMap(doubles.toSql(2), t.run),
+      yield* Effect.flatMap(doubles.toSql(3, { id: own }), t.run),
+      yield* t.add("doubles", "4", '{"id": 4}'),
+      yield* t.add("doubles", '"five"', '{"id": "wrong"}')
+    ]
+    const outcome = (id: string) =>
+      Effect.catchTag(doubles.awaitResult(id), "NoJobResult", ({ state }) => Effect.succeed(state))
+    const waiters = yield* Effect.forkScoped(Effect.forEach(ids, outcome, { concurrency: "unbounded" }))
+    // Other rows hold up nobody. And the waiters have looked by now.
+    assert.deepStrictEqual([yield* outcome("none"), yield* outcome("none")], ["gone", "gone"])
+    yield* Effect.forkScoped(doubles.worker(double))
+    assert.deepStrictEqual(yield* Fiber.join(waiters), [4, 6, 8, "refused"])
+    assert.include((yield* Effect.flip(doubles.awaitResult("wrong"))).message, "does not fit the Schema")
+    assert.strictEqual(yield* Effect.flatMap(doubles.add(5, { id: "wrong" }), outcome), 10)
+  })
+
+  test("cancel and remove reach a job in the inbox", function* (t) {
+    const add = (id: string) => Effect.flatMap(mails.toSql(id, { id }), t.run)
+    yield* Effect.all([mails.add("c", { id: "c" }), mails.add("d", { id: "d" })])
+    yield* Effect.forEach(["a", "a", "b", "c", "d", "ab"], add)
+    const all = Effect.all([mails.cancel("a"), mails.remove("b"), mails.cancel("c"), mails.remove("d")])
+    assert.deepStrictEqual([yield* all, yield* all], [Array(4).fill(true), Array(4).fill(false)])
+    assert.strictEqual(yield* mails.process(Effect.succeed), "ab")
+    assert.deepStrictEqual([(yield* mails.counts).waiting, yield* t.cells], [0, 0])
+  })
+
+  test("drop removes the inbox of its queue, also of one that has nothing else", function* (t) {
+    yield* Effect.all([mails.add("a"), t.addMany("mails", 300), t.add("mials", "1"), t.add("mails2", "1")])
+    for (const name of ["mails", "mials"]) assert.isTrue((yield* Migrations.drop(name)).existed)
+    assert.deepStrictEqual([(yield* t.inbox).map(({ queue }) => queue), yield* t.cells], [["mails2"], 2])
+  })
+
+  test("an export has the inbox, and an import puts it before the rows that SQL adds later", function* (t) {
+    const exported = Stream.mkString(Archive.export([mails]))
+    const imported = (text: string, replace = false) =>
+      Stream.runDrain(Archive.import([mails], Stream.succeed(text), { replace }))
+    yield* Effect.all([t.add("mails", "9007199254740993"), t.add("mails", '"relayed"')])
+    yield* mails.process(Effect.succeed)
+    yield* mails.add("direct")
+    const ids = yield* Effect.forEach(["first", "cancelled", "second"], (value) => t.add("mails", `"${value}"`))
+    const [text, rows] = [yield* exported, yield* t.inbox]
+    assert.include(text, "9007199254740993")
+    yield* Effect.all([Migrations.drop(mails), t.add("mails", '"replaced"')])
+    assert.include((yield* Effect.flip(imported(text))).message, "not empty")
+    yield* imported(text, true)
+    assert.deepStrictEqual([yield* exported, yield* t.inbox], [text, rows])
+    yield* Effect.all([mails.cancel(ids[1]!), t.add("mails", '"later"')])
+    assert.deepStrictEqual(yield* (yield* workerOf(mails)).take(4), ["direct", "first", "second", "later"])
+  })
+
+  test("no row ends the worker, whatever it has", function* (t) {
+    const any = DJobs.make("any", { value: Schema.Json })
+    const throws = Schema.String.pipe(
+      Schema.decodeTo(Schema.String, {
+        decode: SchemaGetter.passthrough(),
+        encode: SchemaGetter.transform((text) => (text === "bad" ? JSON.parse(text) : text))
+      })
+    )
+    const picky = DJobs.make("picky", { value: throws })
+    yield* filler.set(0, 0)
+    const deep = (depth: number) => "[".repeat(depth) + "]".repeat(depth)
+    for (const depth of [500, 1000, 2000, 4000, 8000]) yield* t.add("any", deep(depth))
+    const options = [
+      { id: "" },
+      { at: 1e300 },
+      { at: "-000001-01-01" },
+      { delay: 1e308, startWithin: 1e308, uniqueFor: 1e308 },
+      { delay: -1 },
+      { timeout: "Infinity", priority: 1e308 },
+      { group: { key: "", concurrency: 0 } },
+      { children: [{ queue: "filler", id: "0" }] },
+      { children: [{ queue: "", id: "" }] },
+      { id: "self", children: [{ queue: "any", id: "self" }] },
+      JSON.parse('{"__proto__": {"priority": "x"}}')
+    ]
+    for (const each of options) yield* t.add("any", '{"__proto__": 1}', JSON.stringify(each))
+    yield* Effect.all([t.add("picky", '"bad"'), t.add("any", '"last"'), t.add("picky", '"last"')])
+    for (const queue of [any, picky] as ReadonlyArray<DJobs.DJobs<any, unknown, Store>>) {
+      const worker = yield* workerOf(queue)
+      yield* until(worker.take(1), ([value]) => value === "last")
+    }
+    yield* until(t.inbox, (rows) => rows.every(({ error }) => error !== null))
   })
 
   test("a store with nothing but a row is not empty", function* (t) {

@@ -5,6 +5,9 @@
  * and backups, rights and servers need nothing of their own. But a row is the only cell that appears without a commit: it
  * is in no change stream, and raises no version. So no cache may remember that a range of these keys is empty. A key is
  * never used twice, and a row is removed only by a commit.
+ *
+ * A row comes and goes with its *id cell*, `(null, "inbox", queue, "id", id, position)`. So a caller who has the id of a job
+ * finds its row by one read, however many rows wait.
  */
 import { type Key, prefixEnd } from "./keys/Key.ts"
 import { encodePart } from "./keys/KeyCodec.ts"
@@ -12,31 +15,55 @@ import { perCollection } from "./SystemKeys.ts"
 import { Value } from "./values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "./values/ValueCodec.ts"
 
-/** A waiting row sorts after a refused one. */
-export type State = "refused" | "waiting"
+/** In the order of their keys. Both have the same length. */
+export const states = ["refused", "waiting"] as const
+
+export type State = (typeof states)[number]
 
 interface KeyRange {
   readonly start: Key
   readonly end: Key
 }
 
-/** The rows of all queues. */
-export const all: KeyRange = { start: perCollection.inbox, end: prefixEnd(perCollection.inbox) }
+const below = (start: Key): KeyRange => ({ start, end: prefixEnd(start) })
+
+/** The cells of all queues. */
+export const all: KeyRange = below(perCollection.inbox)
 
 /** Whether rows may appear in a range. */
 export const overlaps = ({ end, start }: KeyRange): boolean => start < all.end && end > all.start
 
-/** The rows of a queue, or those of one state. Their order is that in which they were added. */
-export const rangeOf = (queue: string, state?: State): KeyRange => {
-  const start = all.start + encodePart(queue) + (state === undefined ? "" : encodePart(state))
-  return { start, end: prefixEnd(start) }
-}
+/** The rows and the id cells of a queue. */
+export const cellsOf = (queue: string): KeyRange => below(all.start + encodePart(queue))
 
-/** Returns the key that a row has once it is refused. */
-export const refusedKey = (queue: string, key: Key): Key => {
-  const { start } = rangeOf(queue, "refused")
-  return key.startsWith(start) ? key : start + key.slice(rangeOf(queue, "waiting").start.length)
-}
+/** `position` is an encoded part of a key, here and below. */
+export const rowKey = (queue: string, state: State, position: Key): Key =>
+  all.start + encodePart(queue) + encodePart(state) + position
+
+export const positionOf = (queue: string, row: Key): Key => row.slice(rowKey(queue, "waiting", "").length)
+
+/** The rows of a queue, or those of one state. Their order is that in which they were added. */
+export const rangeOf = (queue: string, state?: State): KeyRange => ({
+  start: rowKey(queue, state ?? "refused", ""),
+  end: prefixEnd(rowKey(queue, state ?? "waiting", ""))
+})
+
+/** Characters of a position. */
+export const positionLength = 68
+
+/** The part of an id cell's key that follows the queue. It sorts before the states. */
+export const idsPart: Key = encodePart("id")
+
+export const idKey = (queue: string, id: string, position: Key): Key =>
+  all.start + encodePart(queue) + idsPart + encodePart(id) + position
+
+export const idRange = (queue: string, id: string): KeyRange => below(idKey(queue, id, ""))
+
+/** Returns the value of a row with this JSON. */
+export const rowValue = (json: string): Value => new Value(encodeString(json, 0, codecBytes.json))
+
+/** The value of each id cell. */
+export const idValue = (): Value => rowValue("0")
 
 /** Most bytes of the JSON of a row. A relay reads many rows at once. */
 export const maxInboxRowBytes = 1024 * 1024
@@ -52,5 +79,5 @@ export const withError = (row: Value, error: string): Value => {
   const rest = new TextDecoder().decode(row.bytes).replace(/^[^{]*\{(?:"error":"(?:[^"\\]|\\.)*",)?/, "")
   // PostgreSQL reads no JSON that has a zero or half of a character.
   const text = error.slice(0, maxErrorCharacters).replaceAll("\0", " ").toWellFormed()
-  return new Value(encodeString(`{"error":${JSON.stringify(text)},${rest}`, 0, codecBytes.json))
+  return rowValue(`{"error":${JSON.stringify(text)},${rest}`)
 }

@@ -65,6 +65,7 @@ import { runOf } from "./worker/runOf.ts"
 import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
 import { Relay } from "./inbox/Relay.ts"
 import type { RowCodec } from "./inbox/RowCodec.ts"
+import { deleteRowsAt, positionsOf } from "./inbox/rows.ts"
 import { toSql } from "./inbox/toSql.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
 import { withoutPromise } from "../transaction/run/promises.ts"
@@ -593,21 +594,24 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly cancel = (id: string) =>
     this.#base.operation("cancel", (tx) => {
+      const rows = positionsOf(this.#queue, tx, id)
       const job = findJob(this.#queue, tx, id)
-      if (job === undefined || isDone(job.record)) return false
+      if (job === undefined || isDone(job.record)) return deleteRowsAt(tx, this.name, id, rows)
       if (job.record.schedule !== undefined)
         throw invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
       this.#cells.cancel(tx, job)
+      deleteRowsAt(tx, this.name, id, rows)
       return true
     })
 
   readonly remove = (id: string) =>
     this.#base.operation("remove", (tx) => {
+      const rows = positionsOf(this.#queue, tx, id)
       const job = findJob(this.#queue, tx, id)
-      if (job === undefined) return false
+      if (job === undefined) return deleteRowsAt(tx, this.name, id, rows)
       noteValueRemoval(this.#queue, tx, id)
       this.#cells.remove(tx, job)
-      return job.record.state !== "used"
+      return deleteRowsAt(tx, this.name, id, rows) || job.record.state !== "used"
     })
 
   readonly retry = (id: string) =>

@@ -535,7 +535,7 @@ const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>
 const beingDropped = (name: string): StoreError =>
   mismatchOf(
     name,
-    `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If the drop was interrupted, run it again`
+    `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
   )
 
 const cannotRecord = (name: string): StoreError =>

@@ -159,16 +159,17 @@ export const scanToEnd = <A, R>(
 /**
  * Streams the entries of one or more ranges, which must not overlap, in their order. Each range has at least one page.
  * Fails with `Unavailable` if others write so much meanwhile that the store forgets what the ranges contained. Needs
- * memory for a page, and for what others change ahead of it.
+ * memory for a page, and for what others change ahead of it. Its version is at least `least`, even on a server that lags.
  */
 export const scan = (
   backend: Backend["Service"],
-  ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>]
+  ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
+  least: Version = -1
 ): Stream.Stream<Page, StoreError> => {
   const { afterPage, read } = pagesOf(backend, ranges)
   const pages = Effect.gen(function* () {
     const start: ScanPosition = { range: 0, from: ranges[0].start }
-    const first = yield* read(start)
+    const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
     const { version } = first
     const pastContent = new PastContent(version, ranges)
     const changes = new KnownChanges(version, (change) => pastContent.addChange(change))

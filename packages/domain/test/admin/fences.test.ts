@@ -116,6 +116,27 @@ describe.each(["in memory", "far away"])("%s", (where) => {
     })
   )
 
+  // In memory a reset takes no time.
+  if (where === "far away")
+    simulate(
+      "a reset that is interrupted at any time leaves no collection half empty, and the next one finishes it",
+      Effect.fnUntraced(function* ({ start }) {
+        const large = DMap.make("large", older)
+        const entries = Array.from({ length: 1100 }, (_, i) => [`${i}`, one] as const)
+        const seen = new Set<unknown>()
+        for (let millis = 1; !seen.has(0); millis += 2) {
+          const [first, second] = [yield* start, yield* start]
+          yield* first(Effect.all([large.setMany(entries), ...kinds().map(({ writes }) => writes[0]!)]))
+          yield* Effect.timeoutOption(first(Migrations.reset()), millis)
+          const count = Effect.map(large.keys(), ({ length }) => length)
+          seen.add(yield* Effect.catch(second(count), ({ message }) => Effect.succeed(/run it again/.test(message))))
+          yield* second(Migrations.reset())
+          yield* gives(first(Effect.all([Weft.Catalog.list, count])), [[], 0])
+        }
+        expect([...seen]).toEqual([entries.length, true, 0])
+      })
+    )
+
   simulate(
     "indexes, workers and latches of another process begin anew after a reset",
     Effect.fnUntraced(function* ({ inNew, inOld }) {

@@ -45,3 +45,6 @@ export const commitKeysOf = (
   })
   return commits
 }
+
+/** An index of PostgreSQL takes no much longer keys. */
+export const maxKeyBytes = 2048

@@ -3,8 +3,8 @@ import type { Inbox } from "@weft/domain/Backend"
 import * as InboxCells from "@weft/domain/core/InboxCells"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, typeBytes } from "@weft/domain/core/keys/KeyCodec"
-import { codecBytes, encodeString, headerBytes } from "@weft/domain/core/values/ValueCodec"
-import { bytesOf } from "./columns.ts"
+import { headerBytes } from "@weft/domain/core/values/ValueCodec"
+import { bytesOf, maxKeyBytes } from "./columns.ts"
 import { valueOf } from "./largeValues.ts"
 import { readSettings } from "./openSql.ts"
 import { inboxNameSql } from "./tags.ts"
@@ -23,8 +23,15 @@ const stringStart = String.fromCharCode(typeBytes.string)
 /** What a key has before the name of its queue, and between that and the position of a waiting row. */
 const [beforeQueue, beforePosition] = [InboxCells.all.start + stringStart, `\0${encodePart("waiting")}${stringStart}`]
 
-/** Characters of a position: the start of the epoch and a number of the sequence, in hex, and a UUID. */
-const positionLength = 16 + 16 + 36
+const idValue = literal(InboxCells.idValue().bytes)
+
+/** Encodes a text as a part of a key. */
+const partOf = (text: string): string =>
+  `${literal(stringStart)} || convert_to(replace(${text}, chr(1), chr(1) || chr(2)), 'UTF8') || ${literal("\0")}`
+
+/** A commit must be able to name the key of an id cell. This is what `keyBytes` leaves for its queue and its id. */
+const maxNamesBytes =
+  maxKeyBytes - InboxCells.all.start.length - InboxCells.idsPart.length - InboxCells.positionLength - 2
 
 export const inboxSequenceSql = (schema: string): string => `
 -- Orders the jobs that SQL adds, even if the clock is set back. It may start anew with each epoch, as after logical replication.
@@ -36,20 +43,22 @@ export const inboxViewSql = (schema: string): string => `
 create or replace view ${schema}.inbox as
 select head.name as namespace,
   replace(convert_from(
-    substring(c.key from ${beforeQueue.length + 1} for length(c.key) - ${beforeQueue.length + beforePosition.length + positionLength + 1}), 'UTF8'
+    substring(c.key from ${beforeQueue.length + 1} for length(c.key) - ${beforeQueue.length + beforePosition.length + InboxCells.positionLength + 1}), 'UTF8'
   ), chr(1) || chr(2), chr(1)) as queue,
   j->>'id' as id, j->'value' as value, j->'options' as options, to_timestamp((j->>'addedMillis')::float8 / 1000) as added_at,
   j->>'error' as error
 from ${schema}.stores head, lateral (
   -- "offset 0" keeps a condition of the caller from reading other cells as JSON.
   select key, value from ${schema}.cells
-  where store = head.id and key >= ${literal(InboxCells.all.start)} and key < ${literal(InboxCells.all.end)} offset 0
+  where store = head.id and key >= ${literal(InboxCells.all.start)} and key < ${literal(InboxCells.all.end)}
+    and value <> ${idValue} offset 0
 ) c, lateral (select convert_from(substring(${valueOf(schema, "c.value")} from ${headerBytes + 1}), 'UTF8')::jsonb as j offset 0) r;
 `
 
 /**
  * `add_job` reads only `stores`, and takes no lock that a commit of the store takes. So it works at any isolation level, and
- * two callers never conflict. The version of its cell is arbitrary, because no other cell ever has that key.
+ * two callers never conflict. The version of its cells is arbitrary, because no other cell ever has their keys.
+ * A position is the start of the epoch and a number of the sequence, in hex, and a UUID.
  */
 export const inboxSql = (schema: string): string => `
 -- Adds a job when the caller's transaction commits, and returns its id. The caller needs no right to the tables.
@@ -62,6 +71,10 @@ declare
   job bytea := convert_to(jsonb_build_object(
     'id', job_id, 'addedMillis', floor(extract(epoch from clock_timestamp()) * 1000), 'options', given, 'value', value
   )::text, 'UTF8');
+  queue_part bytea := ${partOf("queue")};
+  id_part bytea := ${partOf("job_id")};
+  place text;
+  store_id int;
 begin
   if (octet_length(queue) between 1 and ${maxQueueBytes} and jsonb_typeof(given) = 'object') is not true then
     raise 'A job of Weft needs the name of a queue, of at most ${maxQueueBytes} bytes, and an object as options. No job was added'
@@ -69,16 +82,21 @@ begin
   elsif length(job) > ${InboxCells.maxInboxRowBytes} then
     raise 'A job for the queue "%" has % bytes, and maxInboxRowBytes is ${InboxCells.maxInboxRowBytes}. No job was added. Pass the key of a row instead', queue, length(job)
       using errcode = 'program_limit_exceeded';
+  elsif length(queue_part) + length(id_part) > ${maxNamesBytes} then
+    raise 'A job for the queue "%" has an id of % bytes, which is too long for keyBytes. No job was added', queue, octet_length(job_id)
+      using errcode = 'program_limit_exceeded';
   end if;
-  insert into ${schema}.cells
-  select s.id, ${literal(beforeQueue)} || convert_to(replace(queue, chr(1), chr(1) || chr(2)), 'UTF8') || ${literal(beforePosition)}
-      || convert_to(encode(int8send(s.epoch_start) || int8send(nextval('${schema}.inbox_order')), 'hex') || unique_id, 'UTF8') || ${literal("\0")},
-    1, ${literal(encodeString("", 0, codecBytes.json))} || job
-  from ${schema}.stores s where s.name = namespace;
+  select s.id, encode(int8send(s.epoch_start) || int8send(nextval('${schema}.inbox_order')), 'hex') || unique_id
+  into store_id, place from ${schema}.stores s where s.name = namespace;
   if not found then
     raise 'Weft has no store with the namespace "%". No job was added. Check the name, or start a worker first, which creates the store', namespace
       using errcode = '${noSuchStore}';
   end if;
+  insert into ${schema}.cells values
+    (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(encodePart("waiting"))} || ${partOf("place")},
+      1, ${literal(InboxCells.rowValue("").bytes)} || job),
+    (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(InboxCells.idsPart)} || id_part || ${partOf("place")},
+      1, ${idValue});
   perform pg_notify(${inboxNameSql(schema, "namespace", "queue")}, '');
   return job_id;
 end $$;

@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { IndexRecords } from "../../collections/map/IndexRecords.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
@@ -185,7 +186,7 @@ export class Importer {
     return operation(collection, (tx) => {
       schemas.checkAgainst(readStored(tx, base.name))
       if (this.#options.replace === true) return
-      for (const start of [base.items, base.index]) {
+      for (const start of [base.items, base.index, InboxCells.cellsOf(base.name).start]) {
         if (tx.range({ start, end: prefixEnd(start), limit: 1 }).length > 0) throw notEmpty(base.name)
       }
     })
@@ -218,10 +219,7 @@ export class Importer {
     const { end, start } = keysOf(base.name)
     const step = operation(collection, (tx) => {
       const kept = generationsKey(base.meta)
-      const spans = [
-        { start: prefixEnd(kept), end },
-        { start, end: kept }
-      ]
+      const spans = [{ start: prefixEnd(kept), end }, { start, end: kept }, InboxCells.cellsOf(base.name)]
       const hasMore = spans.some((span) => {
         const cells = tx.range({ ...span, limit, reverse: true })
         if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)

@@ -1,14 +1,17 @@
 /**
  * Exports and imports the jobs of a `DJobs` queue as lines of text. Each line is a job, with its id, its value and its
- * state. A large value has a line of its own, before all jobs.
+ * state. A large value has a line of its own, before all jobs. The rows of the inbox come last.
  */
+import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
+import { rowOf } from "../../jobs/inbox/rows.ts"
 import { controlsKey } from "../../jobs/stored/controls.ts"
 import { Controls } from "../../jobs/types/ControlTypes.ts"
 import { StoredFailure } from "../../jobs/stored/FailureLog.ts"
@@ -105,6 +108,10 @@ const behindGate = (tx: TxView, { groups }: JobCells, record: JobRecord): JobRec
 /** A value that this process has written still has the fields that are `undefined`. Its bytes don't. */
 const withoutUndefined = (fields: unknown): object => JSON.parse(JSON.stringify(fields))
 
+/** The view `inbox` of PostgreSQL would fail for any other row. */
+const isJsonObject = (text: string): boolean =>
+  text.startsWith("{") && Result.isSuccess(Result.try(() => JSON.parse(text)))
+
 /** Returns the Schema of all lines. */
 const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
   Schema.Union([
@@ -125,11 +132,25 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ parentQueue: Schema.String }),
     Schema.Struct({ controls: Schema.Struct({ ...Controls.fields, writtenMillis: optionalMillis }) }),
     // The controls of a group, and its latest starts.
-    Schema.Struct({ ofGroup: Schema.String, gate: Gates.Gate })
+    Schema.Struct({ ofGroup: Schema.String, gate: Gates.Gate }),
+    // A row of the inbox. Its JSON is a string, because JavaScript would round large numbers.
+    Schema.Struct({
+      inbox: Schema.String.check(Schema.makeFilter(isJsonObject, { expected: "the JSON of an object" }))
+    })
   ])
+
+/** Stores a row of the inbox at a position before all that SQL adds, whatever the epoch of the store. */
+const writeRow = (tx: TxView, queue: string, json: string, index: number): void => {
+  const value = InboxCells.rowValue(json)
+  const { error, id } = rowOf(value)
+  const position = encodePart(String(index).padStart(InboxCells.positionLength, "0"))
+  tx.set(InboxCells.rowKey(queue, error === undefined ? "waiting" : "refused", position), value)
+  tx.set(InboxCells.idKey(queue, id, position), InboxCells.idValue())
+}
 
 /** Returns the line of a cell. */
 const lineAt = (cells: JobCells, controls: Key, { key, value: stored }: Item): Line => {
+  if (key.startsWith(InboxCells.all.start)) return { inbox: InboxCells.textOf(stored) }
   if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
   if (key.startsWith(cells.groups.gates)) {
     const [ofGroup] = decode(key.slice(cells.groups.gates.length))
@@ -197,7 +218,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
       keysWithin(cells.children),
       keysWithin(cells.parentQueues),
       keysWithin(cells.scheduleSets),
-      keysWithin(cells.failures.prefix)
+      keysWithin(cells.failures.prefix),
+      InboxCells.rangeOf(base.name)
     ],
     schemaOf: () => schema,
     pathOf: wholeValue,
@@ -212,7 +234,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
           group === undefined || state !== "waiting" ? [] : [cells.groups.gateKey(group.key)]
         )
       ),
-    write: (tx, { id, schema: _, value, ...line }) => {
+    write: (tx, { id, schema: _, value, ...line }, index) => {
+      if (line["inbox"] !== undefined) return writeRow(tx, base.name, line["inbox"], index)
       const cellKey = cellOf({ id, ...line })
       const { gate, ofGroup } = line
       if (gate !== undefined)

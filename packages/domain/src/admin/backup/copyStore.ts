@@ -7,7 +7,11 @@
  *
  * `scan` keeps the version of its first page instead, and needs memory for all changes ahead of it. This needs memory
  * for the changes during one page, however long the backup takes.
+ *
+ * Rows of the inbox appear without a commit, so no change would add one to a page that was read. They are read last, and
+ * the version of that read is the version of the backup.
  */
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
@@ -16,9 +20,10 @@ import type { Backend } from "../../backend/Backend.ts"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
-import { isTooLarge } from "../../transaction/scan.ts"
+import { isTooLarge, scan } from "../../transaction/scan.ts"
 import type { Change } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { type BackupRecord, bytesOf, type Frame } from "./backupFormat.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
@@ -53,6 +58,7 @@ class ChangeBuffer {
   #changes = new Map<Key, BackupRecord>()
   #bytes = 0
   #error: StoreError | undefined = undefined
+  #last: Effect.Effect<Version> = Effect.succeed(Number.POSITIVE_INFINITY)
   readonly #updated = Latch.makeUnsafe()
   readonly #hasRoom = Latch.makeUnsafe(true)
 
@@ -62,7 +68,7 @@ class ChangeBuffer {
 
   follow(backend: Backend["Service"]): Effect.Effect<void> {
     const changes = backend.changes({ from: this.version, ranges: [allKeys], values: true, progress: true })
-    return Stream.runForEachArray(changes, (some) => this.#add(some)).pipe(
+    return Stream.runForEachArray(changes, (some) => Effect.flatMap(this.#last, (last) => this.#add(some, last))).pipe(
       Effect.catch((error) => {
         this.#error = error
         return Effect.asVoid(this.#updated.open)
@@ -70,10 +76,16 @@ class ChangeBuffer {
     )
   }
 
-  #add(changes: ReadonlyArray<Change>): Effect.Effect<void, StoreError> {
+  /** Accepts no further change until `last` is known, and none after that version. */
+  endAt(last: Effect.Effect<Version>): void {
+    this.#last = last
+  }
+
+  #add(changes: ReadonlyArray<Change>, last: Version): Effect.Effect<void, StoreError> {
     for (const change of changes) {
+      if (this.version >= last) break
       if (change._tag === "Gap") return Effect.fail(change.reason === "epoch" ? newEpoch : fellBehind)
-      for (const { after, key } of change._tag === "Commit" ? change.changes : []) {
+      for (const { after, key } of change._tag === "Commit" && change.version <= last ? change.changes : []) {
         const [older, record] = [this.#changes.get(key), { key, value: after?.value }]
         this.#bytes += bytesOf(record) + (older === undefined ? overheadBytes : -bytesOf(older))
         this.#changes.set(key, record)
@@ -142,6 +154,32 @@ const pageReader = (backend: Backend["Service"]) => {
   return read
 }
 
+const outsideInbox = (records: ReadonlyArray<BackupRecord>): Frame => ({
+  _tag: "Records",
+  records: records.filter(({ key }) => !key.startsWith(InboxCells.all.start))
+})
+
+/** Streams the last frames, when all pages are read: the inbox, and the other changes up to its version. */
+const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.Stream<Frame, StoreError> => {
+  const last = Deferred.makeUnsafe<Version>()
+  buffer.endAt(Deferred.await(last))
+  const changesUpTo = (version: Version) =>
+    Stream.paginate(version, () =>
+      Effect.map(Effect.andThen(Deferred.succeed(last, version), buffer.waitFor(version)), () => {
+        const taken = buffer.take(allKeys.end)
+        return [[outsideInbox(taken.records)], taken.version < version ? Option.some(version) : Option.none()] as const
+      })
+    )
+  return Stream.flatMap(scan(backend, [InboxCells.all], buffer.version), ({ entries, isFirst, isLast, version }) => {
+    const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => ({ key, value: cell.value })) }
+    const end = Effect.map(storeNow(backend), (takenMillis): Frame => ({ _tag: "End", version, takenMillis }))
+    return (isFirst ? changesUpTo(version) : Stream.empty).pipe(
+      Stream.concat(Stream.succeed(rows)),
+      Stream.concat(isLast ? Stream.fromEffect(end) : Stream.empty)
+    )
+  })
+}
+
 /** Streams the frames of a backup. A user who may not read all keys gets `Denied` before the first one. */
 export const copyStore = (backend: Backend["Service"]): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
@@ -157,13 +195,13 @@ export const copyStore = (backend: Backend["Service"]): Stream.Stream<Frame, Sto
         const hasCaughtUp = buffer.version >= page.version
         const from = hasCaughtUp ? page.end : position.from
         const { records, version } = buffer.take(from)
-        const frames: Array<Frame> = [
-          { _tag: "Records", records: hasCaughtUp ? [...page.records, ...records] : records }
-        ]
-        if (from === allKeys.end) frames.push({ _tag: "End", version, takenMillis: yield* storeNow(backend) })
+        const frames = [outsideInbox(hasCaughtUp ? [...page.records, ...records] : records)]
         const next: Position = { from, version, page: hasCaughtUp ? undefined : page }
         return [frames, from === allKeys.end ? Option.none() : Option.some(next)] as const
       })
-      return Stream.paginate<Position, Frame, StoreError>({ from: allKeys.start, version: first.version }, step)
+      return Stream.concat(
+        Stream.paginate<Position, Frame, StoreError>({ from: allKeys.start, version: first.version }, step),
+        Stream.suspend(() => lastFrames(backend, buffer))
+      )
     })
   )

@@ -9,19 +9,13 @@ import type { Entry, Range } from "../../core/commits/Commit.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { deleteRow, type Row, rowOf } from "../../jobs/inbox/rows.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { Store } from "../../transaction/Store.ts"
 
 type Read<A> = Effect.Effect<A, StoreError, Store>
 
-export interface Row {
-  readonly id: string
-  readonly addedMillis: number
-  readonly value: unknown
-  readonly options: unknown
-  /** Why the queue has refused it. */
-  readonly error: string | undefined
-}
+export type { Row }
 
 /** Most queues that `queues` returns. Each costs a round trip. */
 const maxQueues = 200
@@ -34,19 +28,6 @@ const read = (range: Range): Read<ReadonlyArray<Entry>> =>
     Effect.map(engine.backend.read({ keys: [], ranges: [range] }), ({ ranges }) => ranges[0]!)
   )
 
-/** A user who may write a queue can store anything in its inbox. */
-const rowOf = ({ cell }: Entry): Row => {
-  const json = Object(Result.getOrUndefined(Result.try(() => JSON.parse(InboxCells.textOf(cell.value)))))
-  const { addedMillis, error, id, options, value } = json
-  return {
-    id: typeof id === "string" ? id : "",
-    addedMillis: Number.isSafeInteger(addedMillis) ? addedMillis : 0,
-    value,
-    options,
-    error: typeof error === "string" ? error : undefined
-  }
-}
-
 /** The names of the queues that have rows. Only an administrator may ask. */
 export const queues: Read<ReadonlyArray<string>> = Effect.gen(function* () {
   const { all } = InboxCells
@@ -56,14 +37,16 @@ export const queues: Read<ReadonlyArray<string>> = Effect.gen(function* () {
     if (first === undefined) break
     const name = Result.getOrUndefined(Result.try(() => decodePart(first.key, all.start.length).part))
     if (typeof name === "string") names.push(name)
-    start = typeof name === "string" ? InboxCells.rangeOf(name).end : successor(first.key)
+    start = typeof name === "string" ? InboxCells.cellsOf(name).end : successor(first.key)
   }
   return names
 })
 
 /** The first rows of a queue. Without a state, refused ones come first. */
 export const list = (queue: string, limit: number, state?: InboxCells.State): Read<ReadonlyArray<Row>> =>
-  Effect.map(read({ ...InboxCells.rangeOf(queue, state), limit }), (entries) => entries.map(rowOf))
+  Effect.map(read({ ...InboxCells.rangeOf(queue, state), limit }), (entries) =>
+    entries.map(({ cell }) => rowOf(cell.value))
+  )
 
 /** Deletes the rows of a queue, or only those of a state or with an id. Returns how many. */
 export const remove = Effect.fnUntraced(function* (
@@ -76,12 +59,13 @@ export const remove = Effect.fnUntraced(function* (
   let removed = 0
   for (let start: Key | undefined = last && range.start; start !== undefined;) {
     const page: ReadonlyArray<Entry> = yield* read({ start, end: successor(last!.key), limit: pageRows })
-    const keys = page.filter((entry) => id === undefined || rowOf(entry).id === id).map(({ key }) => key)
+    const ids = new Map(page.map(({ cell, key }) => [key, rowOf(cell.value).id]))
+    const keys = [...ids.keys()].filter((key) => id === undefined || ids.get(key) === id)
     removed += yield* Operation.make(Store, "inbox.remove", (tx) => {
       tx.prefetch(keys, [])
       // A worker may have relayed a row meanwhile.
       const present = keys.filter((key) => tx.get(key) !== undefined)
-      for (const key of present) tx.delete(key)
+      for (const key of present) deleteRow(tx, queue, key, ids.get(key)!)
       return present.length
     })
     start = page.length < pageRows ? undefined : successor(page.at(-1)!.key)

@@ -176,7 +176,7 @@ export interface DropOptions<E, R, Id> {
 }
 
 /**
- * Removes a collection permanently: its values, indexes, counters and subscriptions. Afterwards `Catalog` does not list
+ * Removes a collection permanently: its values, indexes, counters, subscriptions and inbox. Afterwards `Catalog` does not list
  * it, and its name is free for any kind and Schema. A name is enough, so you need not keep the collection's code.
  * `existed` is `false` if there was nothing to drop.
  *
@@ -217,8 +217,9 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
  * Unlike `drop`, it fences off no process: handles and workers go on with the empty store. It begins no epoch, so you
  * can call it as often as you like. Locks that are held stay, and so do a server's own collections, such as its rights.
  *
- * It is not atomic. A collection of more than 500 cells fails with `SchemaMismatch` while it is being removed, which
- * ends its workers. If it is interrupted, call it again.
+ * It is not atomic: others see some collections empty and some not, and what they write meanwhile may stay. A collection
+ * of more than 500 cells fails with `SchemaMismatch` while it is being removed, which ends its workers. If it fails or is
+ * interrupted, a part of the store is gone. Call it again, which removes the rest.
  *
  * - Errors: `InvalidInput` inside a transaction.
  * - Conflicts: writers of the cells that a step removes.

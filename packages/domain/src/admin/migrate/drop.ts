@@ -71,6 +71,23 @@ const step = (tx: TxView, name: string, start: Key, limit: number) => {
   return { count: items.length, next: undefined }
 }
 
+/** Removes all cells of a range, and returns how many. A transaction that read the inbox would conflict with each new row. */
+const removeAll = Effect.fnUntraced(function* (store: StoreKey<any>, label: string, range: KeySpan) {
+  const { engine }: StoreShape = yield* store
+  let removed = 0
+  const nextStep = inSmallSteps(
+    cellsPerStep,
+    Effect.fnUntraced(function* (limit) {
+      const [entries = []] = (yield* engine.backend.read({ keys: [], ranges: [{ ...range, limit: limit() }] })).ranges
+      yield* Operation.make(store, label, (tx) => entries.forEach(({ key }) => tx.delete(key)))
+      removed += entries.length
+      return entries.length === limit()
+    })
+  )
+  yield* Effect.repeat(nextStep, { while: (mayHaveMore) => mayHaveMore })
+  return removed
+})
+
 export const dropInSteps = <E, R>(
   store: StoreKey<any>,
   name: string,
@@ -85,7 +102,8 @@ export const dropInSteps = <E, R>(
       noteOwnDrop(engine, name, droppedIn)
       engine.forgetOpened()
     }
-    let removed = 0
+    const inInbox = yield* removeAll(store, `${name}.drop`, InboxCells.cellsOf(name))
+    let removed = inInbox
     let start: Key | undefined = existed ? keysOf(name).start : undefined
     const nextStep = inSmallSteps(cellsPerStep, (limit) => operation((tx) => step(tx, name, start!, limit())))
     while (start !== undefined) {
@@ -94,7 +112,7 @@ export const dropInSteps = <E, R>(
       start = next
       yield* onProgress({ collection: name, removed })
     }
-    return { collection: name, removed, existed }
+    return { collection: name, removed, existed: existed || inInbox > 0 }
   })
 
 /** A reset keeps the record of who has changed the store, the rights of its users, and the outcomes of their calls. */
@@ -116,24 +134,11 @@ const resetOne = Effect.fnUntraced(function* (store: StoreKey<any>, name: string
   while (start !== undefined)
 })
 
-/** Removes all cells of a range. */
-const removeAll = (store: StoreKey<any>, range: KeySpan) =>
-  Effect.repeat(
-    inSmallSteps(cellsPerStep, (limit) =>
-      Operation.make(store, "reset", (tx) => {
-        const items = tx.range({ ...range, limit: limit() })
-        for (const { key } of items) tx.delete(key)
-        return items.length === limit()
-      })
-    ),
-    { while: (mayHaveMore) => mayHaveMore }
-  )
-
 /** Removes the application's collections and latches, and the jobs that SQL has added. Returns the names of the collections. */
 export const resetInSteps = Effect.fnUntraced(function* (store: StoreKey<any>) {
   const { engine }: StoreShape = yield* store
   // The inbox comes first. A worker could otherwise move one of its rows into a queue that is reset already.
-  yield* Effect.forEach([InboxCells.all, keysBelow(shared.latches)], (range) => removeAll(store, range), {
+  yield* Effect.forEach([InboxCells.all, keysBelow(shared.latches)], (range) => removeAll(store, "reset", range), {
     concurrency: 2
   })
   const stored = yield* Operation.make(store, "reset", (tx) => readSchemas(tx, schemasPrefix).map(({ name }) => name))

@@ -13,6 +13,7 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Result from "effect/Result"
 import * as Semaphore from "effect/Semaphore"
+import { invalidInput } from "../../backend/errors.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
@@ -29,6 +30,7 @@ import type { JobQueue } from "../operations/JobQueue.ts"
 import { inSmallerBatches, isTooLarge } from "../worker/inSmallerBatches.ts"
 import { storeBackoff } from "../worker/runWorker.ts"
 import type { RelayedJob, RowCodec } from "./RowCodec.ts"
+import { deleteRow } from "./rows.ts"
 
 /** Most rows of one commit. */
 const maxRows = 200
@@ -166,7 +168,10 @@ export class Relay<A> {
     return Effect.flatMap(Effect.forEach(entries, decode), (rows) => this.#commit(local, rows))
   }
 
-  /** Some errors show only in the transaction, such as a child that does not exist. Halving finds the row that has one. */
+  /**
+   * Some errors show only in the transaction, such as a child that does not exist, or an encoder that throws. The row would
+   * end each worker that meets it. Halving finds that row.
+   */
   #commit(local: Local, rows: ReadonlyArray<Row<A>>): Effect.Effect<number, StoreError, any> {
     if (rows.length === 0) return Effect.succeed(0)
     const half = Math.ceil(rows.length / 2)
@@ -183,7 +188,10 @@ export class Relay<A> {
         : this.#skip(error)
     }
     const committed = Effect.tap(
-      this.#queue.base.operation("relay", (tx) => this.#write(local, tx, rows)),
+      Effect.catchDefect(
+        this.#queue.base.operation("relay", (tx) => this.#write(local, tx, rows)),
+        (defect) => Effect.fail(invalidInput(`The job can't be stored: ${String(defect)}`))
+      ),
       (error) => this.#warn(local, error)
     )
     return Effect.catchIf(
@@ -212,9 +220,12 @@ export class Relay<A> {
     addJobs(this.#queue, tx, jobs)
     let firstError: string | undefined
     for (const { cell, job, key } of present) {
+      if (Result.isSuccess(job)) {
+        deleteRow(tx, base.name, key, job.success.id)
+        continue
+      }
+      const refusedKey = InboxCells.rowKey(base.name, "refused", InboxCells.positionOf(base.name, key))
       tx.delete(key)
-      if (Result.isSuccess(job)) continue
-      const refusedKey = InboxCells.refusedKey(base.name, key)
       tx.set(refusedKey, InboxCells.withError(cell.value, job.failure))
       if (refusedKey !== key) firstError ??= job.failure
     }

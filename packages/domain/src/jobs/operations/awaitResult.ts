@@ -1,11 +1,16 @@
 /**
  * Waits for the result of a job. The caller means the newest job that has the id now, and gets the outcome of that job
  * or of the one that replaces it (`outcomes.ts`). The wait reads only cells of this id, so other jobs don't wake it.
+ *
+ * A row of the inbox is newer than any job with its id. So the caller first waits until that row is relayed.
  */
 import * as Effect from "effect/Effect"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
+import { positionsOf, rowOf } from "../inbox/rows.ts"
 import { isDone } from "../stored/JobCells.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import * as Outcomes from "../stored/outcomes.ts"
@@ -48,7 +53,19 @@ const wait = (queue: JobQueue<any>, tx: TxView, id: string, serial: number): Out
   return found
 }
 
+/** Waits until the row at a position is relayed or refused. Returns the error of its refusal, unless a newer job has its id. */
+const waitForRelay = (queue: JobQueue<any>, tx: TxView, id: string, position: Key): string | undefined => {
+  const keyOf = (state: InboxCells.State) => InboxCells.rowKey(queue.cells.name, state, position)
+  tx.prefetch(InboxCells.states.map(keyOf), [])
+  if (tx.get(keyOf("waiting")) !== undefined) throw retry
+  const refused = tx.get(keyOf("refused"))
+  if (refused === undefined) return undefined
+  const { addedMillis, error = "" } = rowOf(refused)
+  return (findJob(queue, tx, id)?.record.added ?? -1) > addedMillis ? undefined : error
+}
+
 const reasons = {
+  refused: "was added by SQL, but its queue has refused it. It stays in the inbox, and is tried again.",
   gone: "does not exist. It may have been removed, or have completed. To keep results, give `add` the option `keepResult`, or the queue `keepCompleted`",
   late: `has ended, and so have ${Outcomes.maxOutcomes} newer jobs with its id before this caller looked. Its outcome is no longer kept. Call \`awaitResult\` again for the newest job`,
   cancelled: "was cancelled",
@@ -77,11 +94,21 @@ export const awaitResult = <A, B>(
   const step = <C>(run: (tx: TxView) => C) => queue.base.operation("awaitResult", run)
   // An attempt may read an outdated state, and would then note an older job than the caller means. So the serial comes
   // from a transaction of its own, whose reads the store has confirmed.
-  const looked = step((tx) => {
+  const lookAtJob = (tx: TxView): Effect.Effect<B, NoJobResult | StoreError, any> => {
     const found = look(queue, tx, id)
     return typeof found === "number"
       ? Effect.flatten(step((tx) => resultOf(tx, wait(queue, tx, id, found))))
       : resultOf(tx, found)
+  }
+  const afterRelay = (tx: TxView, position: Key) => {
+    const error = waitForRelay(queue, tx, id, position)
+    if (error === undefined) return lookAtJob(tx)
+    const message = `${nameOf(queue, id)} ${reasons.refused} ${error}`
+    return Effect.fail(new NoJobResult({ id, state: "refused", message }))
+  }
+  const looked = step((tx) => {
+    const [position] = positionsOf(queue, tx, id, 1)
+    return position === undefined ? lookAtJob(tx) : Effect.flatten(step((tx) => afterRelay(tx, position)))
   })
   return Effect.flatten(looked)
 }

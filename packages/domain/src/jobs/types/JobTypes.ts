@@ -310,17 +310,17 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The job
    * exists if, and only if, that transaction commits. It waits in the *inbox* until a worker relays it, and until then
-   * `get`, `counts` and `awaitResult` don't know it. Each run of the statement adds a job. See docs/guide/inbox.md.
+   * `get`, `list` and `counts` don't know it. Each run of the statement adds a job. See docs/guide/inbox.md.
    *
    * - Errors: `InvalidInput` for a bad value or option, or unless the store is one of `PostgresBackend`.
    * - Conflicts: none, also for the statement.
-   * - Cost: no round trip. The statement inserts one row, and notifies.
+   * - Cost: no round trip. The statement makes one insert, and notifies.
    */
   readonly toSql: (value: A, options?: AddOptions) => Effect.Effect<SqlCall, StoreError, R>
   /**
    * Waits until the newest job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
    * results. If a newer value replaces that job, the result is that of the newer one. Fails with `NoJobResult`
-   * if the job is dead, cancelled or gone. A queue without `result` keeps no completed jobs by default, so add the job
+   * if the job is dead, cancelled, refused or gone. A queue without `result` keeps no completed jobs by default, so add the job
    * with `keepResult`. A job starts only after its commit, so wait outside of the transaction that adds it.
    *
    * - Conflicts: changes of the job.
@@ -593,6 +593,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * `isCancelling`, until the handler has ended or its process has died. Then it is cancelled, whatever the handler has
    * returned.
    *
+   * **A job that is still in the inbox** (`toSql`) is removed, and leaves no cancelled job.
+   *
    * **A job that is done**, or does not exist, stays as it is, and the result is `false`. **For a schedule**, this
    * fails with `InvalidInput`: use `remove`.
    *
@@ -601,12 +603,12 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * stores nothing. What the handler has already done is not undone.
    *
    * - Conflicts: changes of the job.
-   * - Cost: 1 to 3 reads, 4 writes.
+   * - Cost: 2 to 4 reads, 4 writes.
    */
   readonly cancel: (id: string) => Effect.Effect<boolean, StoreError, R>
   /**
    * Removes a job or a schedule, and frees its id. Also removes the job that was added to follow it under the same id.
-   * Returns whether there was a job.
+   * Returns whether there was a job, in the queue or in the inbox (`toSql`).
    *
    * **A waiting, delayed or blocked job** is gone at once. Its parents become dead, unless they have
    * `onChildFailure: "continue"`.
@@ -622,7 +624,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * `JobLost`, so its transaction stores nothing.
    *
    * - Conflicts: changes of the job.
-   * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
+   * - Cost: 2 reads, 2 or 3 writes, at most 2 additions.
    */
   readonly remove: (id: string) => Effect.Effect<boolean, StoreError, R>
   /**

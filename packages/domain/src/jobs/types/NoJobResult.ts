@@ -1,11 +1,11 @@
 import * as Schema from "effect/Schema"
 
 /**
- * A job that you waited for has no result. It is `dead` or `cancelled`, or else `gone`: it never existed, was removed, or is
- * done and was not kept. So a job that is gone may have completed.
+ * A job that you waited for has no result. It is `dead` or `cancelled`, or SQL has added it and its queue has `refused` it.
+ * Or else it is `gone`: it never existed, was removed, or is done and was not kept. So a job that is gone may have completed.
  */
 export class NoJobResult extends Schema.TaggedError<NoJobResult>()("NoJobResult", {
   message: Schema.String,
   id: Schema.String,
-  state: Schema.Literals(["dead", "cancelled", "gone"])
+  state: Schema.Literals(["dead", "cancelled", "refused", "gone"])
 }) {}

@@ -19,7 +19,11 @@ const count = isFull ? 2_000 : 16
 const faults: ReadonlyArray<Fate> = ["rollback", "savepoint", "terminated", "unsent", "unanswered"]
 
 /** A new connection costs as much as 20 transactions, so at full size only one fault in five loses one. */
-const weightedFaults: ReadonlyArray<Fate> = [...faults, ...Array<Fate>(5).fill("rollback"), ...Array<Fate>(5).fill("savepoint")]
+const weightedFaults: ReadonlyArray<Fate> = [
+  ...faults,
+  ...Array<Fate>(5).fill("rollback"),
+  ...Array<Fate>(5).fill("savepoint")
+]
 
 /** Transactions run in parts of this length. A part that kills its process runs in a child, and the others run here. */
 const partLength = 20

@@ -28,7 +28,8 @@ const setUp = Effect.fnUntraced(function* (on: OnPostgres, name: ClientName) {
     proxy,
     admin,
     insert,
-    transact: <A, E, R>(body: (query: Query) => Effect.Effect<A, E, R> & Tx.NoPromise<A>) => PostgresTx.transactOn(client.driver, body),
+    transact: <A, E, R>(body: (query: Query) => Effect.Effect<A, E, R> & Tx.NoPromise<A>) =>
+      PostgresTx.transactOn(client.driver, body),
     send: (query: Query, sql: string) => query((tx) => send(client, tx, sql)),
     write: (query: Query, text: string) => Effect.andThen(insert(query, text), names.set(text, 1)),
     written: Effect.map(Effect.all([rows, names.keys()]), (sides): Array<ReadonlyArray<unknown>> => sides)

@@ -1,0 +1,53 @@
+/** Each row of the inbox becomes one job, though its relay is killed in the middle of a commit. */
+import { execFile } from "node:child_process"
+import { assert, it } from "@effect/vitest"
+import { Effect, Queue } from "effect"
+import { onPostgres } from "../services/onPostgres.ts"
+import { query } from "../services/postgres.ts"
+import { numbers, type Plan } from "./killedRelay.ts"
+import { placeAt, storeLayer, untilAllEnded } from "./withSql/support.ts"
+
+/** The longest one lets the commit take effect, and the relay dies at its reply. */
+const delaysMillis = process.env["WEFT_SCALE"] === "full" ? [0, 1, 2, 5, 10, 20, 50, 60_000] : [0, 60_000]
+
+/** A relay commits 200 rows at a time. */
+const count = 400 * delaysMillis.length + 50
+
+const program = new URL("killedRelay.ts", import.meta.url).pathname
+
+const runUntilKilled = (plan: Plan) =>
+  Effect.callback<void>((resume, signal) => {
+    execFile(process.execPath, [program, JSON.stringify(plan)], { signal, killSignal: "SIGKILL" }, (error) =>
+      resume(error?.signal === "SIGKILL" ? Effect.void : Effect.die(error))
+    )
+  })
+
+onPostgres("a relay that is killed", (on) => {
+  it.live("leaves each row either in the inbox or as a job, and the next one keeps their order", () => {
+    const place = placeAt(on.url())
+    const ask = (sql: string) => Effect.promise(() => query<{ value: number }>(place.url, sql, [place.namespace]))
+    const all = Array.from({ length: count }, (_, i) => i + 1)
+    return Effect.gen(function* () {
+      yield* numbers.pause
+      yield* ask(
+        `select weft.add_job('numbers', to_jsonb(n), '{"group": "all"}', $1) from generate_series(1, ${count}) n`
+      )
+      let relayed = 0
+      for (const delayMillis of delaysMillis) {
+        yield* runUntilKilled({ place, delayMillis })
+        yield* untilAllEnded(on.server())
+        const { blocked, waiting } = yield* numbers.counts
+        assert.isAbove(blocked + waiting, relayed)
+        relayed = blocked + waiting
+        const rows = yield* ask("select value from weft.inbox where namespace = $1 order by value")
+        assert.deepStrictEqual(
+          rows.map(({ value }) => value),
+          all.slice(relayed)
+        )
+      }
+      const got = yield* Queue.unbounded<number>()
+      yield* Effect.andThen(numbers.resume, Effect.forkScoped(numbers.worker((n) => Queue.offer(got, n))))
+      assert.deepStrictEqual(yield* Queue.takeN(got, count), all)
+    }).pipe(Effect.scoped, Effect.provide(storeLayer(place)))
+  })
+})
