@@ -104,6 +104,7 @@ it("a transaction that returns a promise writes nothing, and work under a lock d
 it.each(["store", "connection"])("a worker logs nothing when its program closes the %s", async (what) => {
   const log: Array<unknown> = []
   const logger = Logger.make(({ message }) => log.push(message))
+  // The casts hide only which service the handle needs.
   const { jobs } = what === "store" ? local : (Collections.remote(local) as unknown as typeof local)
   const start = Effect.gen(function* () {
     const worker = yield* Effect.forkDetach(jobs.worker(() => Effect.void))
