@@ -1,10 +1,11 @@
 /** The view "Jobs" of the web page: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
-import { type Job, JobState, type Queue, type Status, type Throughput } from "../src/protocol/AdminAnswers.ts"
+import { JobList, type Queue, type Status, type Throughput } from "../src/protocol/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
-import { count, duration, shortNumber, some, summary, time } from "./format.ts"
+import { count, duration, shortNumber, summary, time } from "./format.ts"
 import { JobPanel } from "./JobPanel.tsx"
-import { Action, Badge, Card, type Column, Empty, Heading, Loaded, Pages, Table, Tabs, When } from "./parts.tsx"
+import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
+import { Action, Badge, Card, type Column, Empty, Heading, Loaded, Table, Tabs, When } from "./parts.tsx"
 import { Plot, Sparkline } from "./Plot.tsx"
 import { link, type Params } from "./route.ts"
 
@@ -62,15 +63,15 @@ export const Queues = ({
   queues: ReadonlyArray<Queue>
   throughput: ReadonlyArray<Throughput>
 }) => {
-  const counted = (state: JobState, more = ""): Column<Queue> => ({
+  const counted = (state: JobList, more = ""): Column<Queue> => ({
     title: state,
     class: `number ${more}`,
-    cell: ({ counts, name }) => (
+    cell: (queue) => (
       <a
-        class={counts[state] === 0 ? "muted" : state === "dead" ? "bad strong" : "plain"}
-        href={link("jobs", { queue: name, state })}
+        class={sizeOf(queue, state) === 0 ? "muted" : state === "dead" || state === "failing" ? "bad strong" : "plain"}
+        href={link("jobs", { queue: queue.name, state })}
       >
-        {count(counts[state])}
+        {count(sizeOf(queue, state))}
       </a>
     )
   })
@@ -89,9 +90,10 @@ export const Queues = ({
       )
     },
     counted("waiting"),
-    counted("active"),
-    counted("delayed", "extra"),
+    counted("active", "extra"),
+    counted("planned", "extra"),
     counted("blocked", "extra"),
+    counted("failing"),
     counted("dead"),
     {
       title: "longest wait",
@@ -136,62 +138,38 @@ export const Jobs = ({ params, status }: { readonly status: Status; readonly par
   return <OneQueue key={queue.name} queue={queue} params={params} />
 }
 
-const QueueButtons = ({ queue: { counts, heldUntilMillis = 0, isPaused, name: queue } }: { readonly queue: Queue }) => {
+const PauseButton = ({ queue: { heldUntilMillis = 0, isPaused, name: queue } }: { readonly queue: Queue }) => {
   const action = isPaused || heldUntilMillis > 0 ? "resume" : "pause"
-  const dead = some(counts.dead, "dead job")
   return (
-    <>
-      {counts.dead > 0 && (
-        <>
-          <Action
-            class="primary"
-            confirm={`Retry ${dead}?`}
-            run={(admin) => admin["Admin.changeQueue"]({ queue, action: "retryDead" })}
-            done={(n) => `Retried ${some(n, "job")}.`}
-          >
-            Retry all dead
-          </Action>
-          <Action
-            class="danger"
-            confirm={`Remove ${dead} permanently?`}
-            run={(admin) => admin["Admin.changeQueue"]({ queue, action: "removeDead" })}
-            done={(n) => `Removed ${some(n, "job")}.`}
-          >
-            Remove all dead
-          </Action>
-        </>
-      )}
-      <Action
-        key="controls"
-        run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
-        done={() => (action === "pause" ? "Paused. Active jobs go on." : "Resumed.")}
-      >
-        {action === "pause" ? "Pause" : "Resume"}
-      </Action>
-    </>
+    <Action
+      run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
+      done={() => (action === "pause" ? "Paused. Active jobs go on." : "Resumed.")}
+    >
+      {action === "pause" ? "Pause" : "Resume"}
+    </Action>
   )
 }
 
 const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: Params }) => {
   const { counts, mayWrite, name } = queue
   // Chosen once, so that the list does not change under the reader's eyes.
-  const [first] = useState<JobState>(counts.dead > 0 ? "dead" : "waiting")
-  const state = [...JobState.literals, "schedules" as const].find((each) => each === params.state) ?? first
+  const [first] = useState<JobList>(counts.dead > 0 ? "dead" : queue.failing > 0 ? "failing" : "waiting")
+  const state = [...JobList.literals, "schedules" as const].find((each) => each === params.state) ?? first
   const here = { ...params, state, job: undefined }
   const tab = (title: string) => ({
     title,
-    to: link("jobs", { queue: name, state: title }),
+    to: link("jobs", { ...here, state: title, cursor: undefined }),
     isCurrent: title === state
   })
-  const tabs = JobState.literals.map((each) => ({
+  const tabs = JobList.literals.map((each) => ({
     ...tab(each),
-    count: count(counts[each]),
-    tone: each === "dead" && counts.dead > 0 ? ("bad" as const) : undefined
+    count: count(sizeOf(queue, each)),
+    tone: (each === "dead" || each === "failing") && sizeOf(queue, each) > 0 ? ("bad" as const) : undefined
   }))
   return (
     <>
       <Heading title={name} note={<Controls queue={queue} />}>
-        {mayWrite && <QueueButtons queue={queue} />}
+        {mayWrite && <PauseButton queue={queue} />}
       </Heading>
       <ThroughputPlot title="Jobs per second" throughput={useThroughput([queue])} />
       <Card>
@@ -199,86 +177,13 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
         {state === "schedules" ? (
           <Schedules queue={name} here={here} />
         ) : (
-          <JobList queue={name} state={state} here={here} />
+          <FoundJobs queue={queue} list={state} here={here} />
         )}
       </Card>
       {params.job !== undefined && (
         <JobPanel key={params.job} queue={queue} id={params.job} back={link("jobs", here)} />
       )}
     </>
-  )
-}
-
-const pagesOf = (here: Params, next: string | undefined) => (
-  <Pages
-    first={here.cursor && link("jobs", { ...here, cursor: undefined })}
-    next={next && link("jobs", { ...here, cursor: next })}
-  />
-)
-
-const timeColumn = (state: JobState): Column<Job> => {
-  const of = (title: string, millis: (job: Job) => number | undefined) => ({
-    title,
-    class: "number",
-    cell: (job: Job) => <When millis={millis(job)} />
-  })
-  if (state === "delayed") return of("starts", (job) => job.readyMillis)
-  if (state === "active") return of("started", (job) => job.startedMillis)
-  if (state === "waiting") return of("ready", (job) => job.readyMillis)
-  return state === "blocked" ? of("added", (job) => job.addedMillis) : of("ended", (job) => job.finishedMillis)
-}
-
-const emptyOf = (state: JobState) =>
-  state === "completed"
-    ? "No completed job is kept. The option keepCompleted of a queue keeps them."
-    : `No job is ${state}.`
-
-const JobList = ({
-  here,
-  queue,
-  state
-}: {
-  readonly queue: string
-  readonly state: JobState
-  readonly here: Params
-}) => {
-  const question = { queue, state, cursor: here.cursor }
-  const columnsOf = (jobs: ReadonlyArray<Job>): ReadonlyArray<Column<Job>> => {
-    const hasErrors = jobs.some(({ failure }) => failure !== undefined)
-    return [
-      { title: "job", class: "id", cell: ({ id }) => <bdi>{id}</bdi> },
-      {
-        title: "value",
-        class: hasErrors ? "wide extra" : "wide",
-        cell: ({ isSchedule, value }) => (
-          <>
-            {isSchedule && <Badge>schedule</Badge>} {summary(value)}
-          </>
-        )
-      },
-      ...(hasErrors
-        ? [{ title: "last error", class: "wide", cell: (job: Job) => <span class="bad">{job.failure}</span> }]
-        : []),
-      ...(state === "active" ? [{ title: "worker", class: "extra", cell: (job: Job) => job.worker }] : []),
-      { title: "attempts", class: "number extra", cell: ({ attempts }) => attempts },
-      timeColumn(state)
-    ]
-  }
-  return (
-    <Loaded answer={usePoll(question, (admin) => admin["Admin.jobs"](question))}>
-      {({ jobs, next }) => (
-        <>
-          <Table
-            rows={jobs}
-            columns={columnsOf(jobs)}
-            keyOf={({ id }) => id}
-            linkOf={({ id }) => link("jobs", { ...here, job: id })}
-            empty={emptyOf(state)}
-          />
-          {pagesOf(here, next)}
-        </>
-      )}
-    </Loaded>
   )
 }
 
@@ -311,7 +216,7 @@ const Schedules = ({ here, queue }: { readonly queue: string; readonly here: Par
             linkOf={({ id }) => link("jobs", { ...here, job: id })}
             empty="This queue has no schedule."
           />
-          {pagesOf(here, next)}
+          <JobPages here={here} next={next} />
         </>
       )}
     </Loaded>

@@ -1,15 +1,9 @@
 /** The views "Locks", "Clients" and "Tuples" of the web page. They show who holds what, and who waits. */
-import type { LockRequest } from "../src/protocol/AdminAnswers.ts"
+import type { Client, LockRequest, Status } from "../src/protocol/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, duration } from "./format.ts"
-import { Alert, Badge, Card, Empty, Heading, Loaded, Table, When } from "./parts.tsx"
+import { Action, Alert, Badge, Card, type Column, Empty, Heading, Loaded, Table, When } from "./parts.tsx"
 import { link } from "./route.ts"
-
-const modeNames = new Map([
-  ["X", "write"],
-  ["S", "read"],
-  ["SIX", "read, and write further down"]
-])
 
 const toolNames = new Map([
   ["coordination", "mutex"],
@@ -25,7 +19,24 @@ const CutOffNotice = ({ shown, total }: { readonly shown: number; readonly total
   <Alert tone="warn">{shown < total ? `These are ${count(shown)} of ${count(total)}.` : undefined}</Alert>
 )
 
-export const Locks = () => (
+/** Only administrators get the column. */
+const actionColumn = <A,>({ mayWrite, user }: Status, cell: Column<A>["cell"]): ReadonlyArray<Column<A>> =>
+  mayWrite && user === undefined ? [{ title: "", class: "number actions", cell }] : []
+
+const EndSession = ({ name, session, stamp }: { name: string; session: string; stamp?: number }) => (
+  <Action
+    class="danger"
+    confirm={`End the session of ${name}? It loses all its locks, and its jobs start again.`}
+    run={(admin) => admin["Admin.endSession"]({ session, stamp })}
+    done={(hasEnded) => (hasEnded ? `Ended the session of ${name}.` : "It was gone already. Nothing was changed.")}
+  >
+    End session
+  </Action>
+)
+
+const processOf = ({ owner }: LockRequest): string => owner.replace(/ fiber \d+$/, "")
+
+export const Locks = ({ status }: { readonly status: Status }) => (
   <>
     <Heading title="Locks" note="and semaphores, mutexes and elections" />
     <Card>
@@ -42,9 +53,7 @@ export const Locks = () => (
                   class: "extra",
                   cell: ({ mode, tree }) => (
                     <span class="muted">
-                      {tree === "elections"
-                        ? "election"
-                        : `${toolNames.get(tree) ?? "path"} · ${modeNames.get(mode) ?? mode}`}
+                      {tree === "elections" ? "election" : `${toolNames.get(tree) ?? "path"} · ${mode}`}
                     </span>
                   )
                 },
@@ -55,11 +64,21 @@ export const Locks = () => (
                 {
                   title: "client",
                   class: "wide",
-                  cell: ({ owner }) => <span title={owner}>{owner.replace(/ fiber \d+$/, "")}</span>
+                  cell: (request) => <span title={request.owner}>{processOf(request)}</span>
                 },
-                { title: "asked", class: "number", cell: ({ sinceMillis }) => <When millis={sinceMillis} /> }
+                { title: "asked", class: "number", cell: ({ sinceMillis }) => <When millis={sinceMillis} /> },
+                ...actionColumn<LockRequest>(
+                  status,
+                  (request) =>
+                    request.state === "holds" && (
+                      <EndSession name={processOf(request)} session={request.session!} stamp={request.stamp} />
+                    )
+                )
               ]}
-              keyOf={(_, i) => i}
+              // An open question must stay with its request, also if rows move.
+              keyOf={(request, i) =>
+                request.session === undefined ? i : `${request.session} ${request.stamp} ${nameOf(request)}`
+              }
               empty="Nobody holds a lock that you may see."
             />
           </>
@@ -69,7 +88,7 @@ export const Locks = () => (
   </>
 )
 
-export const Clients = () => (
+export const Clients = ({ status }: { readonly status: Status }) => (
   <>
     <Heading title="Clients" note="that run jobs, take items or hold locks" />
     <Card>
@@ -99,7 +118,8 @@ export const Clients = () => (
                   title: "lease",
                   class: "number extra",
                   cell: ({ leaseMillis }) => leaseMillis !== undefined && duration(leaseMillis)
-                }
+                },
+                ...actionColumn<Client>(status, ({ name, session }) => <EndSession name={name} session={session} />)
               ]}
               keyOf={({ session }) => session}
               empty="No process that you may see has a session."

@@ -1,12 +1,12 @@
 /** Connects the web page to its server, and has the hook by which the views get their data. */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
-import * as Schedule from "effect/Schedule"
 import * as FetchHttpClient from "effect/http/FetchHttpClient"
 import * as HttpClient from "effect/http/HttpClient"
 import * as RpcClient from "effect/rpc/RpcClient"
@@ -49,19 +49,23 @@ const problemOf = (cause: Cause.Cause<unknown>): string => {
   return isLost ? "The server does not answer" : error instanceof Error ? error.message : String(error)
 }
 
+/** After a response, the page waits at least so many times as long as it took. */
+const pausePerWork = 3
+
 const changed = new EventTarget()
 
 /**
  * Asks now, every two seconds while the page is visible, and after each change that is made here. `key` names the
- * question: a new one replaces the response.
+ * question: a new one replaces the response. A slow question is asked less often, so that looking does not add to an
+ * overload.
  */
-export const usePoll = <A>(key: unknown, ask: Call<A>): Answer<A> => {
+export const usePoll = <A>(key: unknown, ask: Call<A>, timeout: Duration.Input = "20 seconds"): Answer<A> => {
   const question = JSON.stringify(key)
   const [answer, setAnswer] = useState<Answer<A> & { readonly question: string }>({ question })
   useEffect(() => {
     const show = Effect.flatMap(Admin, ask).pipe(
       // Otherwise a server that hangs would look healthy.
-      Effect.timeout("20 seconds"),
+      Effect.timeout(timeout),
       Effect.exit,
       Effect.map((exit) =>
         setAnswer((last) =>
@@ -71,8 +75,11 @@ export const usePoll = <A>(key: unknown, ask: Call<A>): Answer<A> => {
         )
       )
     )
-    const again = Effect.suspend(() => (document.hidden ? Effect.void : show))
-    const start = () => runtime.runFork(Effect.andThen(show, Effect.schedule(again, Schedule.spaced("2 seconds"))))
+    const showThenPause = Effect.flatMap(Effect.timed(show), ([took]) =>
+      Effect.sleep(Math.max(2_000, pausePerWork * Duration.toMillis(took)))
+    )
+    const again = Effect.suspend(() => (document.hidden ? Effect.sleep("2 seconds") : showThenPause))
+    const start = () => runtime.runFork(Effect.andThen(showThenPause, Effect.forever(again)))
     let fiber = start()
     const stop = () => void runtime.runFork(Fiber.interrupt(fiber))
     const restart = () => {

@@ -73,11 +73,11 @@ const Content = ({ params, status, view }: Props) => {
     case "data":
       return <Data status={status} params={params} />
     case "locks":
-      return <Locks />
+      return <Locks status={status} />
     case "tuples":
       return <Spaces />
     case "clients":
-      return <Clients />
+      return <Clients status={status} />
     case "load":
       return <Load />
     default:
@@ -101,11 +101,14 @@ const App = () => {
         </a>
         {status && <Navigation status={status} {...route} />}
         {status && (
-          <p class="who">
-            <span class={problem === undefined ? "dot good" : "dot bad"} /> {status.store} ·{" "}
-            {status.user ?? "administrator"}
-            {status.mayWrite ? "" : " · reads only"}
-          </p>
+          <form class="who" method="post" action="logout">
+            <span>
+              <span class={problem === undefined ? "dot good" : "dot bad"} /> {status.store} ·{" "}
+              {status.user ?? "administrator"}
+              {status.mayWrite ? "" : " · reads only"}
+            </span>
+            {status.hasLogin === true && <button type="submit">Log out</button>}
+          </form>
         )}
       </aside>
       <main class={problem === undefined ? undefined : "outdated"}>

@@ -3,7 +3,20 @@ import { useEffect, useState } from "preact/hooks"
 
 export type View = "overview" | "jobs" | "workflows" | "data" | "locks" | "tuples" | "clients" | "load"
 
-type Name = "queue" | "state" | "job" | "execution" | "name" | "part" | "search" | "by" | "entry" | "cursor"
+type Name =
+  | "queue"
+  | "state"
+  | "job"
+  | "execution"
+  | "name"
+  | "part"
+  | "search"
+  | "by"
+  | "entry"
+  | "cursor"
+  | "value"
+  | "error"
+  | "group"
 
 export type Params = { readonly [N in Name]?: string | undefined }
 

@@ -68,7 +68,10 @@ const storeOn = (backend: Backend["Service"]) =>
   Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend))), Context.get(Store))
 
 /** Returns the RPC servers of each user. Each has a store with only that user's rights. */
-const serversOf = Effect.fnUntraced(function* ({ audit, collections = [], file, readOnly = false }: Options) {
+const serversOf = Effect.fnUntraced(function* (
+  { audit, collections = [], file, readOnly = false }: Options,
+  hasLogin: boolean
+) {
   const backend = yield* Backend
   const own = yield* storeOn(backend)
   const shared = yield* Effect.provideService(makeShared(file), Store, own)
@@ -90,7 +93,7 @@ const serversOf = Effect.fnUntraced(function* ({ audit, collections = [], file, 
     )
     const services = yield* Layer.build(
       Layer.merge(
-        Layer.provide(handlersFor(shared, identity, readOnly), Layer.succeedContext(stores)),
+        Layer.provide(handlersFor(shared, identity, { isReadOnly: readOnly, hasLogin }), Layer.succeedContext(stores)),
         RpcSerialization.layerJson
       )
     )
@@ -121,8 +124,10 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
       )
       const { authenticator } = yield* openCredentials({ token, users, updates })
       const rawStore = (yield* OfferedNames) === undefined
-      const { guard, login } = makeLogin(authenticator, options, (who) => reachesRawStore({ token, rawStore }, who))
-      const servers = yield* serversOf(options)
+      const { guard, login, logout } = makeLogin(authenticator, options, (who) =>
+        reachesRawStore({ token, rawStore }, who)
+      )
+      const servers = yield* serversOf(options, authenticator.needsToken)
       const folder = (options.path ?? "").replace(/\/+$/, "")
       const here = folder === "" ? router : router.prefixed(folder)
       const call = (how: "post" | "socket") =>
@@ -133,6 +138,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
           )
         )
       yield* here.add("POST", "/login", login)
+      yield* here.add("POST", "/logout", logout)
       yield* here.add("POST", "/rpc", call("post"))
       yield* here.add("GET", "/rpc", call("socket"))
       for (const { contentType, path, text } of yield* pageFiles) {

@@ -14,7 +14,7 @@ import type * as Scope from "effect/Scope"
 import { KeyError, type Part } from "../core/keys/Key.ts"
 import * as KeyCodec from "../core/keys/KeyCodec.ts"
 import { pathSteps } from "../core/locks/pathSteps.ts"
-import type { NodePath } from "../core/locks/LockRules.ts"
+import { claimOf, type NodePath } from "../core/locks/LockRules.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { typeId } from "../core/typeId.ts"
 import type { NoPromise } from "../transaction/run/promises.ts"
@@ -255,15 +255,9 @@ export const chain = (path: string | ReadonlyArray<Part>): NodePath => {
   return nodes
 }
 
-/** Formats the status of a tree as indented text. */
-export const render = (status: ReadonlyArray<LockStatus>): string => {
-  const lines: Array<string> = []
-  let last: string | undefined
-  for (const { mode, owner, path, state } of status) {
-    const printed = `/${path.map((part) => (typeof part === "string" ? part : String(part))).join("/")}`
-    if (printed !== last) lines.push(`${"  ".repeat(path.length)}${printed}`)
-    last = printed
-    lines.push(`${"  ".repeat(path.length)}  ${state} ${mode} ${owner}`)
-  }
-  return lines.join("\n")
-}
+/** Formats the status of a tree, with a line for each lock that was asked for: `/reports/2026 write: billing holds`. */
+export const render = (status: ReadonlyArray<LockStatus>): string =>
+  status
+    .filter(({ mode }) => claimOf(mode) !== undefined)
+    .map(({ mode, owner, path, state }) => `/${path.map(String).join("/")} ${claimOf(mode)}: ${owner} ${state}`)
+    .join("\n")

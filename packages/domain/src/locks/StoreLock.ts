@@ -123,7 +123,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       Operation.make(this.store, `lock.${name}.status`, (tx) =>
         lockOps
           .list(tx, this.prefix)
-          .map(({ since: _, ...status }) => status)
+          .map(({ session: _1, since: _2, ...status }) => status)
           .toSorted((a, b) => Number(a.state === "waits") - Number(b.state === "waits") || a.stamp - b.stamp)
           .toSorted((a, b) => (pathText(a.path) < pathText(b.path) ? -1 : Number(pathText(a.path) > pathText(b.path))))
       )

@@ -11,8 +11,8 @@ import * as Schema from "effect/Schema"
 import { typeId } from "../core/typeId.ts"
 
 /**
- * The session has ended. It was closed, it sent no heartbeat for a lease, or the store began a new epoch. What it held is
- * released.
+ * The session has ended. It was closed, it sent no heartbeat for a lease, an administrator ended it, or the store began
+ * a new epoch. What it held is released.
  */
 export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost", {
   message: Schema.String,

@@ -203,7 +203,8 @@ const sendHeartbeats = <Id>(
   const isAcknowledged = Effect.match(heartbeat, {
     onFailure: () => false,
     onSuccess: (isOpen) => {
-      if (!isOpen) session.end("another process removed it, because it sent no heartbeat for a lease")
+      if (!isOpen)
+        session.end("another process removed it, because it sent no heartbeat for a lease or an administrator ended it")
       return isOpen
     }
   })

@@ -26,6 +26,17 @@ export const remove = <Id>(
   )
 
 /**
+ * Ends a session although its process may be alive, and runs its cleanup. Returns false if it has ended already. The
+ * process can commit nothing more under it, and learns of that by its next heartbeat.
+ */
+export const endSession = <Id>(store: StoreKey<Id>, sid: string): Effect.Effect<boolean, StoreError, Id> =>
+  Operation.make(store, "session.end", (tx) => {
+    const isOpen = sessionOps.exists(tx, sid)
+    if (isOpen) sessionOps.close(tx, sid)
+    return isOpen
+  }).pipe(Effect.tap(() => runCleanup(store, sid)))
+
+/**
  * Whether a cleanup has failed because of an action or its cells, and not because the store is unavailable. Trying the
  * same again would not help then.
  */

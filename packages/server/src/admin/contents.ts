@@ -82,21 +82,20 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
     case "DCounter":
     case "DDoc":
     case "DRef":
-    case "DStruct": {
-      // These collections have one value. Its type depends on the kind.
-      const get: Read<unknown> = entry.handle.get
-      return single(
-        Effect.map(get, (found) => fields(entry.kind === "DStruct" ? fieldsThatAreSet(found) : (found ?? null)))
-      )
-    }
+    case "DStruct":
+      return single(Effect.map(wholeValue(entry), fields))
     case "DBytes":
       return single(Effect.map(entry.handle.size, (bytes) => ({ bytes })))
   }
 }
 
-/** Only the application knows the initial values of the others. */
-const fieldsThatAreSet = (record: unknown): object =>
-  Object.fromEntries(Object.entries(record as object).filter(([, field]) => field !== undefined))
+/** Reads a collection that has one value. It lacks what was never set, because only the application knows the initial value. */
+export const wholeValue = (entry: EntryOf<"DCounter" | "DDoc" | "DRef" | "DStruct">): Read<unknown> => {
+  if (entry.kind !== "DStruct") return Effect.map(entry.handle.get, (found) => found ?? null)
+  return Effect.map(entry.handle.get, (record) =>
+    Object.fromEntries(Object.entries(record).filter(([, field]) => field !== undefined))
+  )
+}
 
 const setPart = (entry: EntryOf<"DSet">): Section => ({
   name: "elements",

@@ -19,12 +19,13 @@ import { healthOf } from "../monitoring/health.ts"
 import { AdminRpcs, maxRows } from "../protocol/AdminRpcs.ts"
 import { partsOf } from "./contents.ts"
 import { diskProblems } from "./disk.ts"
-import { changeQueue, jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
+import { jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
+import { filterOf } from "./jobSearch.ts"
 import { loadOf } from "./load.ts"
 import { watchWorkers } from "./lostWorkers.ts"
 import { editEntry, entryOf } from "./maps.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
-import { clients, lockRequests, processNames, spaces } from "./processes.ts"
+import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
 import { statusOf, subscriptionsOf } from "./status.ts"
 import { makeThroughput } from "./throughput.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, type Viewer, withoutPatterns } from "./Viewer.ts"
@@ -70,10 +71,8 @@ const partOf = Effect.fnUntraced(function* (entry: Catalog.Entry, part: string) 
   return found ?? (yield* invalidInput(`${JSON.stringify(entry.name)} has no part called ${JSON.stringify(part)}`))
 })
 
-/** The page leaves out the marks on the paths above a lock. */
 const locks = (viewer: Viewer) =>
-  Effect.map(lockRequests(viewer), (found) => {
-    const requests = found.filter(({ mode }) => mode !== "IS" && mode !== "IX")
+  Effect.map(lockRequests(viewer), (requests) => {
     const holdersFirst = requests.toSorted((a, b) => Number(a.state === "waits") - Number(b.state === "waits"))
     const shown = new Set(holdersFirst.slice(0, maxRows))
     return { requests: requests.filter((each) => shown.has(each)), total: requests.length }
@@ -100,8 +99,13 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
     Effect.flatMap(open(queue, "write"), (found) => Workflows.resumeFailed(found))
 })
 
+interface Settings {
+  readonly isReadOnly: boolean
+  readonly hasLogin: boolean
+}
+
 /** The rights are read for each call, so a right that was taken away ends at once. */
-export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: boolean) => {
+export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isReadOnly }: Settings) => {
   const { asServer, samples, throughput } = shared
   const viewer: Read<Viewer> =
     identity === undefined
@@ -119,7 +123,8 @@ export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: bool
   const onlyAdministrators =
     identity === undefined ? Effect.void : Effect.fail(denied("Only administrators may see the load of the store"))
   return AdminRpcs.toLayer({
-    "Admin.status": () => Effect.flatMap(viewer, (v) => status(shared, v)),
+    "Admin.status": () =>
+      Effect.flatMap(viewer, (v) => status(shared, v)).pipe(Effect.map((found) => ({ ...found, hasLogin }))),
     "Admin.throughput": ({ queues }) =>
       Effect.flatMap(viewer, (v) =>
         Effect.forEach(
@@ -134,7 +139,9 @@ export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: bool
     "Admin.changeJob": ({ action, id, queue }) =>
       Effect.flatMap(jobs(queue, "write"), ({ handle }) => handle[action](id)),
     "Admin.changeQueue": ({ action, queue }) =>
-      Effect.flatMap(jobs(queue, "write"), (found) => changeQueue(found, action)),
+      Effect.flatMap(jobs(queue, "write"), ({ handle }) => Effect.asVoid(handle[action])),
+    "Admin.changeJobs": ({ action, queue, ...which }) =>
+      Effect.flatMap(jobs(queue, "write"), (found) => found.handle[`${action}All`](filterOf(found, which))),
     ...workflowHandlers(shared, workflow),
     "Admin.rows": Effect.fnUntraced(function* ({ collection, part, ...query }) {
       return yield* (yield* partOf(yield* any(collection), part)).rows(query)
@@ -157,6 +164,7 @@ export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: bool
       Effect.flatMap(Effect.flatMap(any(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
     "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),
     "Admin.clients": () => Effect.flatMap(viewer, (v) => asServer(clients(v, maxRows))),
+    "Admin.endSession": ({ session, stamp }) => Effect.flatMap(viewer, (v) => endSession(v, session, stamp)),
     "Admin.spaces": () => Effect.flatMap(viewer, (v) => asServer(spaces(v))),
     "Admin.history": ({ afterMillis }) => Effect.map(onlyAdministrators, () => samples.after(afterMillis)),
     "Admin.overview": ({ past }) => Stream.unwrap(Effect.map(onlyAdministrators, () => samples.follow(past)))

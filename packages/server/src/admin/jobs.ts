@@ -13,6 +13,7 @@ import * as Tx from "@weft/domain/Tx"
 import type * as Answers from "../protocol/AdminAnswers.ts"
 import { maxRows, pageRows } from "../protocol/AdminAnswers.ts"
 import { cut, fromId } from "./columns.ts"
+import { filterOf, isSearch, type SomeJobs } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
 import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
@@ -40,6 +41,7 @@ const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Answ
     onNone: () => "(only a newer version of the application can read it)",
     onSome: toJson
   }),
+  group: job.group?.key,
   isSchedule: job.repeats,
   worker: job.state === "active" && job.session !== undefined ? nameOf(job.session) : undefined
 })
@@ -64,18 +66,55 @@ export const cursorOf = (job: DJobs.Job<unknown>): string => {
 export const jobAt = (cursor: string | undefined) =>
   cursor === undefined ? Effect.undefined : fromId(Position, cursor)
 
+/** Matches of a search that are counted. */
+const maxCounted = 1_000
+
+/** Returns the first jobs that match, and whether more follow. A page of large jobs is short, so its length doesn't tell. */
+const firstOf = Effect.fnUntraced(function* (
+  { handle }: Queue,
+  filter: DJobs.State | DJobs.Filter<unknown>,
+  page: { readonly after: DJobs.Job<unknown> | undefined; readonly limit: number }
+) {
+  const jobs = yield* handle.list(filter, page)
+  const after = jobs.at(-1)
+  return { jobs, hasMore: after !== undefined && (yield* handle.list(filter, { after, limit: 1 })).length > 0 }
+})
+
+const matchingPage = Effect.fnUntraced(function* (queue: Queue, which: SomeJobs, cursor: string | undefined) {
+  const filter = filterOf(queue, which)
+  const isCounting = isSearch(which) && cursor === undefined
+  const page = { after: yield* jobAt(cursor), limit: isCounting ? maxCounted : pageRows }
+  const isWholeState = !isSearch(which) && filter.state === which.list
+  const { hasMore, jobs: all } = yield* firstOf(queue, isWholeState ? filter.state : filter, page)
+  const jobs = all.slice(0, pageRows)
+  return {
+    jobs,
+    next: hasMore || all.length > pageRows ? cursorOf(jobs.at(-1)!) : undefined,
+    found: isCounting ? { count: all.length, hasMore } : undefined
+  }
+})
+
+/** Failing jobs have an index, so any number of planned ones costs nothing. */
+const failingPage = Effect.fnUntraced(function* ({ handle, name }: Queue, cursor: string | undefined) {
+  const after = cursor === undefined ? undefined : yield* fromId(Schema.Tuple([Schema.Int, Schema.String]), cursor)
+  const listed = yield* InspectJobs.listFailing(name, pageRows + 1, after)
+  const jobs = yield* Effect.forEach(listed.slice(0, pageRows), ([, id]) => handle.get(id), { concurrency: 16 })
+  return {
+    jobs: jobs.flatMap(Option.toArray),
+    next: listed.length > pageRows ? JSON.stringify(listed[pageRows - 1]) : undefined
+  }
+})
+
 export const jobsIn = Effect.fnUntraced(function* (
   queue: Queue,
-  { cursor, state }: { readonly state: Answers.JobState; readonly cursor?: string | undefined },
+  { cursor, ...which }: SomeJobs & { readonly cursor?: string | undefined },
   nameOf: NameOf
 ) {
-  const after = yield* jobAt(cursor)
-  const found = yield* queue.handle.list(state, { after, limit: pageRows })
-  // A page of large jobs is short, so its length doesn't show whether more follow.
-  const last = found.at(-1)
-  const isMore = last !== undefined && (yield* queue.handle.list(state, { after: last, limit: 1 })).length > 0
-  const jobs = found.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: cut(row.value) }))
-  return { jobs, next: isMore ? cursorOf(last) : undefined } satisfies Answers.Jobs
+  const { jobs, ...page } = yield* which.list === "failing" && !isSearch(which)
+    ? failingPage(queue, cursor)
+    : matchingPage(queue, which, cursor)
+  const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: cut(row.value) }))
+  return { ...page, jobs: rows } satisfies Answers.Jobs
 })
 
 export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameOf): ReadonlyArray<Answers.Attempt> =>
@@ -94,7 +133,6 @@ export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, 
   return {
     ...rowOf(queue, job, nameOf),
     ...Struct.pick(job, ["priority", "maxAttempts", "isCancelling", "progress", "parents"]),
-    group: job.group?.key,
     result: Option.getOrUndefined(Option.map(job.result, toJsonBy())),
     failures: attemptsOf(failures, nameOf),
     childCount: job.children,
@@ -120,9 +158,3 @@ export const schedulesOf = ({ handle, toJson }: Queue, after: string | undefined
     })),
     next: found.length > pageRows ? found[pageRows - 1]!.id : undefined
   }))
-
-/** Returns the number of jobs that it has changed. */
-export const changeQueue = ({ handle }: Queue, action: Answers.QueueAction): Read<number> => {
-  if (action === "retryDead") return handle.retryAll("dead")
-  return action === "removeDead" ? handle.removeAll("dead") : Effect.as(handle[action], 0)
-}

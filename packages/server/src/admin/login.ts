@@ -3,6 +3,7 @@ import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypt
 import { IncomingMessage } from "node:http"
 import { isIP } from "node:net"
 import * as ByteSize from "effect/ByteSize"
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
@@ -10,11 +11,13 @@ import * as HttpIncomingMessage from "effect/http/HttpIncomingMessage"
 import type { HttpServerRequest } from "effect/http/HttpServerRequest"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import * as UrlParams from "effect/http/UrlParams"
+import { monotonicMillis } from "@weft/domain/internal"
 import { isLoopback } from "@weft/raft/internal"
 import type { Authenticator, Identity } from "../auth/Authenticator.ts"
 import { notOffered } from "../auth/rawStore.ts"
 import { hashOf, presented } from "../protocol/tokenProof.ts"
-import { refusals } from "../serve/refusals.ts"
+import { type Refused, refusals } from "../serve/refusals.ts"
+import { LoginLimit, maxWrongTokens } from "./LoginLimit.ts"
 
 type Response = HttpServerResponse.HttpServerResponse
 
@@ -83,6 +86,66 @@ const addressOf = ({ remoteAddress }: HttpServerRequest) => Option.getOrUndefine
 
 const toPage = HttpServerResponse.redirect("./", { status: 303 })
 
+/** How long a login lasts at most: a week. */
+const loginMillis = 7 * 24 * 3_600_000
+
+/** The own clock of the process is right for that: an error of minutes does no harm, and a login needs no store. */
+const loginTime = Clock.currentTimeMillis
+
+/** Logouts that a process remembers. */
+const maxLogouts = 10_000
+
+/** Makes and checks cookies. Each has its end, a random id, and a signature of both and of its token. */
+const cookiesBy = (key: string | Buffer) => {
+  const ended = new Set<string>()
+  const signed = (hash: Buffer, login: string) =>
+    `${login}.${createHmac("sha256", key).update(hash).update(login).digest("base64url")}`
+  return {
+    make: (hash: Buffer, nowMillis: number) =>
+      signed(hash, `${Math.floor(nowMillis) + loginMillis}_${randomBytes(12).toString("hex")}`),
+    isValid: (cookie: string, hash: Buffer, nowMillis: number): boolean =>
+      isEqualText(cookie, signed(hash, cookie.split(".")[0]!)) &&
+      nowMillis < Number.parseInt(cookie) &&
+      !ended.has(cookie),
+    end: (cookie: string): void => {
+      if (ended.add(cookie).size > maxLogouts) ended.delete(ended.values().next().value!)
+    }
+  }
+}
+
+const cookieIn = (request: HttpServerRequest): string => request.cookies[cookieName(request)] ?? ""
+
+/** Gives a cookie to whoever sends a token. It is valid for a week, until that token is revoked, or the secret changes. */
+const loginBy = (authenticator: Authenticator, cookies: ReturnType<typeof cookiesBy>, refused: Refused) => {
+  const limit = new LoginLimit()
+  return Effect.fnUntraced(function* (request: HttpServerRequest) {
+    const form = yield* request.urlParamsBody.pipe(
+      Effect.provideService(HttpIncomingMessage.MaxBodySize, maxFormBytes),
+      Effect.orElseSucceed(() => UrlParams.empty)
+    )
+    const who = addressOf(request)
+    const counted = limit.count(who, monotonicMillis(yield* Clock.Clock))
+    if ("waitMillis" in counted) {
+      const seconds = Math.ceil(counted.waitMillis / 1000)
+      yield* refused({ what: "login", reason: "maxWrongTokens", who, message: `after ${maxWrongTokens} wrong tokens` })
+      const page = loginPage(
+        429,
+        `Too many wrong tokens were sent, so this one was not checked. Try again in ${seconds} s.`
+      )
+      return HttpServerResponse.setHeader(page, "retry-after", String(seconds))
+    }
+    const [given = ""] = UrlParams.getAll(form, "token")
+    const token = Redacted.make(given)
+    if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, presented(token))))) {
+      yield* refused({ what: "login", reason: "Denied", who, message: "a wrong token" })
+      return loginPage(401, "This is not the token.")
+    }
+    counted.undo()
+    const cookie = cookies.make(hashOf(token), yield* loginTime)
+    return HttpServerResponse.setCookieUnsafe(toPage, cookieName(request), cookie, cookieOptions(request))
+  })
+}
+
 export interface LoginOptions {
   /** Names under which browsers reach the server. Its IP addresses and `localhost` always work. */
   readonly names?: ReadonlyArray<string> | undefined
@@ -95,15 +158,14 @@ export interface LoginOptions {
   readonly allowAnyone?: boolean | undefined
 }
 
-/** Returns the handlers of the login, and a guard for all others. The guard refuses callers that `admits` does not. */
+/** Returns the handlers of the login and the logout, and a guard for all others. The guard refuses callers that `admits` does not. */
 export const makeLogin = (
   authenticator: Authenticator,
   { allowAnyone, names, secret }: LoginOptions,
   admits: (identity: Identity) => boolean = () => true
 ) => {
   const refused = refusals()
-  const key = (secret && Redacted.value(secret)) || randomBytes(32)
-  const cookieOf = (hash: Buffer) => createHmac("sha256", key).update(hash).digest("base64url")
+  const cookies = cookiesBy((secret && Redacted.value(secret)) || randomBytes(32))
 
   const fromThisPage =
     <E, R>(answer: (request: HttpServerRequest) => Effect.Effect<Response, E, R>) =>
@@ -129,12 +191,13 @@ export const makeLogin = (
     fromThisPage((request) => {
       if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request))
         return refuse(request, noTokenMessage)
-      const cookie = request.cookies[cookieName(request)] ?? ""
       const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
       // Only a WebSocket must be closed when its token is revoked. A proxy may use other connections for several people.
       const lasting = request.headers["upgrade"] === undefined ? undefined : socket
       return Effect.matchEffect(
-        authenticator.identify(lasting, (hash) => isEqualText(cookie, cookieOf(hash))),
+        Effect.flatMap(loginTime, (now) =>
+          authenticator.identify(lasting, (hash) => cookies.isValid(cookieIn(request), hash, now))
+        ),
         {
           onFailure: () => Effect.succeed(loginPage(status)),
           onSuccess: (identity) =>
@@ -143,21 +206,14 @@ export const makeLogin = (
       )
     })
 
-  /** Gives a cookie to whoever sends a token. It is valid until that token is revoked, or the secret changes. */
-  const login = Effect.fnUntraced(function* (request: HttpServerRequest) {
-    const form = yield* request.urlParamsBody.pipe(
-      Effect.provideService(HttpIncomingMessage.MaxBodySize, maxFormBytes),
-      Effect.orElseSucceed(() => UrlParams.empty)
-    )
-    const [given = ""] = UrlParams.getAll(form, "token")
-    const token = Redacted.make(given)
-    if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, presented(token))))) {
-      yield* refused({ what: "login", reason: "Denied", who: addressOf(request), message: "a wrong token" })
-      return loginPage(401, "This is not the token.")
-    }
-    const cookie = cookieOf(hashOf(token))
-    return HttpServerResponse.setCookieUnsafe(toPage, cookieName(request), cookie, cookieOptions(request))
-  })
+  /** The browser drops its cookie, and this process refuses copies of it. */
+  const logout = guard(401, (request) =>
+    Effect.sync(() => {
+      if (authenticator.needsToken) cookies.end(cookieIn(request))
+      const expired = { ...cookieOptions(request), maxAge: 0 }
+      return HttpServerResponse.setCookieUnsafe(toPage, cookieName(request), "", expired)
+    })
+  )
 
-  return { guard, login: fromThisPage(login) }
+  return { guard, login: fromThisPage(loginBy(authenticator, cookies, refused)), logout }
 }

@@ -5,8 +5,11 @@
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
-import { InspectCollections, InspectProcesses } from "@weft/domain/internal"
+import { endSession as end, InspectCollections, InspectProcesses } from "@weft/domain/internal"
+import { denied } from "@weft/domain/internal/errors"
+import { Store } from "@weft/domain/Store"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/AdminAnswers.ts"
 import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
@@ -17,16 +20,20 @@ const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockReq
   return isTree && may(viewer, { kind: "lock", tree, path })
 }
 
-/** The requests for all kinds of locks that the viewer could take itself. Reads each request. */
+/**
+ * The requests for all kinds of locks that the viewer could take itself, without the marks on the paths above a lock.
+ * Reads each request.
+ */
 export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =>
   Effect.map(InspectProcesses.lockRequests, (found) =>
     found
-      .filter((request) => maySee(viewer, request))
-      .map(({ mode, owner, path, since, stamp, state, tree }) => ({
+      .filter((request) => maySee(viewer, request) && (!request.isTree || claimOf(request.mode) !== undefined))
+      .map(({ isTree, mode, owner, path, session, since, stamp, state, tree }) => ({
         tree,
         path: path.map(String),
-        mode,
+        mode: isTree ? claimOf(mode)! : mode,
         owner,
+        session: viewer.user === undefined ? session : undefined,
         state,
         stamp,
         // A user may have stored anything.
@@ -36,6 +43,18 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
   )
 
 const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))
+
+/**
+ * Ends a session, and returns whether it has. `stamp` names a lock request that it must still hold: while a person reads
+ * the question, the lock may pass on, and the process be healthy again.
+ */
+export const endSession = Effect.fnUntraced(function* (viewer: Viewer, session: string, stamp: number | undefined) {
+  if (viewer.user !== undefined) return yield* denied("Only administrators may end a session. Nothing was changed")
+  if (viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
+  const isHeld = (each: LockRequest) => each.session === session && each.stamp === stamp && each.state === "holds"
+  if (stamp !== undefined && !(yield* lockRequests(viewer)).some(isHeld)) return false
+  return yield* end(Store, session)
+})
 
 /** Names the process of a session. */
 export type NameOf = (session: string) => string

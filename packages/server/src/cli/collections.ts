@@ -39,6 +39,17 @@ export const readable: typeof Catalog.list = Effect.catchIf(
   })
 )
 
+/** Collections that an error names. */
+const maxNamed = 12
+
+/** The command that prints a collection. */
+const readerOf = (entry: Catalog.Entry | Catalog.Unreadable): string | undefined => {
+  if (entry.kind === "unreadable") return entry.storedKind === "TupleSpace" ? "tuple read" : undefined
+  if (entry.kind === "DQueue" || entry.kind === "DPriorityQueue") return "queue list"
+  if (entry.kind === "DJobs" || entry.kind === "DTopic") return entry.kind === "DJobs" ? "job list" : "topic watch"
+  return ["DList", "DMap", "DSet"].includes(entry.kind) ? "range" : "get"
+}
+
 /** Opens a collection of one of the given kinds. If there is none, the error names those that there are. */
 export const open = <const K extends Kind>(
   name: string,
@@ -50,15 +61,18 @@ export const open = <const K extends Kind>(
     const found = Option.getOrUndefined(yield* Catalog.get(name))
     if (found !== undefined && isOf(found)) return found
     const names = (yield* readable).filter(isOf).map((entry) => entry.name)
-    const other = names.length === 0 ? `The store has no ${kinds.join(" or ")}` : `Use one of ${names.join(", ")}`
+    const reader = found && readerOf(found)
+    const named = names.slice(0, maxNamed).join(", ")
+    const others = names.length > maxNamed ? `${named}, or another that \`weft list\` shows` : named
+    const other = names.length === 0 ? `The store has no ${kinds.join(" or ")}` : `Use one of ${others}`
     const what =
       found === undefined
         ? "is not in this store"
         : found.kind === "unreadable"
           ? `can be read only by its applications: ${found.reason}`
           : `is a ${found.kind}`
-    const hint =
-      found === undefined && kinds.some((kind) => kind === "DMap") ? " `weft set --create` makes a new map." : ""
+    const isMap = found === undefined && kinds.some((kind) => kind === "DMap")
+    const hint = reader ? ` \`weft ${reader}\` reads this one.` : isMap ? " `weft set --create` makes a new map." : ""
     return yield* refuse(`${JSON.stringify(name)} ${what}. ${other}.${hint}`)
   })
 

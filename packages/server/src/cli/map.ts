@@ -1,4 +1,4 @@
-/** The commands `weft get`, `set`, `delete`, `range`, `find`, `watch` and `indexes`. They work with maps. */
+/** The commands `weft set`, `delete`, `find`, `watch` and `indexes`. They work with maps. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -9,26 +9,14 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { DMap } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
-import type { Part } from "@weft/domain/Key"
 import { findEntries } from "../admin/maps.ts"
 import { Entry, rights } from "../Rights.ts"
 import { fromText, name, open, toJson, writable } from "./collections.ts"
 import { inStore, NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
-import { duration, limit, optional, printPage, toggle } from "./flags.ts"
-import { printRows, printValue, type Row, textOf } from "./output.ts"
+import { duration, optional, toggle } from "./flags.ts"
+import { printRows, type Row, textOf } from "./output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
-
-export const get = Command.make(
-  "get",
-  { ...target, name, key },
-  Effect.fnUntraced(function* ({ json, key, name }) {
-    const map = yield* open(name, "DMap")
-    const value = yield* map.handle.get(yield* fromText("key", map.key, key))
-    if (Option.isNone(value)) return yield* new NothingThere({ message: `${name} has no key ${key}.` })
-    yield* printValue(json, map.toJson(value.value))
-  }, inStore)
-).pipe(Command.withDescription("Prints the value of a key"))
 
 /** The map that the option --create makes: one for strings and JSON, or that of the rights of a server's users. */
 const newMap = (name: string) => {
@@ -82,42 +70,6 @@ export const remove = Command.make(
     if (removed === 0) return yield* new NothingThere({ message: `${name} had none of these.` })
   }, inStore)
 ).pipe(Command.withDescription("Deletes keys, all in one transaction"))
-
-const keyFlag = (name: string, description: string) =>
-  Flag.String(name).pipe(Flag.withMetavar("key"), Flag.withDescription(description), Flag.optional)
-
-/** Reads the first parts of a tuple as its keys are printed. For all other keys, the text itself is the prefix. */
-const prefixOf = ({ ast }: Schema.Constraint, text: string) => {
-  if (ast._tag !== "Arrays") return Effect.succeed(text)
-  const elements = ast.elements.map((each) => Schema.optionalKey(Schema.make<Schema.Codec<Part>>(each)))
-  const [rest] = ast.rest.map((each) => Schema.make<Schema.Codec<Part>>(each))
-  const parts = rest === undefined ? Schema.Tuple(elements) : Schema.TupleWithRest(Schema.Tuple(elements), [rest])
-  return Effect.map(fromText("prefix", parts, text), (found) => found as ReadonlyArray<Part>)
-}
-
-export const range = Command.make(
-  "range",
-  {
-    ...target,
-    name,
-    from: keyFlag("from", "Prints this key and higher ones"),
-    after: keyFlag("after", "Prints keys above this one, such as the next page"),
-    until: keyFlag("until", "Prints keys below this one, such as the next page in --reverse"),
-    prefix: keyFlag("prefix", "Prints keys that begin with this text. For tuples: their first parts, as a JSON array"),
-    limit,
-    reverse: toggle("reverse", "Starts at the highest key")
-  },
-  Effect.fnUntraced(function* ({ after, from, json, limit, name, prefix, reverse, until }) {
-    const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
-    const [first, last, end] = yield* Effect.forEach([from, after, until], (text) =>
-      Option.isNone(text) ? Effect.undefined : fromText("key", key, text.value)
-    )
-    const beginning = Option.isNone(prefix) ? undefined : yield* prefixOf(key!, prefix.value)
-    const entries = yield* handle.entries({ from: first, after: last, until: end, prefix: beginning, limit, reverse })
-    const rows = entries.map(([at, value]): Row => ({ key: toJson(key, at), value: valueJson(value) }))
-    yield* printPage(json, rows, limit)
-  }, inStore)
-).pipe(Command.withDescription("Prints entries in the order of their keys"))
 
 export const watch = Command.make(
   "watch",

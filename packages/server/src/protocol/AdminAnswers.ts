@@ -94,6 +94,8 @@ export const Status = Struct({
   /** Whether the caller may change anything that it sees. */
   mayWrite: Flag,
   store: Text,
+  /** Whether the page asks for a token. */
+  hasLogin: optional(Flag),
   /** Errors first. */
   problems: List(Problem),
   /** All but those of workflows. */
@@ -128,6 +130,7 @@ export const Job = Struct({
   value: Json,
   attempts: Num,
   failure: optional(Text),
+  group: optional(Text),
   isSchedule: Flag,
   addedMillis: Num,
   /** Since when it can start, or when it will. */
@@ -139,7 +142,29 @@ export const Job = Struct({
 })
 export type Job = typeof Job.Type
 
-export const Jobs = Struct({ jobs: List(Job), next: optional(Text) })
+/** A list of a queue. The delayed jobs are in two: those that have failed, and the planned ones. */
+export const JobList = Literals([
+  "waiting",
+  "active",
+  "failing",
+  "planned",
+  "blocked",
+  "completed",
+  "dead",
+  "cancelled"
+])
+export type JobList = typeof JobList.Type
+
+/** Narrows a list. `value` is a part of any field, or `field=text`. `error` is a part of the last error. */
+export const JobSearch = Struct({ value: optional(Text), error: optional(Text), group: optional(Text) })
+export type JobSearch = typeof JobSearch.Type
+
+export const Jobs = Struct({
+  jobs: List(Job),
+  next: optional(Text),
+  /** On the first page of a search: how many jobs match. It stops counting at 1,000, or sooner for large jobs. */
+  found: optional(Struct({ count: Num, hasMore: Flag }))
+})
 export type Jobs = typeof Jobs.Type
 
 export const Attempt = Struct({
@@ -161,7 +186,6 @@ export const JobDetail = Struct({
   priority: Num,
   maxAttempts: optional(Num),
   isCancelling: Flag,
-  group: optional(Text),
   progress: optional(Json),
   result: optional(Json),
   /** The attempts that have failed, the latest first. */
@@ -184,7 +208,7 @@ export type Schedules = typeof Schedules.Type
 export const JobAction = Literals(["retry", "cancel", "remove"])
 export type JobAction = typeof JobAction.Type
 
-export const QueueAction = Literals(["pause", "resume", "retryDead", "removeDead"])
+export const QueueAction = Literals(["pause", "resume"])
 export type QueueAction = typeof QueueAction.Type
 
 // Workflows ----------------------------------------------------------------------------------------------------------
@@ -307,8 +331,10 @@ export type Subscription = typeof Subscription.Type
 export const LockRequest = Struct({
   tree: Text,
   path: List(Text),
+  /** `read` or `write`, or a mode of a semaphore or of your own. */
   mode: Text,
   owner: Text,
+  session: optional(Text),
   state: Literals(["holds", "waits"]),
   /** Position in the queue. Smaller is earlier. */
   stamp: Num,

@@ -100,6 +100,7 @@ const queue = Schema.String
 const id = Schema.String
 /** `next` of the page before. */
 const cursor = Schema.optional(Schema.String)
+const someJobs = { list: Answers.JobList, search: Schema.optional(Answers.JobSearch) }
 
 export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */
@@ -107,13 +108,14 @@ export class AdminRpcs extends RpcGroup.make(
 
   /** Jobs that have ended in each queue, as seen since the first of these calls. */
   call("Admin.throughput", { queues: Schema.Array(queue) }, Schema.Array(Answers.Throughput)),
-  call("Admin.jobs", { queue, state: Answers.JobState, cursor }, Answers.Jobs),
+  call("Admin.jobs", { queue, ...someJobs, cursor }, Answers.Jobs),
+  /** Changes all jobs that `Admin.jobs` finds, except schedules. Returns how many. */
+  call("Admin.changeJobs", { queue, ...someJobs, action: Answers.JobAction }, Schema.Number),
   call("Admin.job", { queue, id }, Schema.NullOr(Answers.JobDetail)),
   call("Admin.schedules", { queue, cursor }, Answers.Schedules),
   /** Returns whether there was such a job. */
   call("Admin.changeJob", { queue, id, action: Answers.JobAction }, Schema.Boolean),
-  /** Returns the number of jobs that were retried or removed. */
-  call("Admin.changeQueue", { queue, action: Answers.QueueAction }, Schema.Number),
+  call("Admin.changeQueue", { queue, action: Answers.QueueAction }, Schema.Void),
 
   /** `queue` is that of a workflow. */
   call("Admin.executions", { queue, state: Answers.ExecutionState, cursor }, Answers.Executions),
@@ -145,6 +147,11 @@ export class AdminRpcs extends RpcGroup.make(
 
   ask("Admin.locks", Answers.Locks),
   ask("Admin.clients", Answers.Clients),
+  /**
+   * For administrators: ends a session, and releases all that it holds. With `stamp`, only if it still holds the lock of
+   * that request. Returns whether it has ended the session.
+   */
+  call("Admin.endSession", { session: Schema.String, stamp: Schema.optional(Schema.Number) }, Schema.Boolean),
   ask("Admin.spaces", Schema.Array(Answers.Space)),
 
   /** For administrators: the states of the last 5 minutes that are newer than `afterMillis`, oldest first. */

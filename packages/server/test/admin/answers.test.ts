@@ -139,10 +139,10 @@ describe("jobs", () => {
       assert.deepInclude((yield* admin["Admin.job"]({ queue: "mails", id: "parent" }))?.children[0], { id: "m1" })
 
       yield* mails.addMany(Array.range(1, 52).map((n) => ({ id: `w${n}`, value: "x".repeat(1_000) })))
-      const first = yield* admin["Admin.jobs"]({ queue: "mails", state: "waiting" })
+      const first = yield* admin["Admin.jobs"]({ queue: "mails", list: "waiting" })
       assert.isBelow(String(first.jobs[0]!.value).length, 300)
       yield* mails.remove("w50")
-      const second = yield* admin["Admin.jobs"]({ queue: "mails", state: "waiting", cursor: first.next })
+      const second = yield* admin["Admin.jobs"]({ queue: "mails", list: "waiting", cursor: first.next })
       assert.deepStrictEqual([second.jobs.map(({ id }) => id), second.next], [["w51", "w52"], undefined])
     }).pipe(Effect.scoped, Effect.provide(served()))
   )
@@ -298,7 +298,7 @@ it.live("no view reads more cells of a larger store", () => {
     }
     const views: ReadonlyArray<Effect.Effect<unknown, StoreError | RpcClientError>> = [
       admin["Admin.status"](),
-      admin["Admin.jobs"]({ queue: "mails", state: "waiting" }),
+      admin["Admin.jobs"]({ queue: "mails", list: "waiting" }),
       admin["Admin.job"]({ queue: "mails", id: "7" }),
       admin["Admin.schedules"]({ queue: "mails" }),
       admin["Admin.rows"]({ collection: "people", part: "entries" }),

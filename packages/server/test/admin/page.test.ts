@@ -78,7 +78,9 @@ describe("the page", () => {
       assert.lengthOf((yield* admin["Admin.rows"]({ collection: "inbox", part: "waiting" })).rows, 1)
       const { requests: locks } = yield* admin["Admin.locks"]()
       assert.isTrue(
-        locks.some(({ mode, path, state }) => mode === "X" && path.join("/") === "reports/2026" && state === "holds")
+        locks.some(
+          ({ mode, path, state }) => mode === "write" && path.join("/") === "reports/2026" && state === "holds"
+        )
       )
       // The take waits a moment after its fiber was started.
       yield* Effect.repeat(admin["Admin.spaces"](), {

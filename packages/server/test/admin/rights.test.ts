@@ -34,7 +34,8 @@ const changes = (admin: Admin, version: number): ReadonlyArray<Call> => [
   admin["Admin.edit"]({ collection: "notes", id: '"a"', version, value: "changed" }),
   admin["Admin.change"]({ collection: "notes", part: "entries", id: '"a"', action: "remove" }),
   admin["Admin.changeJob"]({ queue: "mails", id: "m1", action: "cancel" }),
-  admin["Admin.changeQueue"]({ queue: "mails", action: "pause" })
+  admin["Admin.changeQueue"]({ queue: "mails", action: "pause" }),
+  admin["Admin.changeJobs"]({ queue: "mails", list: "cancelled", action: "remove" })
 ]
 
 const assertDenied = (calls: ReadonlyArray<Call>) =>
@@ -71,7 +72,7 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
         ada["Admin.rows"]({ collection, part: "waiting" })
       ),
       ada["Admin.job"]({ queue: "secret jobs", id: "s1" }),
-      ada["Admin.jobs"]({ queue: "secret jobs", state: "waiting" }),
+      ada["Admin.jobs"]({ queue: "secret jobs", list: "waiting" }),
       ada["Admin.history"]({ afterMillis: 0 }),
       Stream.runHead(ada["Admin.overview"]({ past: 1 }))
     ])
@@ -81,8 +82,10 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
     assert.strictEqual((yield* ada["Admin.locks"]()).total, 1)
     assert.deepStrictEqual(
       (yield* audit.values({ limit: 1_000 })).map(({ user }) => user),
-      ["ada", "ada", "ada", "ada"]
+      ["ada", "ada", "ada", "ada", "ada"]
     )
+    const { session } = (yield* root["Admin.locks"]()).requests[0]!
+    yield* assertDenied([ada["Admin.endSession"]({ session: session! })])
     yield* rights.remove("ada")
     yield* assertDenied([note(ada)])
   }).pipe(Effect.scoped, Effect.provide(served({ token, users, audit: true })))
@@ -92,7 +95,9 @@ it.live("a page that only reads lets not even an administrator write", () =>
   Effect.gen(function* () {
     const root = yield* Effect.andThen(fill, loggedIn("root"))
     assert.isFalse((yield* root["Admin.status"]()).mayWrite)
-    yield* assertDenied(changes(root, (yield* note(root)).version))
+    const { session } = (yield* root["Admin.locks"]()).requests[0]!
+    const end = root["Admin.endSession"]({ session: session! })
+    yield* assertDenied([...changes(root, (yield* note(root)).version), end])
   }).pipe(Effect.scoped, Effect.provide(served({ token, readOnly: true })))
 )
 

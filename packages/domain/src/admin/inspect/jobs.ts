@@ -2,6 +2,7 @@
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { successor } from "../../core/keys/Key.ts"
+import { encode } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import { JobCells } from "../../jobs/stored/JobCells.ts"
@@ -27,6 +28,21 @@ export const failing = (queue: string): Effect.Effect<Failing, StoreError, Store
     if (count === undefined || worst === undefined) return { count: 0, worst: undefined }
     const [failures, id] = decode(worst.key.slice(cells.failing.length))
     return { count: toCounter(count.value) ?? 0, worst: { id: String(id), failures: Number(failures) } }
+  })
+
+/** Returns a page of the failing jobs, those with most failures first. `after` is the last one of the page before. */
+export const listFailing = (
+  queue: string,
+  limit: number,
+  after?: readonly [failures: number, id: string]
+): Effect.Effect<ReadonlyArray<readonly [failures: number, id: string]>, StoreError, Store> =>
+  Operation.make(Store, "inspect.failing", (tx) => {
+    const { failing } = new JobCells(queue)
+    const { end, start } = keysAfter(failing)
+    const entries = tx.peek({ start, end: after === undefined ? end : failing + encode(after), limit, reverse: true })
+    return entries
+      .map(({ key }) => decode(key.slice(failing.length)))
+      .map(([n, id]) => [Number(n), String(id)] as const)
   })
 
 /** Returns the active job that has started first. Reads every active job. */

@@ -60,6 +60,7 @@ export interface LockRequest {
   readonly path: ReadonlyArray<Part>
   readonly mode: string
   readonly owner: string
+  readonly session: string
   readonly state: "holds" | "waits"
   readonly stamp: number
   /** When it was made, by the clock of its process. */
@@ -74,12 +75,13 @@ export const lockRequests: Effect.Effect<ReadonlyArray<LockRequest>, StoreError,
     ...lockOps
       .names(tx)
       .flatMap((tree) => lockOps.list(tx, treePrefix(tree)).map((request) => ({ ...request, isTree: true, tree }))),
-    ...modeOps.listAll(tx).map(({ granted, kind, mode, name, owner, since, stamp, weight }): LockRequest => ({
+    ...modeOps.listAll(tx).map(({ granted, kind, mode, name, owner, sid, since, stamp, weight }): LockRequest => ({
       isTree: false,
       tree: kind,
       path: [name],
       mode: weight === 1 ? mode : `${weight} × ${mode}`,
       owner,
+      session: sid,
       state: granted ? "holds" : "waits",
       // The last part of a request's key is a stamp.
       stamp: (decodePart(stamp, 0).part as Stamp).version,

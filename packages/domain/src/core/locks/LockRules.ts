@@ -29,6 +29,10 @@ export const X: Mode = 4
 export const modes: ReadonlyArray<Mode> = [IS, IX, S, SIX, X]
 export const modeNames = ["IS", "IX", "S", "SIX", "X"] as const
 
+/** What a user has asked for at a node with this mode. `undefined` for a mode that only marks a lock further down. */
+export const claimOf = (mode: string): "read" | "write" | undefined =>
+  mode === "X" ? "write" : mode === "S" || mode === "SIX" ? "read" : undefined
+
 /** The modes that conflict with each mode. A check reads one range for each of them. */
 export const conflictingModes: ReadonlyArray<ReadonlyArray<Mode>> = [
   [X],

@@ -17,7 +17,7 @@ const Period = Schema.Struct({ from: Schema.optional(Schema.Finite), before: Sch
 export const Criteria = Schema.Struct({
   state: Schema.optional(Schema.Array(State)),
   group: Schema.optional(Schema.String),
-  error: Schema.optional(Schema.Union([Schema.String, Schema.Literal(true)])),
+  error: Schema.optional(Schema.Union([Schema.String, Schema.Boolean])),
   added: Schema.optional(Period),
   ready: Schema.optional(Period),
   finished: Schema.optional(Period),

@@ -27,9 +27,12 @@ const isWithin = (period: Criteria["added"], millis: number | undefined): boolea
   period === undefined ||
   (millis !== undefined && millis >= (period.from ?? -Infinity) && millis < (period.before ?? Infinity))
 
+const hasError = ({ failure }: JobRecord, error: string | boolean): boolean =>
+  typeof error === "boolean" ? error === (failure !== undefined) : failure?.includes(error) === true
+
 const meets = ({ added, error, finished, group, ready }: Criteria, record: JobRecord): boolean =>
   (group === undefined || record.group?.key === group) &&
-  (error === undefined || record.failure?.includes(error === true ? "" : error) === true) &&
+  (error === undefined || hasError(record, error)) &&
   isWithin(added, record.added) &&
   isWithin(ready, record.ready) &&
   isWithin(finished, record.finished)

@@ -18,8 +18,8 @@ export interface Filter<in A> {
   readonly state?: State | ReadonlyArray<State> | undefined
   /** The key of the job's group. */
   readonly group?: string | undefined
-  /** A part of the job's last error (`Job.failure`), or `true` for any error. */
-  readonly error?: string | true | undefined
+  /** A part of the job's last error (`Job.failure`), or `true` for any error, or `false` for none. */
+  readonly error?: string | boolean | undefined
   /** When the job was added. */
   readonly added?: Period | undefined
   /** Since when the job can start, or when it will. */

@@ -307,10 +307,7 @@ const blocksUpgrade = (
 export const list = (tx: TxView, tree: Key) => {
   // Caches the state of each request by its stamp. A request may have thousands of tickets, and computing its state
   // reads all of them.
-  const known = new Map<
-    Key,
-    { readonly owner: string; readonly since: number | undefined; readonly state: "holds" | "waits" }
-  >()
+  const known = new Map<Key, { owner: string; session: string; since: number | undefined; state: "holds" | "waits" }>()
   return tx.range({ start: tree, end: prefixEnd(tree) }).map(({ key, value }) => {
     const { mode, node, stamp } = Cells.ticketOf(key, tree)
     if (!known.has(stamp)) {
@@ -318,6 +315,7 @@ export const list = (tx: TxView, tree: Key) => {
       const holds = request !== undefined && latestBlocker(tx, tree, request.cleanup.nodes, stamp) === undefined
       known.set(stamp, {
         owner: request?.cleanup.owner ?? "a session that has ended",
+        session: sidOfTicket(value),
         since: request?.cleanup.since,
         state: holds ? "holds" : "waits"
       })

@@ -2,11 +2,14 @@
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import type * as DJobs from "@weft/domain/DJobs"
 import { JobSchemas } from "@weft/domain/internal/client"
 import { cut, dateOf } from "../../admin/columns.ts"
+import { valueTest } from "../../admin/jobSearch.ts"
+import type { EntryOf } from "../../admin/Viewer.ts"
 import { name, open } from "../collections.ts"
 import { inStore, onStore, refuse, showStoreError, target } from "../common.ts"
 import { limit, optional, printPage, toggle } from "../flags.ts"
@@ -23,13 +26,18 @@ const period = (flag: string, which: string) => ({
   before: text(`${flag}-before`, `Only jobs that ${which} before this time`)
 })
 
+/** Every job contains the empty text, and a shell makes one of a variable that is not set. */
+const part = (flag: string, description: string) =>
+  Flag.map(optional(Flag.withSchema(Flag.String(flag), Schema.NonEmptyString), description), Option.getOrUndefined)
+
 const conditions = {
   states: Flag.Literals("state", states).pipe(
     Flag.withDescription("Only jobs in this state. Repeat it for several"),
     Flag.atLeast(0)
   ),
+  value: part("value", "Only jobs whose value contains this text, or has exactly this field: order.id=17"),
   group: text("group", "Only jobs of this group"),
-  error: text("error", "Only jobs whose last error contains this text"),
+  error: part("error", "Only jobs whose last error contains this text"),
   failed: toggle("failed", "Only jobs that have failed at least once"),
   added: period("added", "were added"),
   ready: period("ready", "can start"),
@@ -39,7 +47,10 @@ const conditions = {
 type Conditions = Command.Command.Config.Infer<typeof conditions>
 
 /** Returns the filter of the flags, without the conditions that were not given. */
-const filterOf = ({ added, error, failed, finished, group, ready, states }: Conditions): DJobs.Filter<unknown> => {
+const filterOf = (
+  { toJson }: EntryOf<"DJobs">,
+  { added, error, failed, finished, group, ready, states, value }: Conditions
+): DJobs.Filter<unknown> => {
   const given = (times: Conditions["added"]) => ((times.from ?? times.before) === undefined ? undefined : times)
   const filter = {
     state: states.length === 0 ? undefined : states,
@@ -47,7 +58,8 @@ const filterOf = ({ added, error, failed, finished, group, ready, states }: Cond
     error: error ?? (failed || undefined),
     added: given(added),
     ready: given(ready),
-    finished: given(finished)
+    finished: given(finished),
+    where: value === undefined ? undefined : valueTest(toJson, value)
   }
   return Object.fromEntries(Object.entries(filter).filter(([, condition]) => condition !== undefined))
 }
@@ -59,8 +71,9 @@ export const list = Command.make(
   "list",
   { ...target, name, conditions, limit },
   Effect.fnUntraced(function* ({ conditions, json, limit, name }) {
-    const { handle, toJson } = yield* open(name, "DJobs")
-    const filter = filterOf(conditions)
+    const queue = yield* open(name, "DJobs")
+    const { handle, toJson } = queue
+    const filter = filterOf(queue, conditions)
     if (Object.keys(filter).length === 0) {
       const counts = yield* handle.counts
       const rows = states.map((state): Row => ({ state, jobs: counts[state] }))
@@ -100,9 +113,6 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
     },
     Effect.fnUntraced(
       function* ({ conditions, flow, from, json, name, ...options }) {
-        const filter = { ...filterOf(conditions), ...(flow !== undefined && { flow }) }
-        if (Object.keys(filter).length === 0)
-          return yield* refuse("Say which jobs, for example with --state or --group. Nothing was done.")
         const count = yield* progress("jobs")
         let last: DJobs.BulkProgress | undefined
         const onProgress = (step: DJobs.BulkProgress) => {
@@ -114,10 +124,14 @@ const commandFor = (verb: "retry" | "cancel" | "remove", description: string) =>
           last === undefined || json
             ? Effect.void
             : Console.error(`\nStopped after ${last.changed} jobs. To go on, add --resume ${last.cursor}`)
-        const change = Effect.flatMap(open(name, "DJobs"), ({ handle }) =>
+        const change = Effect.gen(function* () {
+          const queue = yield* open(name, "DJobs")
+          const filter = { ...filterOf(queue, conditions), ...(flow !== undefined && { flow }) }
+          if (Object.keys(filter).length === 0)
+            return yield* refuse("Say which jobs, for example with --state or --group. Nothing was done.")
           // The cast is harmless, because the method checks its filter.
-          handle[`${verb}All`](filter as { state: DJobs.State }, { from, onProgress })
-        )
+          return yield* queue.handle[`${verb}All`](filter as { state: DJobs.State }, { from, onProgress })
+        })
         yield* printValue(json, yield* Effect.onError(onStore(options, change), offerCursor))
       },
       Effect.scoped,

@@ -1,0 +1,179 @@
+/** The jobs of one list of a queue, the search among them, and the buttons that change all that were found. */
+import { useEffect, useRef } from "preact/hooks"
+import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/AdminAnswers.ts"
+import { usePoll } from "./client.ts"
+import { count, some, summary } from "./format.ts"
+import { Action, Badge, type Column, Loaded, Pages, Table, When } from "./parts.tsx"
+import { go, link, type Params } from "./route.ts"
+
+export const sizeOf = ({ counts, failing }: Queue, list: JobList): number =>
+  list === "failing" ? failing : list === "planned" ? Math.max(0, counts.delayed - failing) : counts[list]
+
+export const JobPages = ({ here, next }: { readonly here: Params; readonly next: string | undefined }) => (
+  <Pages
+    first={here.cursor && link("jobs", { ...here, cursor: undefined })}
+    next={next && link("jobs", { ...here, cursor: next })}
+  />
+)
+
+const fields = [
+  ["value", "Value, or field=value"],
+  ["error", "Error"],
+  ["group", "Group"]
+] as const
+
+const SearchForm = ({ here }: { readonly here: Params }) => {
+  const form = useRef<HTMLFormElement>(null)
+  const inputs = () => [...form.current!.querySelectorAll("input")]
+  useEffect(
+    () => inputs().forEach((input, i) => (input.value = here[fields[i]![0]] ?? "")),
+    [here.value, here.error, here.group]
+  )
+  const submit = (event: Event) => {
+    event.preventDefault()
+    const given = Object.fromEntries(inputs().map(({ name, value }) => [name, value || undefined]))
+    go(link("jobs", { ...here, ...given, cursor: undefined }))
+  }
+  return (
+    <form class="search several" role="search" ref={form} onSubmit={submit}>
+      {fields.map(([name, hint]) => (
+        <input
+          key={name}
+          type="search"
+          name={name}
+          aria-label={hint}
+          placeholder={hint}
+          autocomplete="off"
+          autocapitalize="off"
+        />
+      ))}
+      <button type="submit">Find</button>
+    </form>
+  )
+}
+
+const timeColumn = (list: JobList): Column<Job> => {
+  const of = (title: string, millis: (job: Job) => number | undefined) => ({
+    title,
+    // On a phone, the error needs the width.
+    class: list === "failing" || list === "dead" ? "number extra" : "number",
+    cell: (job: Job) => <When millis={millis(job)} />
+  })
+  if (list === "failing" || list === "planned")
+    return of(list === "failing" ? "next attempt" : "starts", (job) => job.readyMillis)
+  if (list === "active") return of("started", (job) => job.startedMillis)
+  if (list === "waiting") return of("ready", (job) => job.readyMillis)
+  return list === "blocked" ? of("added", (job) => job.addedMillis) : of("ended", (job) => job.finishedMillis)
+}
+
+const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Column<Job>> => {
+  const has = (field: "failure" | "group" | "worker") => jobs.some((job) => job[field] !== undefined)
+  const error = (job: Job) => <span class="bad">{job.failure}</span>
+  return [
+    { title: "job", class: "id", cell: ({ id }) => <bdi>{id}</bdi> },
+    {
+      title: "value",
+      class: has("failure") ? "wide extra" : "wide",
+      cell: ({ isSchedule, value }) => (
+        <>
+          {isSchedule && <Badge>schedule</Badge>} {summary(value)}
+        </>
+      )
+    },
+    ...(has("failure") ? [{ title: "last error", class: "wide error", cell: error }] : []),
+    ...(has("group") ? [{ title: "group", class: "value extra", cell: (job: Job) => job.group }] : []),
+    ...(has("worker") ? [{ title: "worker", class: "extra", cell: (job: Job) => job.worker }] : []),
+    { title: "attempts", class: "number extra", cell: ({ attempts }) => attempts },
+    timeColumn(list)
+  ]
+}
+
+const emptyOf = (list: JobList) =>
+  list === "completed"
+    ? "No completed job is kept. The option keepCompleted of a queue keeps them."
+    : `No job is ${list}.`
+
+const actionsOf = (list: JobList): ReadonlyArray<JobAction> => {
+  if (list === "failing" || list === "planned") return ["retry", "cancel", "remove"]
+  return ["completed", "dead", "cancelled"].includes(list) ? ["retry", "remove"] : ["cancel", "remove"]
+}
+
+const verbs = { retry: ["Retry", "Retried"], cancel: ["Cancel", "Cancelled"], remove: ["Remove", "Removed"] } as const
+
+interface Question {
+  readonly queue: string
+  readonly list: JobList
+  readonly search: JobSearch
+}
+
+/** `jobs` says in words which jobs the buttons change. */
+const Buttons = ({ jobs, question }: { readonly jobs: string; readonly question: Question }) => (
+  <span class="buttons">
+    {actionsOf(question.list).map((action) => {
+      const isStart = action === "retry" && question.list === "planned"
+      const [verb, past] = isStart ? ["Start", "Started"] : verbs[action]
+      const isCure = action === "retry" && (question.list === "failing" || question.list === "dead")
+      return (
+        <Action
+          key={action}
+          {...(isCure ? { class: "primary" } : action !== "retry" && { class: "danger" })}
+          confirm={`${verb} ${jobs}${action === "remove" ? " permanently" : action === "retry" ? " now" : ""}?`}
+          run={(admin) => admin["Admin.changeJobs"]({ ...question, action })}
+          done={(n) => `${past} ${some(n, "job")}.`}
+        >
+          {verb} all
+        </Action>
+      )
+    })}
+  </span>
+)
+
+export const FoundJobs = ({
+  here,
+  list,
+  queue
+}: {
+  readonly queue: Queue
+  readonly list: JobList
+  readonly here: Params
+}) => {
+  const search = { value: here.value || undefined, error: here.error || undefined, group: here.group || undefined }
+  const isSearch = Object.values(search).some((each) => each !== undefined)
+  const question = { queue: queue.name, list, search }
+  const page = { ...question, cursor: here.cursor }
+  // A search may have to read every job of the list.
+  const answer = usePoll(page, (admin) => admin["Admin.jobs"](page), isSearch ? "10 minutes" : undefined)
+  const inWords = ({ found }: Jobs): string => {
+    if (!isSearch) return some(sizeOf(queue, list), `${list} job`)
+    if (found === undefined) return "all matching jobs"
+    return found.hasMore ? `more than ${count(found.count)} matching jobs` : some(found.count, "matching job")
+  }
+  return (
+    <>
+      {(isSearch || sizeOf(queue, list) > 0) && <SearchForm here={here} />}
+      <Loaded answer={answer}>
+        {(found) => (
+          <>
+            {found.jobs.length > 0 && (
+              // A question that is open must not outlast its search.
+              <div class="found" key={JSON.stringify(question)}>
+                <span class="muted">{inWords(found)}</span>
+                {queue.mayWrite && <Buttons jobs={inWords(found)} question={question} />}
+              </div>
+            )}
+            <Table
+              rows={found.jobs}
+              columns={columnsOf(list, found.jobs)}
+              keyOf={({ id }) => id}
+              linkOf={({ id }) => link("jobs", { ...here, job: id })}
+              empty={
+                isSearch ? `No ${list} job matches. Capitals count. The other tabs keep the search.` : emptyOf(list)
+              }
+            />
+            <JobPages here={here} next={found.next} />
+          </>
+        )}
+      </Loaded>
+    </>
+  )
+}

@@ -1,0 +1,34 @@
+/** Limits how fast tokens can be guessed at the login of the web page. Pure. */
+
+/** Wrong tokens that one address may send in `windowMillis`. */
+export const maxWrongTokens = 10
+
+const windowMillis = 60_000
+
+/** Addresses that have a count of their own. All further ones share one, so many addresses gain an attacker little. */
+const maxAddresses = 1_000
+
+export class LoginLimit {
+  readonly #counts = new Map<string | undefined, number>()
+  #endMillis = Number.NEGATIVE_INFINITY
+
+  /**
+   * Counts a login before its token is checked, so concurrent ones can't slip past. Call `undo` if the token is right.
+   * Otherwise returns how long the address must wait. `address` is `undefined` if the server is not told it.
+   */
+  count(
+    address: string | undefined,
+    nowMillis: number
+  ): { readonly undo: () => void } | { readonly waitMillis: number } {
+    const counts = this.#counts
+    if (nowMillis >= this.#endMillis) {
+      counts.clear()
+      this.#endMillis = nowMillis + windowMillis
+    }
+    const key = counts.has(address) || counts.size < maxAddresses ? address : undefined
+    const count = counts.get(key) ?? 0
+    if (count >= maxWrongTokens) return { waitMillis: this.#endMillis - nowMillis }
+    counts.set(key, count + 1)
+    return { undo: () => void counts.set(key, Math.max(0, (counts.get(key) ?? 0) - 1)) }
+  }
+}

@@ -1,0 +1,67 @@
+/** The logins of the web page end, and tokens can't be guessed fast. */
+import { assert, it } from "@effect/vitest"
+import { Array, Effect, Logger, Option, Redacted } from "effect"
+import * as HttpServerRequest from "effect/http/HttpServerRequest"
+import * as HttpServerResponse from "effect/http/HttpServerResponse"
+import { TestClock } from "effect/testing"
+import { makeLogin } from "../../src/admin/login.ts"
+import { Authenticator } from "../../src/auth/Authenticator.ts"
+
+const start = () => {
+  const { guard, login, logout } = makeLogin(new Authenticator({ token: Redacted.make("right") }), {})
+  const request = (cookie: string, token = "", address?: string) =>
+    HttpServerRequest.fromWeb(
+      new Request("http://localhost/", {
+        method: "POST",
+        headers: { host: "localhost", cookie },
+        body: new URLSearchParams({ token })
+      })
+    ).modify({ remoteAddress: Option.fromUndefinedOr(address) })
+  const send = (token: string, address?: string) =>
+    Effect.map(login(request("", token, address)), (response) => HttpServerResponse.toWeb(response))
+  const page = guard(401, () => Effect.succeed(HttpServerResponse.text("")))
+  return {
+    send: (token: string, address?: string) => Effect.map(send(token, address), ({ status }) => status),
+    logIn: Effect.map(
+      Effect.suspend(() => send("right")),
+      ({ headers }) => headers.getSetCookie()[0]!.split(";")[0]!
+    ),
+    logOut: (cookie: string) => Effect.map(logout(request(cookie)), (response) => HttpServerResponse.toWeb(response)),
+    look: (...cookies: ReadonlyArray<string>) =>
+      Effect.forEach(cookies, (cookie) => Effect.map(page(request(cookie)), ({ status }) => status))
+  }
+}
+
+it.effect("a logout ends one login and its copies, and all end after a week", () =>
+  Effect.gen(function* () {
+    const { logIn, logOut, look } = start()
+    const [first, second] = [yield* logIn, yield* logIn]
+    assert.match((yield* logOut(first)).headers.getSetCookie()[0]!, /=; Max-Age=0/)
+    assert.deepStrictEqual(yield* look(first, `${first}.`, second), [401, 401, 200])
+    yield* TestClock.adjust("7 days")
+    assert.deepStrictEqual(yield* look(second, second.replace("=", "=9"), yield* logIn), [401, 401, 200])
+  })
+)
+
+it.effect("after ten wrong tokens, an address must wait, but other addresses and logins go on", () =>
+  Effect.gen(function* () {
+    const { logIn, look, send } = start()
+    const [cookie] = yield* Effect.replicateEffect(logIn, 20)
+    const guesses = Array.makeBy(30, (i) => send(`guess ${i}`, "192.0.2.1"))
+    const statuses = yield* Effect.all(guesses, { concurrency: "unbounded" })
+    assert.lengthOf(
+      statuses.filter((status) => status === 401),
+      10
+    )
+    assert.deepStrictEqual([yield* send("right", "192.0.2.1"), yield* send("right", "192.0.2.2")], [429, 303])
+
+    // A web handler is not told the address.
+    yield* Effect.replicateEffect(
+      Effect.suspend(() => send("guess")),
+      10
+    )
+    assert.deepStrictEqual([yield* send("right"), ...(yield* look(cookie!))], [429, 200])
+    yield* TestClock.adjust("1 minute")
+    assert.strictEqual(yield* send("right", "192.0.2.1"), 303)
+  }).pipe(Effect.provide(Logger.layer([])))
+)
