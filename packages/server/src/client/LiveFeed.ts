@@ -31,7 +31,7 @@ export interface Entry {
 export class OwnCall {
   readonly number: number
   /** Only for an optimistic call. */
-  readonly onArrival: (() => void) | undefined
+  onArrival: (() => void) | undefined
   /** Opens after the listeners have heard of the snapshot with the change. */
   readonly arrived = Latch.makeUnsafe()
   isAnswered = false
@@ -41,6 +41,11 @@ export class OwnCall {
   constructor(number: number, onArrival: (() => void) | undefined) {
     this.number = number
     this.onArrival = onArrival
+  }
+
+  /** The call has no change that could arrive. A server reports no failure by itself, because the client may retry it. */
+  noteRefusal(): void {
+    this.onArrival = this.knownTo = undefined
   }
 }
 

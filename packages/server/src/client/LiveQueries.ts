@@ -5,7 +5,7 @@ import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import { headerOf, liveHeader } from "../protocol/liveFrames.ts"
 import type { Client } from "./calls.ts"
 import type { Headers } from "./connection.ts"
@@ -27,6 +27,9 @@ const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["c
   }
   return { connection, get: (query) => exitOf(query, false), latest: (query) => exitOf(query, true) }
 }
+
+/** Whether the data has made the server refuse a write. After any other error, there may be no server to wait for. */
+const isRefusal = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
   readonly #client: Client
@@ -108,7 +111,7 @@ export class LiveQueries implements LiveClient {
     return Stream.scoped(Stream.fromPull(pull))
   }
 
-  /** Sends a write with some more headers. After a success, waits until the snapshot has the change. */
+  /** Sends a write with some more headers. Then waits until the snapshot has its change, or the reason for its refusal. */
   write<A, E>(
     store: string | undefined,
     fiber: Fiber.Fiber<unknown, unknown>,
@@ -127,7 +130,14 @@ export class LiveQueries implements LiveClient {
       if (state === "open" && this.#isOneServer) call.knownTo = name
       return send({ [liveHeader]: headerOf({ name, call: call.number, isOptimistic: onArrival !== undefined }) })
     })
-    return Effect.onExitPrimitive(Effect.tap(sent, untilShown), () => void (call && feed.forget(call)))
+    // If another user was faster, the page would show the old state between the refusal and that user's change.
+    const onFailure = (error: E) => {
+      if (!isRefusal(error)) return Effect.fail(error)
+      call?.noteRefusal()
+      return Effect.andThen(untilShown(), Effect.fail(error))
+    }
+    const shown = Effect.matchEffect(sent, { onSuccess: (value) => Effect.as(untilShown(), value), onFailure })
+    return Effect.onExitPrimitive(shown, () => void (call && feed.forget(call)))
   }
 
   /** Returns `false` if the time of a call has passed first. */

@@ -53,6 +53,7 @@ export interface LiveClient {
    * Runs a call that makes one remote write, and tells when to drop its optimistic update. `onEnd` runs once: when the
    * first snapshot with the change has become the present one, before the listeners hear of it. If the call fails, or the
    * client has no queries, `onEnd` runs when the call ends, and the listeners hear of a snapshot after that, too.
+   * A call that fails with its declared error or `NotUnique` ends only when the snapshot has the data that it has seen.
    *
    * The server holds this client's snapshots back while it runs the call, for a second at most.
    */
