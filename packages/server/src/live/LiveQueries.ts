@@ -12,6 +12,7 @@ import { protocolError } from "../protocol/protocolError.ts"
 import { pusher } from "../protocol/pushes.ts"
 import type { Call, Guards } from "../serve/middleware.ts"
 import { Upgraded } from "../serve/Upgraded.ts"
+import { type WithoutData, withoutData } from "../serve/withoutData.ts"
 import { behindError, JointRuns } from "./agreement.ts"
 import { Backlogs } from "./Backlogs.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
@@ -65,11 +66,13 @@ export class LiveQueries {
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
   readonly #backlogs = new Backlogs()
+  readonly #shown: WithoutData
   #opened = 0
 
   constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
     this.#guard = guard
     this.#context = context
+    this.#shown = hasEndUsers ? withoutData("live queries") : Effect.succeed
     for (const [tag, { query, store }] of members)
       if (query !== undefined)
         this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })
@@ -134,12 +137,13 @@ export class LiveQueries {
     const personal = Context.add(own, store, Context.getUnsafe(context, store))
     const common = { store, context, inCommonTurn: this.#inCommonTurn }
     const number = this.#opened++
+    const present = presentOf(Context.getUnsafe(own, store))
     const inTurn = (label: string) => this.#guard.inTurn(label, call.client, user)
     return {
       user,
       inTurn,
       backlogs: this.#backlogs,
-      present: presentOf(Context.getUnsafe(own, store)),
+      present: (...given) => Effect.catch(present(...given), (error) => Effect.flip(this.#shown(error))),
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
       checkOf: ({ name }) => (user === undefined ? undefined : requireRights([{ kind: "function", name }])),
       admit: ({ payload, tag }, follow) => {

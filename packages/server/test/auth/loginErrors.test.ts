@@ -1,7 +1,9 @@
 /** A function runs with the server's rights. So its `StoreError` may quote data that an end user must not see. */
+import { inspect } from "node:util"
 import { Effect, Layer, Logger, Redacted, References, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
+import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -20,7 +22,18 @@ const accounts = DMap.indexed("accounts", {
   totals: { ofBank: { key: Schema.String, of: () => ["victim's bank"], sum: ({ cents }) => cents } }
 })
 
+const failures = {
+  Unavailable: unavailable("victim.internal is down", { cause: new Error("in the row of victim") }),
+  CommitUnknown: commitUnknown("victim.internal is silent", { client: "", sequence: 0, cause: new Error("victim") }),
+  LimitExceeded: limitExceeded("too long", { limit: "valueBytes", max: 10, actual: 7777 })
+}
+
 const app = {
+  fail: ServerQuery.make("fail", {
+    payload: { reason: Schema.Literals(["Unavailable", "CommitUnknown", "LimitExceeded"]) },
+    success: Schema.Void,
+    run: ({ reason }) => Effect.fail(failures[reason])
+  }),
   signUp: ServerFunction.make("signUp", {
     payload: Account.fields,
     success: Schema.Void,
@@ -37,7 +50,7 @@ const app = {
     run: () => Effect.map(accounts.totals.ofBank.get("eve's bank"), ({ count }) => count)
   })
 }
-const { charge, count, signUp } = Collections.remote(app)
+const { charge, count, fail, signUp } = Collections.remote(app)
 
 it("the error of a function or a query tells an end user its reason, and only the log what it is about", () => {
   const log: Array<unknown> = []
@@ -52,7 +65,7 @@ it("the error of a function or a query tells an end user its reason, and only th
       const asVisitor = Effect.provideContext(yield* Layer.build(Client.layer(app, url)))
       const refusal = (call: Effect.Effect<unknown, unknown, Collections.Remote>) =>
         Effect.map(asVisitor(reasonOf(call)), (reason) => {
-          expect(`${reason.message} ${JSON.stringify(reason)}`).not.toMatch(/victim|7777/)
+          expect(inspect(reason, { depth: null }).replaceAll(/^\s+at .*/gm, "")).not.toMatch(/victim|7777/)
           return reason
         })
 
@@ -63,6 +76,10 @@ it("the error of a function or a query tells an end user its reason, and only th
       // The store finds this overflow only in the commit.
       expect((yield* refusal(signUp({ email: "", cents: Number.MAX_SAFE_INTEGER })))._tag).toBe("InvalidInput")
       expect((yield* Effect.provide(reasonOf(twin), Client.layer(app, url, { token }))).message).toContain("victim")
+
+      for (const reason of ["Unavailable", "LimitExceeded"] as const)
+        expect((yield* refusal(fail({ reason })))._tag).toBe(reason)
+      expect((yield* refusal(Stream.runDrain(fail.live({ reason: "CommitUnknown" }))))._tag).toBe("CommitUnknown")
 
       const once = (cents: number) => signUp({ email: "", cents }, { idempotencyKey: "k" })
       yield* asVisitor(once(1))
