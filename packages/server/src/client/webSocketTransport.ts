@@ -7,7 +7,7 @@ import type * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import * as Socket from "effect/socket/Socket"
 import type { Server } from "../protocol/address.ts"
-import { noWeft } from "../protocol/introduction.ts"
+import { endedEarly } from "../protocol/introduction.ts"
 import { chunksOf, layerJsonLines } from "../protocol/webSocketFrames.ts"
 import { certificateError, type Link, type Transport } from "./dial.ts"
 import { ClientLogin, type LoginOptions } from "./ClientLogin.ts"
@@ -153,7 +153,7 @@ const connector = ({ isSecure, open, token }: Options, login: ClientLogin): Tran
     yield* socket.opened
     // A server sends each line of the handshake as one message. Signs of life may follow the last one.
     const read = Effect.mapBoth(socket.pull, {
-      onFailure: ({ message }) => noWeft(message),
+      onFailure: ({ message }) => endedEarly(message),
       onSuccess: ([line]) => new TextDecoder().decode(line)
     })
     return { ...(yield* login.introduce({ write: (text) => socket.write(text), read }, token)), server, socket }

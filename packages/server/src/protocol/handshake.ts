@@ -15,6 +15,7 @@ import type * as Redacted from "effect/Redacted"
 import type * as StoreError from "@weft/domain/StoreError"
 import {
   type Claims,
+  endedEarly,
   FromServer,
   Hello,
   introduceOver,
@@ -89,8 +90,8 @@ const readLine = (socket: Duplex): Effect.Effect<string, StoreError.Reason> =>
       else if (length >= 0 || line.length > maxLineBytes || line[0] !== brace)
         end(Effect.fail(noWeft("it sent something else")))
     }
-    const closed = (): void => end(Effect.fail(noWeft("it closed the connection")))
-    const failed = (error: Error): void => end(Effect.fail(noWeft(error.message)))
+    const closed = (): void => end(Effect.fail(endedEarly("the other side closed it")))
+    const failed = (error: Error): void => end(Effect.fail(endedEarly(error.message)))
     const stop = (): void =>
       void socket.off("readable", read).off("end", closed).off("close", closed).off("error", failed)
     socket.on("readable", read).on("end", closed).on("close", closed).on("error", failed)

@@ -115,6 +115,16 @@ const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<str
       })
   })
 
+const endedText = "The connection ended during the handshake"
+
+/** That is no sign of another protocol: a visitor may leave a page at any time, and a server may stop. */
+export const endedEarly = (why: string): StoreError.Reason =>
+  new StoreError.Unavailable({
+    message: `${endedText}: ${why}. Nothing was read or written. If that repeats, check the address, and whether both sides use TLS`
+  })
+
+export const hasEndedEarly = ({ message }: StoreError.Reason): boolean => message.startsWith(endedText)
+
 export const noWeft = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({
     message: `The other side does not speak Weft's protocol: ${why}. Nothing was read or written. Check the address, and whether both sides use TLS`

@@ -17,7 +17,7 @@ import type { Identity } from "../auth/Authenticator.ts"
 import { type Caller, contextOfCaller } from "../auth/identity.ts"
 import { batchWrites } from "../protocol/batchWrites.ts"
 import { greet, type ServerState, refuse } from "../protocol/handshake.ts"
-import type { Claims } from "../protocol/introduction.ts"
+import { type Claims, hasEndedEarly } from "../protocol/introduction.ts"
 import type { TokenCheck } from "../protocol/tokenProof.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "./refusals.ts"
@@ -135,6 +135,8 @@ export const admitClients = (
               onFailure: (reason) => {
                 // `unauthenticated` has closed it, and has reported why.
                 if (unauthenticated.hasClosed(socket)) return Effect.void
+                // The client has left, as a page does at a login. The server has refused nothing.
+                if (hasEndedEarly(reason)) return Effect.sync(() => void socket.destroy())
                 const who = socket.remoteAddress ?? "a client that has left"
                 refuse(stream, reason)
                 return refused({

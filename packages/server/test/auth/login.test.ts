@@ -1,6 +1,6 @@
 /** End users who come by the application's own login. */
 import { WebSocket } from "@effect/platform-node/NodeWS"
-import { Clock, Effect, Fiber, Layer, Redacted, type Scope, Stream } from "effect"
+import { Clock, Effect, Fiber, Layer, Logger, Redacted, References, type Scope, Stream } from "effect"
 import { describe, expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import { unavailable } from "@weft/domain/internal/errors"
@@ -116,6 +116,29 @@ describe("a login", () => {
         yield* version({ url: `weft://127.0.0.1:${port}`, token })
       })
     ))
+
+  it("a page that is left while it connects is no refusal, unlike a client of another protocol", () => {
+    const log: Array<string> = []
+    return run(
+      Effect.gen(function* () {
+        const { port } = yield* start()
+        for (const line of [`{"weft":1}\n`, "{hello\n"]) {
+          const link = new WebSocketLink(new WebSocket(`ws://127.0.0.1:${port}`))
+          yield* link.opened
+          link.write(line)
+          yield* link.pull
+          link.destroySoon()
+          yield* until(() => link.destroyed)
+        }
+        // The log has only the first refusal of a kind.
+        yield* until(() => log.length > 0)
+        expect(log).toEqual([expect.stringContaining("does not speak Weft's protocol: it sent something else")])
+      }).pipe(
+        Effect.provide(Logger.layer([Logger.make(({ message }) => void log.push(String(message)))])),
+        Effect.provideService(References.MinimumLogLevel, "Warn")
+      )
+    )
+  })
 
   it("a user with a token does not get the rights of nobody", () =>
     run(
