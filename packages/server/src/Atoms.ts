@@ -14,10 +14,10 @@ import * as Layer from "effect/Layer"
 import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
-import { mutationAtom } from "./atoms/mutation.ts"
+import { mutationAtom, type MutationOptions } from "./atoms/mutation.ts"
 import { pagesAtom } from "./atoms/pages.ts"
 import { queryAtom } from "./atoms/query.ts"
-import { type Updates, viewOf } from "./atoms/view.ts"
+import { viewOf } from "./atoms/view.ts"
 import * as BrowserClient from "./BrowserClient.ts"
 import type { Remote } from "./client/Remote.ts"
 import { handlesOf } from "./collections/caller.ts"
@@ -101,7 +101,14 @@ export interface Atoms<A extends Declarations> {
    */
   readonly mutation: <N extends Names<A, "mutation">>(
     name: N,
-    options?: { readonly optimistic?: ((payload: Of<A, N>["payload"]) => Optimistic<A>) | undefined }
+    options?: {
+      readonly optimistic?: ((payload: Of<A, N>["payload"]) => Optimistic<A>) | undefined
+      /**
+       * Returns the idempotency key of a call, such as the random id of an order. All calls of one user with that key have
+       * the outcome of the first one, also after a reload of the page (`ServerFunction.CallOptions`).
+       */
+      readonly idempotencyKey?: ((payload: Of<A, N>["payload"]) => string | undefined) | undefined
+    }
   ) => Atom.Writable<AsyncResult<Of<A, N>["success"], Of<A, N>["error"]>, Of<A, N>["payload"]>
   /** The state of the connection. Queries keep their results while it is `"reconnecting"`. */
   readonly connection: Atom.Atom<Snapshot["connection"]>
@@ -141,8 +148,7 @@ export const make = <const A extends Declarations>(
   const atoms = {
     query: (...key: Key) => queries(key),
     pages: (...key: Key) => lists(key),
-    mutation: (name: PropertyKey, { optimistic }: { readonly optimistic?: (payload: unknown) => Updates } = {}) =>
-      mutationAtom(view, handles[name], optimistic),
+    mutation: (name: PropertyKey, given?: MutationOptions<unknown>) => mutationAtom(view, handles[name], given),
     connection: Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting"),
     runtime
   }

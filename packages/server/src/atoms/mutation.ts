@@ -9,6 +9,7 @@ import * as AsyncResult from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import * as AtomRegistry from "effect/reactivity/AtomRegistry"
 import type { Remote } from "../client/Remote.ts"
+import type { CallOptions } from "../collections/serverFunction.ts"
 import type { Client, Result, Updates, View } from "./view.ts"
 
 /** The calls of one atom that overlap. */
@@ -41,17 +42,26 @@ interface State<A> {
   readonly registry: AtomRegistry.AtomRegistry
 }
 
+export interface MutationOptions<P> {
+  readonly optimistic?: ((payload: P) => Updates) | undefined
+  readonly idempotencyKey?: ((payload: P) => string | undefined) | undefined
+}
+
 export const mutationAtom = <P, A, E>(
   view: View,
-  call: (payload: P) => Effect.Effect<A, E, Remote>,
-  optimistic: ((payload: P) => Updates) | undefined
+  call: (payload: P, options: CallOptions) => Effect.Effect<A, E, Remote>,
+  { idempotencyKey: keyOf, optimistic }: MutationOptions<P> = {}
 ): Atom.Writable<Result<A>, P> => {
-  const send = (payload: P, { live, pending }: Client, registry: AtomRegistry.AtomRegistry) => {
-    if (optimistic === undefined) return call(payload)
-    const box = { updates: optimistic(payload), hasFailed: false }
+  const send = (payload: P, key: string | undefined, client: Client, registry: AtomRegistry.AtomRegistry) => {
+    const { live, pending } = client
+    const called = call(payload, { idempotencyKey: key })
+    // After a double click, only one of the calls takes effect.
+    const isRepeat = key !== undefined && [...pending].some((other) => other.handle === call && other.key === key)
+    if (optimistic === undefined || isRepeat) return called
+    const box = { updates: optimistic(payload), hasFailed: false, handle: call, key }
     pending.add(box)
     Atom.batch(() => registry.refresh(view.snapshot))
-    const sent = Effect.onError(call(payload), () => Effect.sync(() => (box.hasFailed = true)))
+    const sent = Effect.onError(called, () => Effect.sync(() => (box.hasFailed = true)))
     return live.optimistic(sent, () => void pending.delete(box))
   }
   const state = Atom.readable((get): State<A> => {
@@ -66,9 +76,13 @@ export const mutationAtom = <P, A, E>(
       const { calls, registry } = context.get(state)
       const end = calls.start()
       context.refreshSelf()
-      const sent = Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) =>
-        Effect.provideContext(send(payload, client, registry), client.context)
-      )
+      const sent = Effect.suspend(() => {
+        // The key may come from the state of a form, which can change while the call waits for a client.
+        const key = keyOf?.(payload)
+        return Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) =>
+          Effect.provideContext(send(payload, key, client, registry), client.context)
+        )
+      })
       Effect.runFork(sent).addObserver((exit) => {
         end(exit)
         context.refreshSelf()

@@ -26,6 +26,9 @@ export type Result<A> = AsyncResult.AsyncResult<A, unknown>
 interface Call {
   readonly updates: Updates
   readonly hasFailed: boolean
+  /** The handle of its function, and its idempotency key. */
+  readonly handle: unknown
+  readonly key: string | undefined
 }
 
 /** The real result of a query, and the calls whose changes it lacks. */

@@ -131,6 +131,31 @@ it.live("a failure takes back only its own update, and a later success does not 
   })
 )
 
+it.live("calls with one idempotency key show and count once", () =>
+  Effect.gen(function* () {
+    const { client, local, registry, watch } = yield* start
+    const form = { id: "first" }
+    const like = client.mutation("like", {
+      idempotencyKey: () => form.id,
+      optimistic: ({ by }) => ({ likes: (count) => count + by })
+    })
+    const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
+    yield* count.shows("0")
+    for (const by of [1, 1]) registry.set(like, { by })
+    yield* result.shows("1")
+    assert.deepStrictEqual([...new Set(count.texts)], ["…", "0", "1"])
+
+    // As after a reload. The call waits for its client, and keeps the key that it had.
+    registry.refresh(client.runtime)
+    registry.set(like, { by: 1 })
+    form.id = "second"
+    yield* result.shows("1")
+    assert.strictEqual(yield* local(likes.get), 1)
+    registry.set(like, { by: 1 })
+    yield* result.shows("2")
+  })
+)
+
 it.live("an update stays on a query that is blocked, unless its call fails", () =>
   Effect.gen(function* () {
     const { client, like, local, registry, watch } = yield* start
