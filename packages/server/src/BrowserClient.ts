@@ -47,9 +47,8 @@ export const layerConnection = (
       ({ isSecure, isWebSocket, servers, token }) => {
         if (!isWebSocket) return invalidAddress("A browser has no TCP", "Use ws:// or wss://")
         const open = (address: string) => new WebSocket(address)
-        return Effect.succeed(
-          layerProtocol(servers, webSocketTransport({ ...options, isSecure, open, token: options.token ?? token }))
-        )
+        const transport = webSocketTransport({ ...options, isSecure, open, token: options.token ?? token })
+        return Effect.succeed(layerProtocol(servers, { ...transport, page: globalThis as object }))
       }
     )
   )

@@ -11,6 +11,8 @@ export interface Servers {
   readonly isConnected: () => boolean
   /** Why there is no connection, unless by a fault: a server has refused the client, or the next connection is ready. */
   readonly interruption: () => "denied" | "moving" | undefined
+  /** Says that a call waits for a connection, so the next attempt must come soon. */
+  readonly hurry: () => void
   /** Each of these is called when there is a new connection. */
   readonly onConnect: Set<() => void>
   /** Each of these is called when a connection has ended, or an attempt to connect has failed. */
@@ -25,6 +27,7 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
     failoverMillis: () => undefined,
     isConnected: () => true,
     interruption: () => undefined,
+    hurry: () => {},
     onConnect: new Set(),
     onDisconnect: new Set(),
     unresumable: { count: 0 }

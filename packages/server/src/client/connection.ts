@@ -167,7 +167,7 @@ const behindBurst = (tag: string, max: number): StoreError =>
   )
 
 /** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
-const asking = ({ clock, leave, outbox, protocol, retry, start, timeoutMillis, waits }: Opened) => {
+const asking = ({ clock, hurry, leave, outbox, protocol, retry, start, timeoutMillis, waits }: Opened) => {
   /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
   const retried = <A, E>(
     call: Call,
@@ -187,6 +187,7 @@ const asking = ({ clock, leave, outbox, protocol, retry, start, timeoutMillis, w
     )
     const endCopy = () => {
       latestMillis = Number.POSITIVE_INFINITY
+      if (!waits.has(tag)) hurry()
       return outbox.hold(place)
     }
     if (first === undefined) outbox.hold(place)

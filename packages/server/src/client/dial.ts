@@ -29,6 +29,8 @@ export interface Link {
 
 /** How a client reaches its servers: by TCP or by WebSockets. */
 export interface Transport<L extends Link> {
+  /** The window, if the client is a web page. Pages are many, so they back off further in a long outage (`Backoff.ts`). */
+  readonly page?: Partial<EventTarget> | undefined
   /** Runs before each round of attempts to connect. The client stays without a connection if this fails. */
   readonly prepare?: Effect.Effect<void, Error> | undefined
   /** Opens a link, and does the handshake. Adds the link to `opened` at once, for the caller to close. */

@@ -9,7 +9,6 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
-import * as Random from "effect/Random"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { constPing } from "effect/rpc/RpcMessage"
 import * as Schedule from "effect/Schedule"
@@ -19,6 +18,7 @@ import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/s
 import { Denied } from "@weft/domain/StoreError"
 import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
+import { Backoff } from "./Backoff.ts"
 import { isLoginRefusal, renewed } from "./ClientLogin.ts"
 import { type Connection, dial, type Link, type Transport } from "./dial.ts"
 import { Servers } from "./Servers.ts"
@@ -39,11 +39,6 @@ const patienceWhenAlone = 5
 /** How often the patience with silence doubles at most. */
 const maxDoublings = 4
 
-const firstBackoffMillis = 20
-
-/** A page whose login has ended may stay open for days. It must not ask the server twice a second. */
-const loginBackoffMillis = 30_000
-
 class Failover<L extends Link> {
   current: Connection<L> | undefined
   readonly #servers: ReadonlyArray<Server>
@@ -51,8 +46,7 @@ class Failover<L extends Link> {
   readonly #failoverMillis: number | undefined
   /** The connection that replaces the present one. */
   #better: Connection<L> | undefined
-  /** Attempts to connect since a connection has lasted. */
-  #attempts = 0
+  readonly backoff: Backoff
   /** Servers that were left in quick succession. A call that blocks each server for long must get through in the end. */
   #departures = 0
   /** For so many checks, nothing that the server sends counts as a sign of life. */
@@ -69,6 +63,7 @@ class Failover<L extends Link> {
     this.#servers = servers
     this.#transport = transport
     this.#failoverMillis = failoverMillis
+    this.backoff = new Backoff(transport.page)
   }
 
   /** The client's own setting, or else that of its server. */
@@ -116,15 +111,12 @@ class Failover<L extends Link> {
 
   #reconnect(): Effect.Effect<Connection<L>, Socket.SocketError> {
     const timeouts = this.#timeouts
-    const maxMillis = this.#needsLogin ? loginBackoffMillis : timeouts.backoffMillis
-    const longest = Math.min(maxMillis, firstBackoffMillis * 2 ** this.#attempts)
     const dialed = Effect.mapError(dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis), (cause) => {
       this.#needsLogin = isLoginRefusal(cause)
       this.#isDenied ||= Schema.is(Denied)(cause)
       return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
     })
-    if (this.#attempts++ === 0) return dialed
-    return Effect.flatMap(Random.next, (random) => Effect.delay(dialed, longest * (0.5 + random / 2)))
+    return Effect.andThen(this.backoff.wait(timeouts.backoffMillis, this.#needsLogin), dialed)
   }
 
   /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
@@ -139,7 +131,7 @@ class Failover<L extends Link> {
     const hasHeard = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
     const isSilent = () => silentChecks >= maxSilentChecks() && !hasHeard()
     const check = Effect.sync(() => {
-      this.#attempts = 0
+      this.backoff.reset()
       silentChecks = hasHeard() ? 0 : silentChecks + 1
       received = socket.bytesRead
       if (silentChecks === 0 && ++heardChecks >= checksPerSilence) this.#departures = 0
@@ -184,6 +176,7 @@ export const connectToAny = Effect.fnUntraced(function* <L extends Link>(
 ) {
   const failover = new Failover(servers, transport, failoverMillis)
   yield* Effect.addFinalizer(() => Effect.sync(() => failover.close()))
+  yield* failover.backoff.listen
   const ping = yield* frameOf(constPing, transport.serialization)
   return { socket: yield* transport.socketOf(failover.open(ping), () => failover.current?.socket), failover }
 })
@@ -222,6 +215,7 @@ export const layerProtocol = <L extends Link>(
         failoverMillis: () => Math.max(failoverMillis ?? 0, failover.current?.failoverMillis ?? 0) || undefined,
         isConnected: () => isOpen && failover.current?.socket.destroyed === false,
         interruption: failover.interruption,
+        hurry: failover.backoff.hurry,
         onConnect,
         onDisconnect,
         unresumable: failover.unresumable

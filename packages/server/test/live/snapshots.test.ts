@@ -341,23 +341,25 @@ it("an optimistic call that fails, or has no queries, ends with a notification",
     })
   ))
 
-it.each([true, false])("a refused call ends when the snapshot has what another user did first (optimistic: %s)", (isOptimistic) =>
-  run(
-    Effect.gen(function* () {
-      const run = () => Effect.flatMap(balanceOf("ada"), (n) => (n > 0 ? Effect.fail(new Negative()) : Effect.void))
-      const claim = ServerFunction.make("claim", { payload: {}, success: Schema.Void, error: Negative, run })
-      const { client, local } = yield* world({ ...bank, claim }, { viewOf: deaf })
-      const { follow, live, use, valueOf } = yield* client()
-      yield* follow(ada)
-      yield* local(add("ada", 7))
-      const seen: Array<unknown> = []
-      const look = () => void seen.push(valueOf(ada))
-      const call = use(Collections.remote({ claim }).claim({}))
-      const looking = isOptimistic ? live.optimistic(call, look) : Effect.ensuring(call, Effect.sync(look))
-      expect(yield* Effect.flip(looking)).toEqual(new Negative())
-      expect(seen).toEqual([7])
-    })
-  )
+it.each([true, false])(
+  "a refused call ends when the snapshot has what another user did first (optimistic: %s)",
+  (isOptimistic) =>
+    run(
+      Effect.gen(function* () {
+        const run = () => Effect.flatMap(balanceOf("ada"), (n) => (n > 0 ? Effect.fail(new Negative()) : Effect.void))
+        const claim = ServerFunction.make("claim", { payload: {}, success: Schema.Void, error: Negative, run })
+        const { client, local } = yield* world({ ...bank, claim }, { viewOf: deaf })
+        const { follow, live, use, valueOf } = yield* client()
+        yield* follow(ada)
+        yield* local(add("ada", 7))
+        const seen: Array<unknown> = []
+        const look = () => void seen.push(valueOf(ada))
+        const call = use(Collections.remote({ claim }).claim({}))
+        const looking = isOptimistic ? live.optimistic(call, look) : Effect.ensuring(call, Effect.sync(look))
+        expect(yield* Effect.flip(looking)).toEqual(new Negative())
+        expect(seen).toEqual([7])
+      })
+    )
 )
 
 it("results keep their identity through a reconnect, of which the snapshot tells", () =>

@@ -1,0 +1,67 @@
+/** Decides how long a client waits before its next attempt to connect. */
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Random from "effect/Random"
+import type * as Scope from "effect/Scope"
+
+const firstMillis = 20
+
+/** A page whose login has ended may stay open for days. */
+const maxLoginMillis = 30_000
+
+/**
+ * Thousands of idle pages must not each ask twice a second, nor all return at once to a server that has just started. So
+ * a page waits for this share of the outage so far, up to `maxPageMillis`. A short outage then ends as soon as for others.
+ */
+const shareOfOutage = 1 / 4
+const maxPageMillis = 10_000
+
+/** The network is back, or the user looks at the page again, perhaps after a login in another tab. */
+const pageEvents = ["online", "visibilitychange"]
+
+export class Backoff {
+  /** See `Transport`. */
+  readonly #page: Partial<EventTarget> | undefined
+  /** Attempts since a connection has lasted, and the time between them. */
+  #attempts = 0
+  #waitedMillis = 0
+  readonly #isWanted = Latch.makeUnsafe()
+
+  constructor(page: Partial<EventTarget> | undefined) {
+    this.#page = page
+  }
+
+  /** Called when a connection has lasted. */
+  reset(): void {
+    this.#attempts = this.#waitedMillis = 0
+    this.#isWanted.closeUnsafe()
+  }
+
+  /** Cuts the present or the next wait down to the usual backoff. */
+  readonly hurry = (): void => void this.#isWanted.openUnsafe()
+
+  /** Hurries at the events of a browser, until the scope ends. */
+  get listen(): Effect.Effect<void, never, Scope.Scope> {
+    return Effect.acquireRelease(
+      Effect.sync(() => pageEvents.forEach((name) => this.#page?.addEventListener?.(name, this.hurry))),
+      () => Effect.sync(() => pageEvents.forEach((name) => this.#page?.removeEventListener?.(name, this.hurry)))
+    )
+  }
+
+  /** `usualMillis`: the longest backoff of a client that needs its server. */
+  wait(usualMillis: number, needsLogin: boolean): Effect.Effect<void> {
+    const doubled = firstMillis * 2 ** this.#attempts
+    if (this.#attempts++ === 0) return Effect.void
+    const ofPage = this.#page === undefined ? 0 : Math.min(maxPageMillis, this.#waitedMillis * shareOfOutage)
+    const short = Math.min(usualMillis, doubled)
+    const long = Math.max(short, needsLogin ? Math.min(maxLoginMillis, doubled) : ofPage)
+    return Effect.gen({ self: this }, function* () {
+      const jitter = 0.5 + (yield* Random.next) / 2
+      yield* Effect.sleep(short * jitter)
+      const isHurried =
+        long > short && (yield* Effect.timeoutOption(this.#isWanted.await, (long - short) * jitter))._tag === "Some"
+      this.#isWanted.closeUnsafe()
+      this.#waitedMillis += (isHurried ? short : long) * jitter
+    })
+  }
+}
