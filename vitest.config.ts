@@ -18,8 +18,12 @@ export default defineConfig({
     isolate: false,
     // Node runs the sources itself, as it does for users. Vite's transform costs time, and slows each call of an import.
     experimental: { viteModuleRunner: false, nodeLoader: false },
-    // The many processes that tests start compile each module once.
-    env: { NODE_COMPILE_CACHE: join(import.meta.dirname, "node_modules", ".cache", "node") },
+    env: {
+      // The many processes that tests start compile each module once.
+      NODE_COMPILE_CACHE: join(import.meta.dirname, "node_modules", ".cache", "node"),
+      // A report comes by the wall clock, so a test that counts commits or cells would depend on the machine's speed.
+      WEFT_REPORT_MILLIS: process.env["WEFT_REPORT_MILLIS"] ?? "0"
+    },
     // More than ten times as long as the slowest test without a limit of its own, because a machine can be busy.
     testTimeout: 180_000,
     hookTimeout: 180_000

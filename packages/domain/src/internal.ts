@@ -11,12 +11,7 @@ export { endSession, endWith as endSessionWith } from "./sessions/afterSession.t
 export { checkAction } from "./sessions/cleanup.ts"
 export { recoverAbandoned } from "./sessions/recovery.ts"
 export * as sessionOps from "./sessions/sessionOps.ts"
-export {
-  type ContendedTransaction,
-  contendedOn,
-  maxContended,
-  maxContendedKeys
-} from "./transaction/engine/ContendedTransactions.ts"
+export { fold as foldReports } from "./transaction/reports/fold.ts"
 export { storeIn } from "./transaction/engine/StoreKey.ts"
 export { IsYielding } from "./transaction/engine/Policy.ts"
 export { inBackground } from "./transaction/engine/timers.ts"
@@ -49,6 +44,7 @@ export { OnWait } from "./transaction/run/OnWait.ts"
 export type { JobsForClients } from "./jobs/JobsImpl.ts"
 export type { QueueForClients } from "./collections/queue/QueueImpl.ts"
 export * as InspectCollections from "./admin/inspect/collections.ts"
+export * as InspectHistory from "./admin/inspect/history.ts"
 export * as InspectInbox from "./admin/inspect/inbox.ts"
 export * as InspectJobs from "./admin/inspect/jobs.ts"
 export * as InspectMaps from "./admin/inspect/maps.ts"

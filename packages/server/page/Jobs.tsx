@@ -1,68 +1,21 @@
 /** The view "Jobs" of the web page: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
-import { JobList, type Queue, type Status, type Throughput } from "../src/protocol/AdminAnswers.ts"
+import { JobList, type Queue, type Status } from "../src/protocol/AdminAnswers.ts"
+import type { Figures } from "../src/protocol/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
-import { count, duration, shortNumber, summary, time } from "./format.ts"
+import { count, duration, summary, time } from "./format.ts"
+import { figureColumns, RunsPlot, useFigures } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
 import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
 import { Action, Badge, Card, type Column, Empty, Heading, Loaded, Table, Tabs, When } from "./parts.tsx"
-import { Plot, Sparkline } from "./Plot.tsx"
 import { link, type Params } from "./route.ts"
-
-/** Queues whose throughput one view asks for. The server follows the events of each. */
-const maxFollowed = 24
-
-export const useThroughput = (all: ReadonlyArray<Queue>): ReadonlyArray<Throughput> => {
-  const queues = all.slice(0, maxFollowed).map(({ name }) => name)
-  return usePoll(queues, (admin) => admin["Admin.throughput"]({ queues })).value ?? []
-}
-
-/** The sum of some queues per second, for the steps that all have. */
-const ratesOf = (all: ReadonlyArray<Throughput>, what: "completed" | "failed") => {
-  const length = all.length === 0 ? 0 : Math.min(...all.map((each) => each[what].length))
-  return Array.from({ length }, (_, i) => {
-    const steps = all.map((each) => each[what].at(i - length) ?? null)
-    return steps.includes(null) ? null : steps.reduce<number>((sum, n) => sum + n!, 0) / (all[0]!.stepMillis / 1000)
-  })
-}
-
-export const ThroughputPlot = ({ throughput, title }: { throughput: ReadonlyArray<Throughput>; title: string }) => {
-  const completed = ratesOf(throughput, "completed")
-  const { completed: own = [], startMillis = 0, stepMillis = 0 } = throughput[0] ?? {}
-  const times = completed.map((_, i) => (startMillis + (own.length - completed.length + i + 1) * stepMillis) / 1000)
-  const lines = [
-    { label: "completed", color: "--line-1", values: completed },
-    { label: "failed", color: "--line-3", values: ratesOf(throughput, "failed") }
-  ]
-  return <Plot title={title} unit="" times={times} lines={lines} />
-}
-
-/** Steps of the rates in the table of queues. */
-const recentSteps = 30
-
-const Rate = ({ of, what }: { readonly of: Throughput | undefined; readonly what: "completed" | "failed" }) => {
-  const steps = of?.[what].slice(-recentSteps).filter((n) => n !== null) ?? []
-  if (of === undefined || steps.length === 0) return <span class="muted">–</span>
-  const rate = steps.reduce((sum, n) => sum + n, 0) / ((steps.length * of.stepMillis) / 60_000)
-  return (
-    <span class={rate === 0 ? "muted" : what === "failed" ? "bad" : undefined}>
-      {what === "completed" && <Sparkline values={steps} />} {shortNumber(rate)}
-    </span>
-  )
-}
 
 export const Controls = ({ queue: { heldUntilMillis = 0, isPaused } }: { readonly queue: Queue }) =>
   isPaused || heldUntilMillis > 0 ? (
     <Badge tone="warn">{isPaused ? "paused" : `on hold until ${time(new Date(heldUntilMillis))}`}</Badge>
   ) : null
 
-export const Queues = ({
-  queues,
-  throughput
-}: {
-  queues: ReadonlyArray<Queue>
-  throughput: ReadonlyArray<Throughput>
-}) => {
+export const Queues = ({ figures, queues }: { queues: ReadonlyArray<Queue>; figures: Figures | undefined }) => {
   const counted = (state: JobList, more = ""): Column<Queue> => ({
     title: state,
     class: `number ${more}`,
@@ -75,11 +28,7 @@ export const Queues = ({
       </a>
     )
   })
-  const rate = (what: "completed" | "failed"): Column<Queue> => ({
-    title: `${what} / min`,
-    class: "number extra",
-    cell: ({ name }) => <Rate of={throughput.find(({ queue }) => queue === name)} what={what} />
-  })
+  const reported = figureColumns(({ name }: Queue) => figures?.rows.find((row) => row.name === name))
   const columns: ReadonlyArray<Column<Queue>> = [
     {
       title: "queue",
@@ -100,8 +49,9 @@ export const Queues = ({
       class: "number extra",
       cell: ({ oldestAgeMillis: age }) => (age === 0 ? <span class="muted">–</span> : duration(age))
     },
-    rate("completed"),
-    rate("failed")
+    { ...reported.calls, title: "runs", class: "number extra" },
+    { ...reported.errors, title: "failed", class: "number extra" },
+    reported.p99
   ]
   return (
     <Table
@@ -114,25 +64,21 @@ export const Queues = ({
   )
 }
 
-const AllQueues = ({ queues }: Pick<Status, "queues">) => {
-  const throughput = useThroughput(queues)
+const AllQueues = ({ params, queues }: Pick<Status, "queues"> & { readonly params: Params }) => {
+  const figures = useFigures("queue", params)
   return (
     <>
       <Heading title="Jobs" />
       <Card>
-        <Queues queues={queues} throughput={throughput} />
+        <Queues queues={queues} figures={figures} />
       </Card>
-      <div class="columns">
-        {throughput.map((each) => (
-          <ThroughputPlot key={each.queue} title={`${each.queue}, per second`} throughput={[each]} />
-        ))}
-      </div>
+      <RunsPlot view="jobs" params={params} figures={figures} />
     </>
   )
 }
 
 export const Jobs = ({ params, status }: { readonly status: Status; readonly params: Params }) => {
-  if (params.queue === undefined) return <AllQueues queues={status.queues} />
+  if (params.queue === undefined) return <AllQueues queues={status.queues} params={params} />
   const queue = status.queues.find(({ name }) => name === params.queue)
   if (queue === undefined) return <Empty>There is no job queue “{params.queue}” that you may read.</Empty>
   return <OneQueue key={queue.name} queue={queue} params={params} />
@@ -171,7 +117,7 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
       <Heading title={name} note={<Controls queue={queue} />}>
         {mayWrite && <PauseButton queue={queue} />}
       </Heading>
-      <ThroughputPlot title="Jobs per second" throughput={useThroughput([queue])} />
+      <RunsPlot view="jobs" params={here} figures={useFigures("queue", params, name)} />
       <Card>
         <Tabs tabs={[...tabs, tab("schedules")]} />
         {state === "schedules" ? (

@@ -1,10 +1,10 @@
-/** The view "Load" of the web page. It shows how busy the store is, its members, and which keys cause conflicts. */
+/** The view "Load" of the web page. It shows how busy the store and this server are, and the members of a cluster. */
 import * as Effect from "effect/Effect"
 import { useRef } from "preact/hooks"
 import type { Cluster, Overview as State } from "../src/protocol/AdminRpcs.ts"
 import { usePoll } from "./client.ts"
 import { bytes, count, duration, shortNumber } from "./format.ts"
-import { Alert, Card, Empty, Heading, Loaded, Table, When } from "./parts.tsx"
+import { Alert, Card, Empty, Heading, Loaded, Table } from "./parts.tsx"
 import { Plot } from "./Plot.tsx"
 
 /** The states of the last minutes, oldest first. */
@@ -72,8 +72,6 @@ const Figures = ({ history }: { readonly history: History }) => {
         />
       </div>
       {now.cluster !== undefined && <Members cluster={now.cluster} />}
-      <ConflictHeatMap history={history} />
-      <SlowTransactions contended={now.contended} />
     </>
   )
 }
@@ -123,62 +121,3 @@ const Members = ({ cluster: { commitIndex, members, problems = [], term } }: { r
     />
   </Card>
 )
-
-/** Transactions of this process and its clients. Processes that open the store themselves do not report theirs. */
-const SlowTransactions = ({ contended }: Pick<State, "contended">) => (
-  <Card title="Slowest transactions with conflicts">
-    <Table
-      rows={contended}
-      columns={[
-        { title: "transaction", class: "value", cell: ({ label }) => label },
-        { title: "others changed", class: "wide", cell: ({ keys }) => keys.join(" · ") },
-        { title: "attempts", class: "number extra", cell: ({ attempts }) => attempts },
-        { title: "time", class: "number", cell: ({ millis }) => duration(Math.max(1, millis)) },
-        { title: "ended", class: "number extra", cell: ({ endedMillis }) => <When millis={endedMillis} /> }
-      ]}
-      keyOf={(_, i) => i}
-      empty="No transaction of this process or its clients has had a conflict."
-    />
-  </Card>
-)
-
-/** Columns of the heat map. Each is some seconds wide. */
-const columns = 30
-
-/** A row for each key, a column for each moment. The darker, the more commits lost on that key. */
-const ConflictHeatMap = ({ history }: { readonly history: History }) => {
-  const keys = history.at(-1)!.load.conflictKeys
-  const step = Math.max(1, Math.floor(history.length / columns))
-  const marks = history.filter((_, i) => (history.length - 1 - i) % step === 0).slice(-columns - 1)
-  const countAt = (state: State, key: string) => state.load.conflictKeys.find((each) => each.key === key)?.count ?? 0
-  const rows = keys.map(({ count: total, key }) => ({
-    key,
-    total,
-    lost: marks.slice(1).map((state, i) => Math.max(0, countAt(state, key) - countAt(marks[i]!, key)))
-  }))
-  const most = Math.max(1, ...rows.flatMap(({ lost }) => lost))
-  return (
-    <section class="card">
-      <h2>Conflicts by key</h2>
-      {rows.length === 0 ? (
-        <p class="empty">No commit has lost to another one.</p>
-      ) : (
-        <table class="heat">
-          <tbody>
-            {rows.map(({ key, lost, total }) => (
-              <tr key={key}>
-                <th scope="row" title={key}>
-                  {key}
-                </th>
-                {lost.map((n, i) => (
-                  <td key={i} style={`--heat:${Math.sqrt(n / most).toFixed(2)}`} title={`${n} conflicts`} />
-                ))}
-                <td class="total">{shortNumber(total)}</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      )}
-    </section>
-  )
-}

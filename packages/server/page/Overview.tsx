@@ -2,9 +2,10 @@
 import type { ExecutionState, Problem, Status } from "../src/protocol/AdminAnswers.ts"
 import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"
-import { Queues, ThroughputPlot, useThroughput } from "./Jobs.tsx"
+import { RunsPlot, useFigures } from "./History.tsx"
+import { Queues } from "./Jobs.tsx"
 import { Card, Heading } from "./parts.tsx"
-import { link } from "./route.ts"
+import { link, type Params } from "./route.ts"
 import { AllWorkflows } from "./Workflows.tsx"
 
 const workflowOf = ({ collection }: Problem, { workflows }: Status) =>
@@ -13,19 +14,23 @@ const workflowOf = ({ collection }: Problem, { workflows }: Status) =>
 const executionStates: Partial<Record<Problem["kind"], ExecutionState>> = {
   failedExecutions: "failed",
   stalledExecutions: "stalled",
-  lostWorker: "running"
+  lostWorker: "running",
+  longJob: "running"
 }
 
 const linkOf = (problem: Problem, status: Status): string => {
   const [{ collection, kind }, { queues, user }] = [problem, status]
   if (workflowOf(problem, status))
     return link("workflows", { queue: collection, state: executionStates[kind] ?? "ready" })
-  if (kind === "store") return link(user === undefined ? "load" : "overview")
+  if (kind === "hotKey") return link("conflicts", { key: problem.key })
+  if (kind === "longLock") return link("locks")
+  if (kind === "clock") return link("clients")
+  if (kind === "store" || kind === "refusals") return link(user === undefined ? "load" : "overview")
   if (kind === "inbox")
     return queues.some(({ name }) => name === collection) ? link("jobs", { queue: collection }) : link("overview")
   if (kind === "deadJobs") return link("jobs", { queue: collection, state: "dead" })
   if (kind === "failingJobs") return link("jobs", { queue: collection, state: "failing" })
-  if (kind === "lostWorker") return link("jobs", { queue: collection, state: "active" })
+  if (kind === "lostWorker" || kind === "longJob") return link("jobs", { queue: collection, state: "active" })
   if (kind === "lateJobs" || kind === "pausedQueue") return link("jobs", { queue: collection, state: "waiting" })
   return link("data", { name: collection, part: kind === "deadLetters" ? "dead" : undefined })
 }
@@ -42,7 +47,7 @@ const Problems = ({ status }: { readonly status: Status }) => {
       </h2>
       {problems.length === 0 && (
         <p class="muted">
-          No job is dead, failing or late, no subscriber is behind, and the store answers.
+          No job is dead, failing or late, no subscriber is behind, no lock is stuck, and the store answers.
           {status.user !== undefined && " This covers only what you may read."}
         </p>
       )}
@@ -50,7 +55,9 @@ const Problems = ({ status }: { readonly status: Status }) => {
         <a key={i} href={linkOf(problem, status)}>
           <span class={problem.level === "error" ? "dot bad" : "dot warn"} role="img" aria-label={problem.level} />
           <strong>
-            {problem.collection !== undefined && `${workflowOf(problem, status)?.name ?? problem.collection}: `}
+            {problem.collection !== undefined &&
+              problem.key === undefined &&
+              `${workflowOf(problem, status)?.name ?? problem.collection}: `}
             {problem.message}
           </strong>
           <span class="muted">{problem.detail}</span>
@@ -60,17 +67,17 @@ const Problems = ({ status }: { readonly status: Status }) => {
   )
 }
 
-export const Overview = ({ status }: { readonly status: Status }) => {
-  const throughput = useThroughput(status.queues)
+export const Overview = ({ params, status }: { readonly status: Status; readonly params: Params }) => {
+  const figures = useFigures("queue", params)
   return (
     <>
       <Heading title="Overview" />
       <Problems status={status} />
       {status.queues.length > 0 && (
         <>
-          <ThroughputPlot title="Jobs per second, in all queues" throughput={throughput} />
+          <RunsPlot view="overview" params={params} figures={figures} />
           <Card title="Queues">
-            <Queues queues={status.queues} throughput={throughput} />
+            <Queues queues={status.queues} figures={figures} />
           </Card>
         </>
       )}

@@ -1,7 +1,8 @@
-/** A line chart of the web page for the last minutes, which moves with each new second. */
+/** A line chart of the web page for some minutes, or up to a week. */
+import type { ComponentChildren } from "preact"
 import { useEffect, useRef } from "preact/hooks"
 import UPlot from "uplot"
-import { time } from "./format.ts"
+import { shortNumber, time } from "./format.ts"
 
 export interface Line {
   readonly label: string
@@ -11,6 +12,8 @@ export interface Line {
 }
 
 interface Props {
+  /** Shown beside the title. */
+  readonly children?: ComponentChildren
   readonly title: string
   readonly unit: string
   /** Seconds since 1970, rising. */
@@ -30,7 +33,11 @@ const theme = matchMedia("(prefers-color-scheme: dark)")
 
 const colorOf = (name: string) => getComputedStyle(document.documentElement).getPropertyValue(name).trim()
 
-const clock = (seconds: number): string => time(new Date(seconds * 1000)).slice(11)
+const date = (seconds: number): string => time(new Date(seconds * 1000))
+
+/** Ticks that are days apart show the date, and those that are minutes apart no seconds. */
+const tickOf = (seconds: number, apart: number): string =>
+  apart >= 43_200 ? date(seconds).slice(5, apart >= 86_400 ? 10 : 16) : date(seconds).slice(11, apart >= 60 ? 16 : 19)
 
 const optionsOf = (width: number, { lines, unit }: Props): UPlot.Options => {
   const axis = {
@@ -50,16 +57,22 @@ const optionsOf = (width: number, { lines, unit }: Props): UPlot.Options => {
       y: { range: (_, __, max) => [0, Math.max(1, max) * 1.1] }
     },
     axes: [
-      { ...axis, grid: { show: false }, space: 90, size: 26, values: (_, ticks) => ticks.map((tick) => clock(tick)) },
+      {
+        ...axis,
+        grid: { show: false },
+        space: 90,
+        size: 26,
+        values: (_, ticks, __, ___, apart) => ticks.map((tick) => tickOf(tick, apart))
+      },
       {
         ...axis,
         space: 28,
         size: unit === "" ? 44 : 64,
-        values: (_, ticks) => ticks.map((tick) => `${tick} ${unit}`.trim())
+        values: (_, ticks) => ticks.map((tick) => `${tick < 10 ? tick : shortNumber(tick)} ${unit}`.trim())
       }
     ],
     series: [
-      { value: (_, seconds: number | null) => (seconds === null ? "" : clock(seconds)) },
+      { value: (_, seconds: number | null) => (seconds === null ? "" : date(seconds).slice(5)) },
       ...lines.map(({ color, label }) => ({
         label,
         width: 1.5,
@@ -106,6 +119,7 @@ export const Plot = (props: Props) => {
   return (
     <section class={props.times.length === 0 ? "card plot unmeasured" : "card plot"}>
       <h2>{props.title}</h2>
+      {props.children}
       <div ref={box} role="img" aria-label={props.title} />
     </section>
   )

@@ -11,6 +11,7 @@ import { Overview } from "./Overview.tsx"
 import { Alert, Badge, Empty, Notice } from "./parts.tsx"
 import { Clients, Locks, Spaces } from "./Processes.tsx"
 import { link, type Params, useRoute, type View } from "./route.ts"
+import { Transactions } from "./Transactions.tsx"
 import { Workflows } from "./Workflows.tsx"
 
 interface Props {
@@ -59,6 +60,7 @@ const Navigation = ({ params, status, view }: Props) => {
       {item("locks", "Locks")}
       {hasSpaces && item("tuples", "Tuples")}
       {item("clients", "Clients")}
+      {user === undefined && item("transactions", "Transactions")}
       {user === undefined && item("load", "Load")}
     </nav>
   )
@@ -78,10 +80,12 @@ const Content = ({ params, status, view }: Props) => {
       return <Spaces />
     case "clients":
       return <Clients status={status} />
+    case "transactions":
+      return <Transactions params={params} />
     case "load":
       return <Load />
     default:
-      return <Overview status={status} />
+      return <Overview status={status} params={params} />
   }
 }
 

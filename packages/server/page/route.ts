@@ -1,7 +1,17 @@
 /** The address of the page says all that it shows, so every view can be shared: `#jobs?queue=mails&state=dead`. */
 import { useEffect, useState } from "preact/hooks"
 
-export type View = "overview" | "jobs" | "workflows" | "data" | "locks" | "tuples" | "clients" | "load"
+export type View =
+  | "overview"
+  | "jobs"
+  | "workflows"
+  | "data"
+  | "locks"
+  | "tuples"
+  | "clients"
+  | "transactions"
+  | "conflicts"
+  | "load"
 
 type Name =
   | "queue"
@@ -17,6 +27,8 @@ type Name =
   | "value"
   | "error"
   | "group"
+  | "span"
+  | "key"
 
 export type Params = { readonly [N in Name]?: string | undefined }
 

@@ -64,8 +64,9 @@ export interface Options extends LoginOptions {
 /** Longest call, which is an edit of a large value. */
 const maxCallBytes = ByteSize.mebibytes(8)
 
+/** The page shows the work of the application, and not its own. */
 const storeOn = (backend: Backend["Service"]) =>
-  Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend))), Context.get(Store))
+  Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, backend), { reportMillis: 0 })), Context.get(Store))
 
 /** Returns the RPC servers of each user. Each has a store with only that user's rights. */
 const serversOf = Effect.fnUntraced(function* (

@@ -15,10 +15,12 @@ import * as Effect from "effect/Effect"
 import * as HttpRouter from "effect/http/HttpRouter"
 import * as Layer from "effect/Layer"
 import * as RcMap from "effect/RcMap"
+import * as Schedule from "effect/Schedule"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import { foldReports } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -40,7 +42,7 @@ import { withRights } from "./auth/withRights.ts"
 import { IsAdministrator, layerMemberHandlers } from "./admin/members.ts"
 import { layerCatalogHandlers } from "./admin/catalog.ts"
 import { withRefusals } from "./auth/withRefusals.ts"
-import { refusals } from "./serve/refusals.ts"
+import { refusals, RefusalsStore } from "./serve/refusals.ts"
 import { CatalogRpcs } from "./protocol/CatalogRpcs.ts"
 import { MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { defaultPort } from "./protocol/address.ts"
@@ -245,11 +247,16 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
   const { isLate, lost, refusing } = yield* watchStore(timeoutsOf(failoverMillis))
   const storeOf = yield* storesOf(options)
   const workload = new Workload(options)
+  const own = yield* openStore(yield* Backend)
   const contextOf = (identity: Identity) =>
     Context.make(
       ConnectionStore,
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
-    ).pipe(Context.add(IsAdministrator, identity === undefined), Context.add(LostStore, lost))
+    ).pipe(
+      Context.add(IsAdministrator, identity === undefined),
+      Context.add(LostStore, lost),
+      Context.add(RefusalsStore, own)
+    )
   return yield* listen({ ...options, port, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(failoverMillis !== undefined && { failoverMillis })
@@ -266,6 +273,9 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: Al
   const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, own))), Store)
   // The `Store` of an end user closes when it has left, and can't clean up after that user.
   if ((admin ?? users ?? login) !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
+  // The processes of users may not read the history, so they can't add their reports to it.
+  if (users !== undefined)
+    yield* Effect.forkScoped(Effect.schedule(Effect.ignore(foldReports(store.engine)), Schedule.spaced("1 minute")))
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined
   const refused = refusals()
   return (identity: Identity) => {

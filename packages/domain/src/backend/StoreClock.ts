@@ -34,6 +34,8 @@ export class StoreClock {
   #ownOffset: number
   #observedMillis: number
   #lastMillis = Number.NEGATIVE_INFINITY
+  /** How far the process's clock was ahead at the last response, in milliseconds. `undefined` if it was about right. */
+  skewMillis: number | undefined = undefined
 
   /** Makes one for the clock and the logger of the caller. `label` names the store in the warning of a wrong clock. */
   static readonly make = (label: string): Effect.Effect<StoreClock> =>
@@ -69,6 +71,7 @@ export class StoreClock {
     const nearest = Math.min(most, Math.max(least, this.#offset))
     this.#offset = Math.abs(nearest - this.#offset) > jumpMillis ? (least + most) / 2 : nearest
     const isOff = this.#ownOffset > most + maxSkewMillis || this.#ownOffset < least - maxSkewMillis
+    this.skewMillis = isOff ? this.#ownOffset - this.#offset : undefined
     if (isOff && isFirstWarning(this.#own, "store")) this.#warn(skewInWords(this.#ownOffset - this.#offset))
   }
 

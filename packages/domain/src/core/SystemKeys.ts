@@ -27,7 +27,8 @@ export const shared = {
   modeLocks: prefix("modes"),
   latches: prefix("latch"),
   barriers: prefix("barrier"),
-  elections: prefix("election")
+  elections: prefix("election"),
+  reports: prefix("report")
 } as const
 
 /** This cell is there while a store is being restored. Every user may read it, and only an administrator write it. */

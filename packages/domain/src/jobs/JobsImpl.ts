@@ -59,6 +59,7 @@ import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { events } from "./operations/events.ts"
+import { countRun, countRunOfClient } from "./worker/countRuns.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { runOf } from "./worker/runOf.ts"
@@ -159,7 +160,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     this.#cells = cells
     this.#limits = limits
     this.#settings = settings
-    this.#observer = new RunObserver(base.name)
+    this.#observer = new RunObserver(base.name, countRun(base))
     this.#label = `Job queue ${JSON.stringify(base.name)}`
     const provider: ItemProvider<ActiveJob<A>> = {
       base,
@@ -186,7 +187,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           this.#activeJob(tx, stored, Result.getOrThrow(decodeValue(this.#queue, tx, stored)), session, undefined)
         )
       },
-      end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause))
+      end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause)),
+      onEnd: (tx, job, exit) => countRunOfClient(base, tx, job.started, exit)
     })
     this.forClients = {
       take: (id) =>

@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Schema from "effect/Schema"
 import { typeId } from "../core/typeId.ts"
+import { Owner } from "../transaction/reports/ProcessName.ts"
 
 /**
  * The session has ended. It was closed, it sent no heartbeat for a lease, an administrator ended it, or the store began
@@ -31,10 +32,7 @@ export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain
   defaultValue: () => undefined
 })
 
-/** What the web page, `weft clients` and `weft lock list` call this process, such as `billing on host 3`. Default: a part of its session's id. */
-export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", {
-  defaultValue: () => undefined
-})
+export { Owner }
 
 /**
  * Returns the name under which a lock request is shown if its caller gives none: the process's name, and the fiber's

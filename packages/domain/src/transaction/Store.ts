@@ -13,6 +13,7 @@ import type { Change, CommitId, Outcome, Range } from "../core/commits/Commit.ts
 import type { Version } from "../core/commits/Version.ts"
 import { startOf } from "./engine/ChangeFeed.ts"
 import * as Engine from "./engine/Engine.ts"
+import { startReports } from "./reports/Reporter.ts"
 import { transact } from "./run/runTransaction.ts"
 import { type EngineOptions, withDefaults } from "./engine/StoreClient.ts"
 import { type StoreKey, type StoreShape, storeIn } from "./engine/StoreKey.ts"
@@ -268,6 +269,7 @@ const makeShape = (options: EngineOptions) =>
   Effect.gen(function* () {
     const backend = yield* Backend
     const engine = yield* Engine.make(backend, options)
+    yield* startReports(engine)
     const shape: StoreShape = { capabilities: backend.capabilities, engine }
     return shape
   })

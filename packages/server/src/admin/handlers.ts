@@ -9,7 +9,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Stream from "effect/Stream"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
-import { InspectInbox } from "@weft/domain/internal"
+import { InspectCollections } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Identity } from "../auth/Authenticator.ts"
@@ -26,8 +26,8 @@ import { watchWorkers } from "./lostWorkers.ts"
 import { editEntry, entryOf } from "./maps.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
-import { statusOf, subscriptionsOf } from "./status.ts"
-import { makeThroughput } from "./throughput.ts"
+import { figuresOf, hotKeysOf } from "./reports.ts"
+import { makeInsight, statusOf, subscriptionsOf } from "./status.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, type Viewer, withoutPatterns } from "./Viewer.ts"
 import { executionDetail, pageOf, shortened } from "./workflows.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
@@ -36,15 +36,14 @@ import { denied, invalidInput } from "@weft/domain/internal/errors"
 export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
   const store = yield* Store
   return {
-    asServer: <A>(read: Read<A>) => Effect.provideService(read, Store, store),
+    ...(yield* makeInsight),
     storeName: (yield* Backend).capabilities.name,
     storeProblems: Effect.zipWith(yield* healthOf, diskProblems(file), ({ problems }, ofDisk) => [
       ...problems,
       ...ofDisk
     ]),
     lostWorkers: Effect.provideService(yield* watchWorkers, Store, store),
-    samples: yield* sampleEachSecond(yield* overviewOf(yield* loadOf)),
-    throughput: yield* makeThroughput
+    samples: yield* sampleEachSecond(yield* overviewOf(yield* loadOf))
   }
 })
 
@@ -57,9 +56,8 @@ const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const entries = yield* withoutPatterns(Effect.forEach(names, Catalog.get, { concurrency: 16 }))
   // These messages name nodes and files.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
-  const inboxes = asServer(InspectInbox.queues)
   return {
-    ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown, lostWorkers, inboxes)),
+    ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown, lostWorkers, shared)),
     store: storeName
   }
 })
@@ -99,6 +97,18 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
     Effect.flatMap(open(queue, "write"), (found) => Workflows.resumeFailed(found))
 })
 
+/** Transactions belong to no collection, so no right shows them. */
+const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onlyAdministrators: Read<void>) => ({
+  "Admin.figures": Effect.fnUntraced(function* ({ kind, name, span }: Payload<"Admin.figures">) {
+    if (kind !== "queue") yield* onlyAdministrators
+    const who = yield* viewer
+    const isWanted = (each: string) => each === (name ?? each) && mayRead(who, each)
+    return figuresOf(yield* asServer(history(span)), kind, isWanted)
+  }),
+  "Admin.hotKeys": ({ span }: Payload<"Admin.hotKeys">) =>
+    Effect.andThen(onlyAdministrators, asServer(Effect.zipWith(history(span), InspectCollections.kinds, hotKeysOf)))
+})
+
 interface Settings {
   readonly isReadOnly: boolean
   readonly hasLogin: boolean
@@ -106,7 +116,7 @@ interface Settings {
 
 /** The rights are read for each call, so a right that was taken away ends at once. */
 export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isReadOnly }: Settings) => {
-  const { asServer, samples, throughput } = shared
+  const { asServer, samples } = shared
   const viewer: Read<Viewer> =
     identity === undefined
       ? Effect.succeed({ user: undefined, isReadOnly })
@@ -125,13 +135,7 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
   return AdminRpcs.toLayer({
     "Admin.status": () =>
       Effect.flatMap(viewer, (v) => status(shared, v)).pipe(Effect.map((found) => ({ ...found, hasLogin }))),
-    "Admin.throughput": ({ queues }) =>
-      Effect.flatMap(viewer, (v) =>
-        Effect.forEach(
-          queues.slice(0, maxRows).filter((name) => mayRead(v, name)),
-          throughput
-        )
-      ),
+    ...reportHandlers(shared, viewer, onlyAdministrators),
     "Admin.jobs": ({ queue, ...page }) =>
       Effect.flatMap(named(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)),
     "Admin.job": ({ id, queue }) => Effect.flatMap(named(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)),

@@ -30,22 +30,10 @@ export const loadOf: Effect.Effect<Effect.Effect<Load>> = Effect.sync(() => {
       reads: sum("weft_server_read_millis") + sum("weft_read_only_total"),
       conflicts: sum("weft_server_requests_total", "conflict") + sum("weft_conflicts_total"),
       connections: sum("weft_server_connections"),
-      ...(commitMillis === undefined ? {} : { commitMillis }),
-      conflictKeys: conflictKeys(metrics)
+      ...(commitMillis === undefined ? {} : { commitMillis })
     }
   })
 })
-
-const conflictKeys = (metrics: ReadonlyArray<Snapshot>): Load["conflictKeys"] => {
-  const counts = new Map<string, number>()
-  for (const each of metrics) {
-    const key = each.attributes?.["key"]
-    // Keys that begin with null are Weft's own.
-    if (key === undefined || key.startsWith("(null") || !each.id.endsWith("conflicts_total")) continue
-    counts.set(key, (counts.get(key) ?? 0) + countOf(each))
-  }
-  return [...counts].map(([key, count]) => ({ key, count }))
-}
 
 /** How many commits took at most so many milliseconds. */
 type Buckets = ReadonlyMap<number, number>

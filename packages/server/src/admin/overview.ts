@@ -9,20 +9,11 @@ import * as Stream from "effect/Stream"
 import { Replica } from "@weft/backends/internal"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
-import { format } from "@weft/domain/core/keys/KeyDecode"
-import { contendedOn, InspectCollections, monotonicMillis, storeNow } from "@weft/domain/internal"
-import { Store } from "@weft/domain/Store"
+import { monotonicMillis, storeNow } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as RaftNode from "@weft/raft/RaftNode"
 import type { Cluster, Load, Member, Overview } from "../protocol/AdminRpcs.ts"
 import { problemsOf } from "../monitoring/problems.ts"
-import { keyInWords } from "./keyNames.ts"
-
-/** Slow transactions that are shown. */
-const maxContended = 10
-
-/** Keys of the heat map. */
-const maxKeys = 12
 
 /** Seconds of which a server remembers the state, for pages that are opened later. */
 const maxPast = 300
@@ -32,11 +23,7 @@ export const sampleEachSecond = Effect.fnUntraced(function* (overview: Effect.Ef
   const samples = yield* PubSub.sliding<Result.Result<Overview, StoreError>>(16)
   const past: Array<Overview> = []
   const sample = Effect.flatMap(Effect.result(overview), (result) => {
-    if (Result.isSuccess(result)) {
-      // Only the plots need the past.
-      if (past.length > 0) past.push({ ...past.pop()!, contended: [] })
-      if (past.push(result.success) > maxPast) past.shift()
-    }
+    if (Result.isSuccess(result) && past.push(result.success) > maxPast) past.shift()
     return PubSub.publish(samples, result)
   })
   yield* Effect.forkScoped(Effect.repeat(sample, Schedule.spaced("1 second")))
@@ -51,29 +38,13 @@ export const sampleEachSecond = Effect.fnUntraced(function* (overview: Effect.Ef
   }
 })
 
-/** Sums the conflicts of keys that have the same name. */
-const byName = (counts: Load["conflictKeys"], nameOf: (key: string) => string): Load["conflictKeys"] =>
-  [...Map.groupBy(counts, ({ key }) => nameOf(key))]
-    .map(([key, same]) => ({ key, count: same.reduce((sum, { count }) => sum + count, 0) }))
-    .sort((a, b) => b.count - a.count)
-    .slice(0, maxKeys)
-
-/** The end of a range has fewer parts than its beginning, and adds nothing to it. */
-const withoutRangeEnds = (keys: ReadonlyArray<string>) => keys.filter((key, i) => i === 0 || !key.startsWith("0x"))
-
 /** Makes an effect that reads the present state. `load` has what the server has measured. */
 export const overviewOf = (load: Effect.Effect<Load>) =>
   Effect.gen(function* () {
     const backend = yield* Backend
-    const contended = contendedOn(backend.capabilities)
     const replica = yield* Effect.serviceOption(Replica)
     const startMillis = monotonicMillis(yield* Clock.Clock)
     const { durability, name, reach } = backend.capabilities
-    const readKinds = Effect.provideService(InspectCollections.kinds, Store, yield* Store)
-    const cachedKinds = yield* Effect.cachedWithTTL(
-      Effect.orElseSucceed(readKinds, () => new Map<string, string>()),
-      "5 seconds"
-    )
     let commits = 0
     let last: Version.Version | undefined
     return Effect.gen(function* () {
@@ -83,9 +54,6 @@ export const overviewOf = (load: Effect.Effect<Load>) =>
         commits += Math.max(0, version - last)
       last = version
       const atMillis = yield* storeNow(backend)
-      const measured = yield* load
-      const kinds = measured.conflictKeys.length + contended.latest.length === 0 ? new Map() : yield* cachedKinds
-      const nameOf = (key: string) => keyInWords(key, kinds)
       const overview: Overview = {
         atMillis,
         upMillis: Math.round(monotonicMillis(yield* Clock.Clock) - startMillis),
@@ -93,11 +61,7 @@ export const overviewOf = (load: Effect.Effect<Load>) =>
         epoch: Version.epochOf(version),
         commits,
         memoryBytes: process.memoryUsage().rss,
-        load: { ...measured, conflictKeys: byName(measured.conflictKeys, nameOf) },
-        contended: contended.latest
-          .toSorted((a, b) => b.millis - a.millis)
-          .slice(0, maxContended)
-          .map((each) => ({ ...each, keys: [...new Set(withoutRangeEnds(each.keys.map(format)).map(nameOf))] })),
+        load: yield* load,
         ...(Option.isSome(replica) ? { cluster: clusterOf(yield* replica.value.node.status) } : {})
       }
       return overview

@@ -14,7 +14,7 @@ import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/AdminAnswers.ts"
 import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
 
-const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
+export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
   const isTool = !isTree || tree === mutexTree || tree === electionTree
   if (isTool && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true
   return isTree && may(viewer, { kind: "lock", tree, path })

@@ -1,10 +1,19 @@
-/** Answers the first question of the person on call: is anything wrong? It costs a few reads for each collection. */
-import * as Duration from "effect/Duration"
+/**
+ * Answers the first question of the person on call: is anything wrong? This is the one list of problems, for the page,
+ * `weft problems` and the alerts. It costs a few reads for each collection.
+ */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
-import { InspectInbox, InspectJobs, InspectTopics, storeNow } from "@weft/domain/internal"
+import {
+  InspectHistory,
+  InspectInbox,
+  InspectJobs,
+  InspectProcesses,
+  InspectTopics,
+  storeNow
+} from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Collection, Status, Subscription, Workflow } from "../protocol/AdminAnswers.ts"
@@ -12,8 +21,11 @@ import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { partsOf } from "./contents.ts"
 import { summaryOf } from "./jobs.ts"
 import type { LostWorkers } from "./lostWorkers.ts"
-import { isSpace } from "./processes.ts"
+import { lockProblems } from "./lockProblems.ts"
+import { isSpace, maySee } from "./processes.ts"
+import { reportedProblems } from "./reportedProblems.ts"
 import { type EntryOf, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
+import { minutes, some } from "./words.ts"
 
 /** A job that could start, or a message, is late once it has waited for this long. */
 const lateMillis = 60_000
@@ -36,10 +48,6 @@ export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread)
       lagMillis: oldestMillis === undefined ? undefined : Math.max(0, now - oldestMillis)
     }))
   )
-
-const some = (count: number, noun: string) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`
-
-const minutes = (millis: number) => Duration.format(Duration.minutes(Math.floor(millis / 60_000)))
 
 interface Findings {
   readonly problems: ReadonlyArray<Problem>
@@ -247,17 +255,57 @@ const checkInboxes = Effect.fnUntraced(function* (
   return (yield* Effect.forEach(readable, (name) => checkInbox(name, known.includes(name)), { concurrency: 16 })).flat()
 })
 
+/** How long a server uses the requests for locks again, in milliseconds. There may be 100,000. */
+const lockRequestsMillis = 5_000
+
+/** Makes the means to read what only an administrator may, in the store of the context. They remember what they read. */
+export const makeInsight = Effect.gen(function* () {
+  const store = yield* Store
+  const asServer = <A>(read: Read<A>) => Effect.provideService(read, Store, store)
+  const lockRequests = yield* Effect.cachedWithTTL(asServer(InspectProcesses.lockRequests), lockRequestsMillis)
+  return { asServer, history: InspectHistory.reader(), lockRequests }
+})
+
+export type Insight = Effect.Success<typeof makeInsight>
+
+/** The command line with a user's token may not read these cells. Corrupted ones must not hide the other problems. */
+const orNone = (check: Read<ReadonlyArray<Problem>>): Read<ReadonlyArray<Problem>> =>
+  Effect.catchIf(
+    check,
+    (error) => !error.isOutage,
+    () => Effect.succeed([])
+  )
+
+const failingKinds: ReadonlyArray<Problem["kind"]> = ["failingJobs", "stalledExecutions"]
+
+const checkProcesses = Effect.fnUntraced(function* (
+  viewer: Viewer,
+  queues: ReadonlyArray<Queue>,
+  { asServer, history, lockRequests }: Insight
+) {
+  const nowMillis = yield* storeTime
+  const ofLocks = Effect.map(lockRequests, (all) =>
+    lockProblems(
+      all.filter((request) => maySee(viewer, request)),
+      nowMillis
+    )
+  )
+  const reported = asServer(reportedProblems(viewer, queues, history, nowMillis))
+  return (yield* Effect.forEach([reported, ofLocks], orNone, { concurrency: 2 })).flat()
+})
+
 /**
- * Checks the given collections. `ofStore`: what is wrong with the store itself, in words. `inboxes`: the queues
- * for which SQL has added jobs.
+ * Checks the given collections, and all locks and reports. `ofStore`: what is wrong with the store itself, in words.
+ * Without `given`, the store of the context must be an administrator's to show everything.
  */
 export const statusOf = Effect.fnUntraced(function* (
   viewer: Viewer,
   entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
   ofStore: ReadonlyArray<string>,
   lostWorkers: Read<LostWorkers>,
-  inboxes = InspectInbox.queues
+  given?: Insight
 ) {
+  const insight = given ?? (yield* makeInsight)
   const others = entries.filter((entry) => entry.kind !== "unreadable" || !isSpace(entry.storedKind))
   const workflows = new Map(Workflows.among(entries.map(({ name }) => name)).map((each) => [each.queue, each]))
   const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry, workflows.get(entry.name)), {
@@ -267,9 +315,15 @@ export const statusOf = Effect.fnUntraced(function* (
   const problems = [
     ...ofStore.map((message): Problem => ({ kind: "store", level: "error", message })),
     ...(yield* checkWorkers(queues, lostWorkers)),
-    ...(yield* checkInboxes(viewer, entries, inboxes)),
+    ...(yield* checkInboxes(viewer, entries, insight.asServer(InspectInbox.queues))),
     ...findings.flatMap((each) => each.problems)
   ]
+  // The jobs themselves tell more of their failures than the reports do.
+  const failing = new Set(
+    problems.filter(({ kind }) => failingKinds.includes(kind)).map(({ collection }) => collection)
+  )
+  for (const problem of yield* checkProcesses(viewer, queues, insight))
+    if (problem.kind !== "failingJobs" || !failing.has(problem.collection)) problems.push(problem)
   return {
     user: viewer.user?.name,
     mayWrite: !viewer.isReadOnly && (viewer.user === undefined || entries.some(({ name }) => mayWrite(viewer, name))),

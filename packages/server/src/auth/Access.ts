@@ -5,6 +5,7 @@
  * |---|---|---|
  * | collections and their schemas | by the right | anything, by the right |
  * | priority marks, quotas of waiters | its own | its own, if it may write or lock anything |
+ * | reports | none | appends its own, if it may write or lock anything, about its own collections |
  * | sessions | its own | the same, if they are well-formed (`ownCells.ts`) |
  * | cleanup actions | its own | the same, if it may do itself what the action does |
  * | tickets of locks and semaphores | those that can block it | its own, where it may lock (`ownCells.ts`) |
@@ -23,6 +24,8 @@ import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { modesRecordPrefix } from "@weft/domain/core/locks/CoordinationCells"
 import * as LockCells from "@weft/domain/core/locks/LockCells"
 import { originKey } from "@weft/domain/core/locks/TokenRules"
+import * as Figures from "@weft/domain/core/reports/Figures"
+import { newReportsOf } from "@weft/domain/core/reports/ReportCells"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import { toCounter, type Value } from "@weft/domain/core/values/Value"
@@ -80,12 +83,14 @@ export class Access {
   readonly #tickets: ReadonlyArray<KeyRange>
   readonly #latches: ReadonlyArray<KeyRange>
   readonly #mayOpenSessions: boolean
+  readonly #reports: Key
 
   constructor(user: string, rights: Rights) {
     const collections = collectionRanges(rights.write ?? [])
     const tickets = ticketRanges(rights)
     const own = [keysBelow(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
     this.#mayOpenSessions = mayHaveSessions(rights)
+    this.#reports = newReportsOf(user)
     this.#writable = [...collections, ...(this.#mayOpenSessions ? own : [])]
     this.#sessions = [exists, heartbeat, cleanup].map((prefix) => Cells.rangeOf(prefix, user))
     this.#tickets = tickets.writable
@@ -131,6 +136,7 @@ export class Access {
       case "Set":
         return this.#maySet(write.key, write.value)
       case "Append":
+        if (write.prefix === this.#reports) return write.suffix === "" && this.#mayReport(write.value)
         // The stamp is not known yet, so it must not decide what kind of cell this is.
         return (
           write.suffix === "" &&
@@ -145,6 +151,17 @@ export class Access {
       default:
         return false
     }
+  }
+
+  /** The history names the user beside its transactions, but not beside queues and keys. So these must be its own. */
+  #mayReport(value: Value): boolean {
+    const report = this.#mayOpenSessions && value.size <= Figures.maxBytes ? Figures.fromValue(value) : undefined
+    const isOwnQueue = (name: string) => name.isWellFormed() && isCovered(this.#writable, keysBelow(encode([name])))
+    const isOwn = ({ kind, lost, name }: Figures.Figures) =>
+      lost.every(([key]) => this.mayRead(key)) &&
+      kind !== "refusal" &&
+      (kind !== "queue" || name === Figures.otherNames || isOwnQueue(name))
+    return report?.figures.every(isOwn) === true
   }
 
   #maySet(key: Key, value: Value): boolean {

@@ -3,12 +3,15 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { Reply } from "@weft/domain/core/commits/Commit"
+import { shared } from "@weft/domain/core/SystemKeys"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Refused } from "../serve/refusals.ts"
 
 type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
-const isDenial = (reply: Reply): reply is Denial => reply._tag === "Refused" && reply.reason === "Denied"
+/** A process does not know that its user may only read, so its report is no attempt to get past the rights. */
+const isDenial = (reply: Reply): reply is Denial =>
+  reply._tag === "Refused" && reply.reason === "Denied" && reply.key?.startsWith(shared.reports) !== true
 
 /** Returns a function that reports an error if it is a denial. */
 export const reportDenial =

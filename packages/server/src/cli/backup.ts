@@ -97,7 +97,9 @@ export const backup = Command.make(
     Effect.gen(function* () {
       const salvaged = yield* sourceOf(options.store, to, isCorrupted)
       const copy = Backup.toFile(to, { onProgress: yield* showProgress() })
-      return yield* salvaged === undefined ? onStore(options, copy) : Effect.provide(copy, Store.layer(salvaged))
+      return yield* salvaged === undefined
+        ? onStore(options, copy)
+        : Effect.provide(copy, Store.layer(salvaged, { reportMillis: 0 }))
     }).pipe(
       Effect.scoped,
       Effect.tap((summary) => printSummary(json, to, summary)),

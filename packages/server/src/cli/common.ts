@@ -142,7 +142,8 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(
     ? RemoteStore.layer({ ...connection, timeout })
     : Layer.provide(Backends.layer(store), Layer.succeed(MayCreate, create))
   const waiting = yield* Effect.forkChild(announceWait(store))
-  const opened = Layer.tap(Store.layer(backend), () => Fiber.interrupt(waiting))
+  // A command that only reads must not write a report.
+  const opened = Layer.tap(Store.layer(backend, { reportMillis: 0 }), () => Fiber.interrupt(waiting))
   return yield* Effect.provide(isServer ? Effect.provideService(self, Server, connection) : self, opened)
 })
 

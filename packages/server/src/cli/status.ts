@@ -125,7 +125,7 @@ export const problems = Command.make(
   }, showStoreError)
 ).pipe(
   Command.withDescription(
-    "Prints failing, dead and late jobs, stalled workflows, late subscribers and lost members. Exit code 3 for errors"
+    "Prints what is wrong with jobs, workflows, subscribers, locks, keys, clocks and servers. Exit code 3 for errors"
   )
 )
 

@@ -33,7 +33,6 @@ import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
 import { protocols } from "../protocol/protocols.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
-import { reportContended } from "./reportContended.ts"
 import { StoreRpcs } from "../protocol/StoreRpcs.ts"
 
 const offer = { protocol: protocols.newest, oldest: protocols.oldest }
@@ -95,9 +94,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const send = (request: ReadRequest, asked: CacheRequest) =>
     ask({ tag: "Store.read" }, (sent) => seen.refuseOlder(sendRead(request, asked, sent)))
 
-  const { headers } = options
   const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis(), clock } as const
-  yield* reportContended(capabilities, (transactions) => client("Store.contended", { transactions }, { headers }))
 
   return Backend.of({
     capabilities,

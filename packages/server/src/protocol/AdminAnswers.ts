@@ -27,11 +27,18 @@ export const Problem = Struct({
     "stalledExecutions",
     "failedExecutions",
     "deadLetters",
-    "lateSubscription"
+    "lateSubscription",
+    "longJob",
+    "longLock",
+    "hotKey",
+    "refusals",
+    "clock"
   ]),
   /** `warning`: it may be intended, or pass by itself. */
   level: Literals(["error", "warning"]),
   collection: optional(Text),
+  /** Only of a hot key: the key in words. */
+  key: optional(Text),
   message: Text,
   /** The latest error, or what to do. */
   detail: optional(Text)
@@ -110,18 +117,6 @@ export const Status = Struct({
 export type Status = typeof Status.Type
 
 // Jobs ---------------------------------------------------------------------------------------------------------------
-
-/** What has ended in each step of time, in all processes. `null`: the store had forgotten some commits. */
-export const Throughput = Struct({
-  queue: Text,
-  /** When the first step began, by the server's clock. The step that has not ended yet is left out. */
-  startMillis: Num,
-  stepMillis: Num,
-  completed: List(Schema.NullOr(Num)),
-  /** Attempts, also those that are retried. */
-  failed: List(Schema.NullOr(Num))
-})
-export type Throughput = typeof Throughput.Type
 
 export const Job = Struct({
   id: Text,

@@ -10,8 +10,10 @@ import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Answers from "./AdminAnswers.ts"
+import * as Reports from "./ReportAnswers.ts"
 
 export * from "./AdminAnswers.ts"
+export * from "./ReportAnswers.ts"
 
 /** A node of a Raft cluster, as one node sees it. */
 export const Member = Schema.Struct({
@@ -43,28 +45,13 @@ export const Cluster = Schema.Struct({
 })
 export type Cluster = typeof Cluster.Type
 
-/** A key that commits lost on, and how often since the server started. */
-export const ConflictCount = Schema.Struct({ key: Schema.String, count: Schema.Number })
-
-/** A transaction of this process or a client that had to run again, because others had changed what it read. */
-export const Contended = Schema.Struct({
-  label: Schema.String,
-  attempts: Schema.Number,
-  /** From its first conflict to its end, without the time in which it waited by `Tx.retry`. */
-  millis: Schema.Number,
-  keys: Schema.Array(Schema.String),
-  endedMillis: Schema.Number
-})
-
 /** What this process measures. All counts begin at 0 when it starts. Times are in milliseconds. */
 export const Load = Schema.Struct({
   reads: Schema.Number,
   conflicts: Schema.Number,
   connections: Schema.Number,
   /** Commits of the last second. `undefined` without commits. */
-  commitMillis: Schema.optionalKey(Schema.Struct({ p50: Schema.Number, p99: Schema.Number })),
-  /** The keys with most conflicts, highest first. */
-  conflictKeys: Schema.Array(ConflictCount)
+  commitMillis: Schema.optionalKey(Schema.Struct({ p50: Schema.Number, p99: Schema.Number }))
 })
 export type Load = typeof Load.Type
 
@@ -80,8 +67,6 @@ export const Overview = Schema.Struct({
   commits: Schema.Number,
   memoryBytes: Schema.Number,
   load: Load,
-  /** The slowest of the latest transactions with conflicts, slowest first. */
-  contended: Schema.Array(Contended),
   cluster: Schema.optionalKey(Cluster)
 })
 export type Overview = typeof Overview.Type
@@ -106,8 +91,15 @@ export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */
   ask("Admin.status", Answers.Status),
 
-  /** Jobs that have ended in each queue, as seen since the first of these calls. */
-  call("Admin.throughput", { queues: Schema.Array(queue) }, Schema.Array(Answers.Throughput)),
+  /** What all processes have reported, of one `name` or of all. A user gets only the queues that it may read. */
+  call(
+    "Admin.figures",
+    { span: Reports.Span, kind: Reports.WorkKind, name: Schema.optional(Schema.String) },
+    Reports.Figures
+  ),
+  /** For administrators: the keys on which most attempts of all processes have lost. */
+  call("Admin.hotKeys", { span: Reports.Span }, Schema.Array(Reports.HotKey)),
+
   call("Admin.jobs", { queue, ...someJobs, cursor }, Answers.Jobs),
   /** Changes all jobs that `Admin.jobs` finds, except schedules. Returns how many. */
   call("Admin.changeJobs", { queue, ...someJobs, action: Answers.JobAction }, Schema.Number),

@@ -13,7 +13,6 @@ import * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { type Capabilities, type ChangesRequest, type ReadRequest } from "@weft/domain/Backend"
 import type { Cell, Change, CommitRequest, Outcome, Reply, Write } from "@weft/domain/core/commits/Commit"
-import { type ContendedTransaction, maxContended, maxContendedKeys } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
 import { limitMessages, maxFrameBytes } from "./messageSize.ts"
 import type { ReadChunk, ReadResponse } from "./readChunks.ts"
@@ -184,22 +183,6 @@ const StoreCapabilities = wire<Omit<Capabilities, "clock"> & { readonly protocol
   })
 )
 
-/** Longest label of a transaction in a message, in characters. */
-export const maxLabelLength = 200
-
-const textUpTo = (maxLength: number) => Schema.String.check(Schema.isMaxLength(maxLength))
-
-/** The server remembers these, so their size is limited. */
-const Contended = wire<ContendedTransaction>(
-  Schema.Struct({
-    label: textUpTo(maxLabelLength),
-    attempts: Schema.Number,
-    millis: Schema.Number,
-    keys: Schema.Array(textUpTo(10_000)).check(Schema.isMaxLength(maxContendedKeys)),
-    endedMillis: Schema.Number
-  })
-)
-
 /** The payload of a frequent call. `RpcClient` would validate it in `make`, and again when it encodes it. */
 const validatedOnce = <Fields extends Schema.Struct.Fields>(fields: Fields): Schema.Struct<Fields> =>
   Object.defineProperty(Schema.Struct(fields), "make", { value: identity })
@@ -230,10 +213,5 @@ export class StoreRpcs extends RpcGroup.make(
   }),
   Rpc.make("Store.outcome", { payload: { id: Id }, success: FinalOutcome, error: StoreError }),
   Rpc.make("Store.raiseEpoch", { payload: { above: Version }, error: StoreError }),
-  Rpc.make("Store.changes", { payload: { request: Changes }, success: AnyChange, error: StoreError, stream: true }),
-  // For the web page of the server.
-  Rpc.make("Store.contended", {
-    payload: { transactions: Schema.Array(Contended).check(Schema.isMaxLength(maxContended)) },
-    error: StoreError
-  })
+  Rpc.make("Store.changes", { payload: { request: Changes }, success: AnyChange, error: StoreError, stream: true })
 ) {}

@@ -252,7 +252,8 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
       const failure = Effect.succeed(Exit.fail(found.value))
       // A key does not keep a denial, so the caller can use it again when it has the right.
       const isRefused = isDenied(found.value)
-      return Tx.transactWith(byId(fiber, call, isRefused ? failure : byKey(fiber, call, failure), isRefused), options)
+      // Without a label, because reports and spans would show a second call, and one that has succeeded.
+      return Tx.transactWith(byId(fiber, call, isRefused ? failure : byKey(fiber, call, failure), isRefused), { store })
     })
     return Effect.flatten(settled)
   }

@@ -1,6 +1,8 @@
 /** Counts everything that a server refuses, and logs some of it. */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
+import type { Store } from "@weft/domain/Store"
 import { occasionally } from "./throttledLog.ts"
 
 export interface Refusal {
@@ -14,6 +16,20 @@ export interface Refusal {
 
 export type Refused = (refusal: Refusal) => Effect.Effect<void>
 
+/** The store to which a server reports the calls that it refuses, for the list of problems. */
+export const RefusalsStore = Context.Reference<Store.Shape | undefined>("@weft/server/RefusalsStore", {
+  defaultValue: () => undefined
+})
+
+/** Anybody can connect and fail to log in, so only calls count. A message may quote data, so only the caller is stored. */
+const report = ({ reason, what, who = "" }: Refusal): Effect.Effect<void> =>
+  Effect.map(RefusalsStore, (store) => {
+    const tally = what === "call" ? store?.engine.reporter?.tally("refusal", reason) : undefined
+    if (tally === undefined) return
+    tally.call()
+    tally.detail = who
+  })
+
 const total = Metric.counter("weft_server_refusals_total", {
   description: "Clients, calls and logins that were refused, by reason",
   incremental: true
@@ -25,7 +41,8 @@ const maxMessageLength = 500
 /** Returns the function that reports a refusal. It logs each kind at most once in 10 seconds, so none hides another. */
 export const refusals = (): Refused => {
   const kinds = new Map<string, { counter: Metric.Counter<number>; warn: ReturnType<typeof occasionally> }>()
-  return ({ message, reason, what, who }) => {
+  return (refusal) => {
+    const { message, reason, what, who } = refusal
     const name = `${what} ${reason}`
     const kind = kinds.get(name) ?? { counter: Metric.withAttributes(total, { what, reason }), warn: occasionally() }
     kinds.set(name, kind)
@@ -34,6 +51,6 @@ export const refusals = (): Refused => {
       const refused = count === 1 ? `a ${what}` : `${count} ${what}s`
       return `Refused ${refused} (${reason}). The last one was ${last.replace(/\p{Cc}/gu, " ")}`
     }
-    return Effect.andThen(Metric.update(kind.counter, 1), kind.warn(textOf))
+    return Effect.all([Metric.update(kind.counter, 1), report(refusal), kind.warn(textOf)], { discard: true })
   }
 }

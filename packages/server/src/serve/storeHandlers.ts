@@ -11,7 +11,7 @@ import { Backend } from "@weft/domain/Backend"
 import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
 import type { ChangesRequest, CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { cacheUpdateOf, contendedOn, type ContendedTransaction, storeMillis } from "@weft/domain/internal"
+import { cacheUpdateOf, storeMillis } from "@weft/domain/internal"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
@@ -42,7 +42,6 @@ export const layerHandlers: Layer.Layer<
 > = StoreRpcs.toLayer(
   Effect.map(Effect.all([Backend, HeldResponses.make]), ([shared, held]) => {
     share(shared)
-    const contended = contendedOn(shared.capabilities)
     const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
       if (!isWellFormed) return Effect.fail(malformed)
       const error = otherStoreError(headers, shared.capabilities)
@@ -102,9 +101,7 @@ export const layerHandlers: Layer.Layer<
           Effect.flatMap(storeFor(call, isVersion(above)), (own) => own.raiseEpoch?.(above) ?? Effect.fail(noNewEpoch))
         ),
       "Store.changes": ({ request }, call) =>
-        streamWithoutDefects("Store.changes", encodedChanges(storeFor(call, isChanges(request)), request)),
-      "Store.contended": ({ transactions }) =>
-        Effect.map(ConnectionStore, (own) => transactions.forEach((each) => contended.add(signed(each, own))))
+        streamWithoutDefects("Store.changes", encodedChanges(storeFor(call, isChanges(request)), request))
     })
   })
 )
@@ -112,12 +109,6 @@ export const layerHandlers: Layer.Layer<
 const encodedChanges = (store: Effect.Effect<Backend["Service"], StoreError>, request: ChangesRequest) => {
   const changes = Stream.unwrap(Effect.map(store, (own) => changesWithRareProgress(own, request)))
   return Stream.map(inMessages(partsWhenRead(changes)), (change) => changeCodec.encode(change))
-}
-
-/** Only administrators see these reports. They must not take that of a user for one of another. */
-const signed = (transaction: ContendedTransaction, store: Backend["Service"] | undefined): ContendedTransaction => {
-  const user = store?.capabilities.user
-  return user === undefined ? transaction : { ...transaction, label: `${user}: ${transaction.label}` }
 }
 
 /** What a client needs to bring its read cache to `version`. Its own commits come after `missedUpTo`. */

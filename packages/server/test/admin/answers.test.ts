@@ -1,6 +1,6 @@
 /** What the web page answers about jobs, data and processes, and what it costs. */
 import { assert, describe, it } from "@effect/vitest"
-import { Array, Clock, DateTime, Deferred, Effect, Fiber, Layer, Logger, Option, Schedule, Schema } from "effect"
+import { Array, Clock, DateTime, Deferred, Effect, Fiber, Layer, Logger, Option, Schema } from "effect"
 import { Backend, DJobs, DMap, DTopic, Migrations, Sessions, Store } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import * as Coordination from "@weft/domain/Coordination"
@@ -144,24 +144,6 @@ describe("jobs", () => {
       yield* mails.remove("w50")
       const second = yield* admin["Admin.jobs"]({ queue: "mails", list: "waiting", cursor: first.next })
       assert.deepStrictEqual([second.jobs.map(({ id }) => id), second.next], [["w51", "w52"], undefined])
-    }).pipe(Effect.scoped, Effect.provide(served()))
-  )
-
-  it.live("of other processes are counted, although none is kept", () =>
-    Effect.gen(function* () {
-      const admin = yield* client
-      yield* mails.addMany(Array.range(1, 5).map((n) => ({ value: `${n}` })))
-      const sums = Effect.map(admin["Admin.throughput"]({ queues: ["mails"] }), ([queue]) =>
-        [queue!.completed, queue!.failed].map((steps) => steps.reduce<number>((sum, n) => sum + n!, 0))
-      )
-      yield* sums
-      yield* Effect.replicateEffect(
-        mails.process(() => Effect.void),
-        4
-      )
-      yield* failOne
-      const counted = yield* Effect.repeat(sums, { until: ([, failed]) => failed! > 0, schedule: Schedule.spaced(100) })
-      assert.deepStrictEqual(counted, [4, 1])
     }).pipe(Effect.scoped, Effect.provide(served()))
   )
 })

@@ -12,7 +12,7 @@ const price = DRef.make("price", { value: Schema.Int, initial: 0 })
 
 it.live("the page counts commits, and not the versions that a new epoch skips", () =>
   Effect.gen(function* () {
-    const overview = yield* overviewOf(Effect.succeed({ reads: 0, conflicts: 0, connections: 0, conflictKeys: [] }))
+    const overview = yield* overviewOf(Effect.succeed({ reads: 0, conflicts: 0, connections: 0 }))
     yield* price.set(1)
     const before = yield* overview
     yield* Effect.andThen(Backup.raiseEpoch(), overview)

@@ -2,24 +2,20 @@
 import { get } from "node:http"
 import { assert, describe, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
-import * as Fiber from "effect/Fiber"
-import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { Backend, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import { Backend, DJobs, DMap, DQueue } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import * as RemoteStore from "../../src/RemoteStore.ts"
 import { audit } from "../../src/auth/Rights.ts"
-import { serve } from "../support/served.ts"
 import { serveHere } from "../support/serveHere.ts"
 import { ask, client, served, socketClient } from "./servedPage.ts"
 
@@ -108,35 +104,6 @@ describe("the page", () => {
       // Other processes, such as the command line, still check what they write.
       const isValid = Schema.is(Option.getOrThrow(yield* Catalog.get("codes")).value!)
       assert.deepStrictEqual([isValid({ code: "other" }), isValid({ code: "stored-b" })], [true, false])
-    }).pipe(Effect.scoped, Effect.provide(served()))
-  )
-
-  it.live("shows which transactions of clients had conflicts", () =>
-    Effect.gen(function* () {
-      const admin = yield* client
-      const url = `weft://127.0.0.1:${yield* serve({}, Layer.succeed(Backend, yield* Backend))}`
-      yield* people.set("ada", { age: 35 })
-      const hasRead = yield* Latch.make()
-      const hasChanged = yield* Latch.make()
-      const birthday = Effect.gen(function* () {
-        yield* people.get("ada")
-        yield* Effect.andThen(hasRead.open, hasChanged.await)
-        yield* people.set("ada", { age: 37 })
-      }).pipe(Tx.transactWith({ label: "birthday" }), Effect.provide(Store.layer(RemoteStore.layer({ url }))))
-      const running = yield* Effect.forkScoped(birthday)
-      yield* Effect.andThen(hasRead.await, people.set("ada", { age: 36 }))
-      yield* hasChanged.open
-      const found = yield* admin["Admin.history"]({ afterMillis: 0 }).pipe(
-        Effect.map((states) => states.at(-1)?.contended.find(({ label }) => label === "birthday")),
-        // The server names the keys of a new collection only when it has looked up its kind.
-        Effect.repeat({
-          until: (each) => each !== undefined && each.keys[0] !== "people",
-          schedule: Schedule.spaced(100)
-        })
-      )
-      assert.strictEqual(found?.attempts, 2)
-      assert.deepStrictEqual(found?.keys, ["people: ada"])
-      yield* Fiber.join(running)
     }).pipe(Effect.scoped, Effect.provide(served()))
   )
 

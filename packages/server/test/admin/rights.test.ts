@@ -4,7 +4,7 @@ import { Effect, Layer, Logger, Option, Redacted, Schema, Stream } from "effect"
 import * as HttpRouter from "effect/http/HttpRouter"
 import * as HttpServerRequest from "effect/http/HttpServerRequest"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
-import { DJobs, DMap, DQueue, Sessions } from "@weft/domain"
+import { Backend, DJobs, DMap, DQueue, Sessions, Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { StoreError } from "@weft/domain/StoreError"
@@ -50,11 +50,20 @@ const note = (admin: Admin) => Effect.map(admin["Admin.entry"]({ collection: "no
 it.live("a user sees and changes on the page only what its rights allow", () =>
   Effect.gen(function* () {
     yield* Effect.andThen(fill, rights.set("ada", { read: ["mails", "notes"] }))
+    const reporting = Store.layer(Layer.effect(Backend, Backend), { reportMillis: 10_000 })
+    const other = DJobs.make("secret runs", { value: Schema.String })
+    yield* Effect.provide(
+      Effect.andThen(
+        other.add("a"),
+        other.process(() => Effect.void)
+      ),
+      reporting
+    )
     const [root, ada] = yield* Effect.all([loggedIn("root"), loggedIn("ada")])
     const everything = (admin: Admin) =>
       Effect.all([
         admin["Admin.status"](),
-        admin["Admin.throughput"]({ queues: ["mails", "secret jobs"] }),
+        admin["Admin.figures"]({ span: "hour", kind: "queue" }),
         admin["Admin.locks"](),
         admin["Admin.clients"]()
       ])
@@ -74,6 +83,8 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
       ada["Admin.job"]({ queue: "secret jobs", id: "s1" }),
       ada["Admin.jobs"]({ queue: "secret jobs", list: "waiting" }),
       ada["Admin.history"]({ afterMillis: 0 }),
+      ada["Admin.figures"]({ span: "hour", kind: "transaction" }),
+      ada["Admin.hotKeys"]({ span: "hour" }),
       Stream.runHead(ada["Admin.overview"]({ past: 1 }))
     ])
 

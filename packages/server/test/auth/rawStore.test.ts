@@ -70,7 +70,6 @@ const payloads: Readonly<Record<string, unknown>> = {
   "Store.outcome": { id },
   "Store.raiseEpoch": { above: 0 },
   "Store.changes": { request: { from: 0, values: true } },
-  "Store.contended": { transactions: [] },
   "Members.remove": { id: "a" },
   "Members.transfer": {}
 }

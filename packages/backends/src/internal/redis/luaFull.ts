@@ -6,6 +6,7 @@
  * After this write Redis takes all others, so the script itself decides which requests may commit.
  */
 import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { shared } from "@weft/domain/core/SystemKeys"
 import { packedMeta } from "./luaOpen.ts"
 import { argument, changeElements, meta, recordHeader, replyKinds } from "./scriptLayout.ts"
 
@@ -16,6 +17,9 @@ export const maxMoveBytes = 64 * 1024
 export const reserveBytes = 4 * 1024 * 1024
 
 const systemByte = encode([null]).charCodeAt(0)
+
+/** Reports come all the time, and would use up the reserve that sessions need. */
+const isReport = `string.sub(k, 1, ${shared.reports.length}) == string.char(${Array.from(shared.reports, (byte) => byte.charCodeAt(0)).join(", ")})`
 
 /** Comes before the requests are decided. Sets `full`, unless there is room now. */
 export const makeRoomLua = String.raw`
@@ -35,6 +39,7 @@ if ${argument.isFull} and meta then
       for j = ${recordHeader + 1}, #record, ${changeElements} do
         local k, before, x = record[j], record[j + 1], cells[record[j]]
         local more = (x and #k + #x or 0) - (before and #k + #before or 0)
+        if more > 0 and ${isReport} then growth = math.huge end
         growth = growth + more
         if byte(k) ~= ${systemByte} then
           userGrowth = userGrowth + more

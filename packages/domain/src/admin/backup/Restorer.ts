@@ -64,6 +64,7 @@ const dataRanges = allKeysExcept([
   shared.sessions,
   shared.priority,
   shared.waiterQuotas,
+  shared.reports,
   ...auditPrefixes
 ])
 

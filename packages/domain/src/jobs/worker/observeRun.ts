@@ -4,6 +4,7 @@
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -74,12 +75,17 @@ export interface ObservedRun {
   readonly trace: string | undefined
 }
 
+/** Called when a handler has ended, unless it was interrupted. `cause` is why it has failed. */
+export type OnEnd = (context: Context.Context<never>, millis: number, cause: Cause.Cause<unknown> | undefined) => void
+
 export class RunObserver {
   readonly #queue: string
   readonly #metrics: ReturnType<typeof metricsOf>
+  readonly #onEnd: OnEnd | undefined
 
-  constructor(queue: string) {
+  constructor(queue: string, onEnd?: OnEnd) {
     this.#queue = queue
+    this.#onEnd = onEnd
     this.#metrics = metricsOf(queue)
   }
 
@@ -97,10 +103,12 @@ export class RunObserver {
       const began = monotonicMillis(clock)
       this.#metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
       const observed = Effect.onExitPrimitive(Effect.suspend(handler), (exit) => {
-        this.#metrics.runMillis.updateUnsafe(monotonicMillis(clock) - began, fiber.context)
-        return Exit.isSuccess(exit) || Cause.hasInterruptsOnly(exit.cause) || isPostponed()
-          ? undefined
-          : this.failed(run, exit.cause)
+        const millis = monotonicMillis(clock) - began
+        this.#metrics.runMillis.updateUnsafe(millis, fiber.context)
+        if (Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)) return undefined
+        const cause = Exit.isSuccess(exit) || isPostponed() ? undefined : exit.cause
+        this.#onEnd?.(fiber.context, millis, cause)
+        return cause && this.failed(run, cause)
       })
       return isTraced(fiber) ? this.#withSpan(run, observed) : observed
     })

@@ -101,7 +101,7 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
       const deleted = Operation.make(store, label, (tx) => this.deleteRecord(tx))
       const onQueued = () => void Deferred.doneUnsafe(queued, Effect.void)
       const release = outsideLocks(
-        transact(deleted, store, { label, onQueued, durability: "relaxed" }) as typeof deleted
+        transact(deleted, store, { label, isOwn: true, onQueued, durability: "relaxed" }) as typeof deleted
       )
       const storeOnly = Context.make(store, Context.getUnsafe(context, store))
       return Effect.andThen(eventually(engine, release, storeOnly, queued), untilSent)

@@ -37,6 +37,8 @@ export interface TransactionState extends QueuedTransaction {
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version
   taken: Taken | undefined
+  /** The reads and commits that all its attempts have sent to the store. */
+  roundTrips: number
   /** Releases the keys that this transaction holds in `KeyQueues`, so that the next transactions can run. */
   readonly releaseKeys: () => void
 }

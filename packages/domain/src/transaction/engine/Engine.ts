@@ -25,6 +25,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { KeyQueues } from "./KeyQueues.ts"
 import { Waiters } from "./Waiters.ts"
 import { WaitQueues } from "./WaitQueues.ts"
+import type { Reporter } from "../reports/Reporter.ts"
 import { backendVersions } from "../../backend/copies.ts"
 
 export class Engine extends StoreClient {
@@ -44,6 +45,8 @@ export class Engine extends StoreClient {
   readonly changeFeeds: ChangeFeeds | undefined = undefined
   /** Keys that `TxView.getUsuallyAbsent` has found absent. */
   readonly absentKeys: Set<Key> | undefined = undefined
+  /** `undefined` if reports are switched off. */
+  reporter: Reporter | undefined = undefined
   private isWatching = false
 
   constructor(...store: ConstructorParameters<typeof StoreClient>) {
@@ -72,10 +75,10 @@ export class Engine extends StoreClient {
   }
 
   /**
-   * Commits a write of the engine itself: a cell of `SharedPriority`. Returns its version, or `undefined` after a
+   * Commits a write of the engine itself: a cell of `SharedPriority`, or a report. Returns its version, or `undefined` after a
    * conflict. A lost reply is reported as `Unavailable`, because the user's transaction has written nothing yet.
    */
-  private commitJournal(journal: Journal): Effect.Effect<Version | undefined, StoreError> {
+  commitJournal(journal: Journal): Effect.Effect<Version | undefined, StoreError> {
     return Effect.suspend(() => {
       const { groupCommit } = this
       if (groupCommit === undefined) return commitJournalSync(this, journal)

@@ -13,7 +13,6 @@ import { storeMillis } from "../../backend/storeTime.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { type ContendedTransactions, contendedOn } from "./ContendedTransactions.ts"
 import { wholeOption } from "../run/numbers.ts"
 import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
 import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
@@ -31,6 +30,11 @@ export interface EngineOptions {
   readonly priorityLeaseMillis: number
   /** How many commits may wait for the batches in flight. Further ones fail with `LimitExceeded`. Default 65,536. */
   readonly maxQueuedRequests: number
+  /**
+   * How often this process writes the figures of its named transactions and its jobs to the store, for the web page. 0
+   * switches that off. Default: the variable `WEFT_REPORT_MILLIS`, or else 10,000. With a `TestClock`, the default is 0.
+   */
+  readonly reportMillis: number | undefined
 }
 
 const defaultOptions: EngineOptions = {
@@ -38,16 +42,17 @@ const defaultOptions: EngineOptions = {
   commitGraceMillis: 5_000,
   priorityHoldMillis: 1_000,
   priorityLeaseMillis: 1_000,
-  maxQueuedRequests: 65_536
+  maxQueuedRequests: 65_536,
+  reportMillis: undefined
 }
 
 /** Returns all options, in a fixed order. Throws `RangeError` for an unknown or invalid one. */
 export const withDefaults = (given: Partial<EngineOptions> = {}): EngineOptions => {
-  const options: Record<string, number> = { ...defaultOptions }
+  const options: Record<string, number | undefined> = { ...defaultOptions }
   for (const [name, value] of Object.entries(given)) {
     if (!Object.hasOwn(options, name))
       throw new RangeError(`A store has no option ${JSON.stringify(name)}. It has ${Object.keys(options).join(", ")}`)
-    options[name] = wholeOption(name, value ?? options[name], name === "maxQueuedRequests" ? 1 : 0)
+    if (value !== undefined) options[name] = wholeOption(name, value, name === "maxQueuedRequests" ? 1 : 0)
   }
   return { ...defaultOptions, ...options }
 }
@@ -86,7 +91,6 @@ export class StoreClient {
   private nextNumber = 0
   readonly stats: EngineStats = makeStats()
   readonly metrics: EngineMetrics
-  readonly contended: ContendedTransactions
   /** The store's version after the newest commit of this engine. */
   lastVersion: Version = -1
   /** The newest version known to come from another engine. */
@@ -126,7 +130,6 @@ export class StoreClient {
     this.clock = Context.get(context, Clock.Clock)
     this.clientId = clientId
     this.metrics = new EngineMetrics(this.stats, context)
-    this.contended = contendedOn(backend.capabilities)
   }
 
   /** Returns the store's time for a fiber with `clock`, without a round trip. */

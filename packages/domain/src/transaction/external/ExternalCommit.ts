@@ -133,6 +133,7 @@ export class ExternalCommit {
     return Effect.suspend(() => {
       const { id, resolvedBelow } = this.ids.next()
       const atMillis = this.attempt.engine.nowMillis(this.attempt.transaction.clock())
+      this.attempt.transaction.roundTrips++
       const sent = send({ id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! })
       return Effect.onExit(this.settle(id, sent), () =>
         Effect.sync(() => this.failure === undefined && this.ids.resolve(id))

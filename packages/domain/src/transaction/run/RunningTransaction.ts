@@ -7,6 +7,7 @@ import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { Footprint } from "../../core/commits/Footprint.ts"
 import type { Durability, Taken } from "../../core/commits/Commit.ts"
@@ -20,6 +21,10 @@ import type { PrioritizedTransaction } from "../engine/LocalPriority.ts"
 import { labelOf, type OperationEffect } from "./OperationSpec.ts"
 import type { Progress } from "./timeLimit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
+import type { Stale } from "../engine/PendingCommit.ts"
+import type { Tally } from "../reports/Tally.ts"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
+import { isSystemKey } from "../../core/SystemKeys.ts"
 import type { InterruptedCommit } from "./eventually.ts"
 
 /** Options of `transactWith` and `Tx.fn`. */
@@ -27,6 +32,8 @@ export interface TransactOptions {
   readonly retry?: Policy | undefined
   readonly timeout?: Duration.Input | undefined
   readonly label?: string | undefined
+  /** The label is Weft's own, as that of a heartbeat. Reports treat the transaction as one without a name. */
+  readonly isOwn?: boolean | undefined
   /** `false`: after repeated conflicts, don't make other processes wait for this transaction. */
   readonly escalate?: boolean | undefined
   readonly store?: StoreKey<any> | undefined
@@ -59,6 +66,9 @@ export interface ExternalOptions {
 
 const noOptions: TransactOptions = {}
 
+/** The changed keys of one conflict that reports count. */
+const maxCountedKeys = 8
+
 /** The conflicts of a transaction. Created at the first one. */
 export interface Conflicts {
   /**
@@ -69,13 +79,6 @@ export interface Conflicts {
   local: number
   foreign: number
   readonly startMillis: number
-  /** Number of conflicts before the last wait. */
-  earlier: number
-  /**
-   * The time spent in `Tx.retry`, and when the present wait began. Reports of slow transactions leave this time out.
-   */
-  waitedMillis: number
-  waitsSinceMillis: number | undefined
   /** The time of the first conflict with another process since the last wait. */
   foreignSinceMillis: number
   /** The state of the caller's retry policy. */
@@ -126,6 +129,12 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   isPrioritized = false
   /** Key of the transaction's cell in `SharedPriority`, which makes other processes wait. */
   sharedKey: Key | undefined = undefined
+  roundTrips = 0
+  /** Counts it for the reports. A transaction without a label gets one at its first conflict. */
+  tally: Tally | undefined = undefined
+  /** For how many calls its time stands. If that is 0, it is not timed. */
+  private timeWeight = 0
+  declare private beganMillis: number
 
   constructor(
     engine: Engine,
@@ -214,19 +223,41 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   forgetLosses(): void {
     const { conflicts } = this
     if (conflicts === undefined) return
-    conflicts.earlier += conflicts.local + conflicts.foreign
-    conflicts.waitsSinceMillis = this.clock().currentTimeMillisUnsafe()
     conflicts.local = conflicts.foreign = 0
     conflicts.policyStep = undefined
     this.footprint = undefined
   }
 
-  /** Called after a wait, also after one that was interrupted. */
-  endWait(): void {
-    const { conflicts } = this
-    if (conflicts?.waitsSinceMillis === undefined) return
-    conflicts.waitedMillis += this.clock().currentTimeMillisUnsafe() - conflicts.waitsSinceMillis
-    conflicts.waitsSinceMillis = undefined
+  /** Begins to count a named transaction for the reports. */
+  beginTally(tally: Tally): void {
+    this.tally = tally
+    this.timeWeight = tally.begin()
+    this.startTime()
+  }
+
+  /** Also called after a wait, because a transaction that waits for a change is not slow. */
+  startTime(): void {
+    if (this.timeWeight > 0) this.beganMillis = monotonicMillis(this.engine.clock)
+  }
+
+  /** Counts a lost attempt. Conflicts on Weft's own keys are its normal work, and no user could prevent them. */
+  countConflict({ keys, ranges }: Stale): void {
+    const { reporter } = this.engine
+    if (reporter === undefined) return
+    const changed = [
+      ...keys.slice(0, maxCountedKeys).map(({ key }) => key),
+      ...ranges.slice(0, 1).map(({ start }) => start)
+    ]
+    const lost = changed.filter((key) => !isSystemKey(key))
+    if (lost.length > 0) this.tally ??= reporter.tally("unnamed", this.label ?? "(no name)")
+    this.tally?.conflict(lost)
+  }
+
+  /** A transaction that was interrupted has neither a result nor a time. */
+  endTally(tally: Tally, exit: Exit.Exit<unknown, unknown>): void {
+    if (exit._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)) return
+    tally.call(exit._tag === "Failure" ? exit.cause : undefined, this.roundTrips)
+    if (this.timeWeight > 0) tally.time(monotonicMillis(this.engine.clock) - this.beganMillis, this.timeWeight)
   }
 
   /** Leaves the transaction's wait queue, so that the next transaction there runs. */

@@ -89,6 +89,7 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
       engine.stats.foreignConflicts++
     }
     engine.metrics.conflict(stale.keys, stale.local)
+    transaction.countConflict(stale)
     const policy = transaction.options.retry ?? programPolicyOf(transaction)
     const delayed = policy === undefined ? undefined : applyPolicy(transaction, policy, conflicts, stale)
     transaction.number++
@@ -181,9 +182,6 @@ const makeConflicts = (transaction: RunningTransaction): Conflicts => ({
   local: 0,
   foreign: 0,
   startMillis: transaction.clock().currentTimeMillisUnsafe(),
-  earlier: 0,
-  waitedMillis: 0,
-  waitsSinceMillis: undefined,
   foreignSinceMillis: 0,
   policyStep: undefined
 })

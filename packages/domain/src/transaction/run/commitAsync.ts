@@ -85,8 +85,10 @@ export const submit = (
       resume(Effect.succeed({ _tag: "Stale", stale: pending }))
       return undefined
     }
+    transaction.roundTrips++
     transaction.leaveLine()
     pending.observe((resolution) => resume(Exit.succeed(resolution)))
+    engine.reporter?.onCommit?.()
     transaction.options.onQueued?.()
     return Effect.suspend(() => {
       if (groupCommit.withdraw(pending)) return Effect.void

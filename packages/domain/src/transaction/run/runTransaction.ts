@@ -11,14 +11,12 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { requeueTaken, itemsTakenBy, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
-import type { Key } from "../../core/keys/Key.ts"
 import { closedError } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import { Attempt } from "./Attempt.ts"
 import { branch } from "./branch.ts"
 import { NamespaceMismatch, NothingToWaitFor } from "./defects.ts"
-import { maxContendedKeys } from "../engine/ContendedTransactions.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { type Fence, Fences, fencesOf, firstLost } from "./LockFences.ts"
 import { afterConflict, blockAllWriters } from "./afterConflict.ts"
@@ -30,7 +28,7 @@ import { isSignal, restart } from "../engine/signals.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { checkWriteFences } from "../engine/writeFences.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
-import { type Conflicts, RunningTransaction, type TransactOptions } from "./RunningTransaction.ts"
+import { RunningTransaction, type TransactOptions } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { OnWait } from "./OnWait.ts"
@@ -201,6 +199,8 @@ const transactOn = (
   const body = fences.length === 0 ? self : withLockCheck(self, fences)
   const transaction = new RunningTransaction(engine, fiber, named, options)
   transaction.progress = progress
+  if (options.label !== undefined && options.isOwn !== true && engine.reporter !== undefined)
+    transaction.beginTally(engine.reporter.transaction(options.label))
   // An external transaction does not queue for keys. It would keep its SQL transaction open while it waits.
   if (options.external !== undefined) transaction.hasQueued = true
   // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
@@ -208,29 +208,17 @@ const transactOn = (
   const begin = () => startAttempt(transaction, body)
   const first =
     options.locked === undefined ? Effect.suspend(begin) : Effect.flatMap(blockAllWriters(transaction), begin)
-  return Effect.onExitPrimitive(first, () => {
+  return Effect.onExitPrimitive(first, (exit) => {
     if (fiber.context !== transaction.context) fiber.setContext(transaction.context)
     transaction.endAttempt()
     transaction.releaseAll()
     transaction.leaveLine()
-    if (transaction.conflicts !== undefined) reportConflicts(transaction, transaction.conflicts)
+    if (transaction.tally !== undefined) transaction.endTally(transaction.tally, exit)
     if (transaction.interruptedCommit !== undefined) return requeueInterrupted(engine, transaction.interruptedCommit)
     return options.label !== undefined && isTraced(fiber)
       ? Effect.annotateCurrentSpan("weft.attempts", transaction.number)
       : undefined
   })
-}
-
-const reportConflicts = (transaction: RunningTransaction, conflicts: Conflicts): void => {
-  transaction.endWait()
-  const { engine, label = "a transaction without a name" } = transaction
-  const { earlier, foreign, keys, local, startMillis, waitedMillis } = conflicts
-  const attempts = earlier + local + foreign + 1
-  const first: Array<Key> = []
-  for (const key of keys) if (first.push(key) === maxContendedKeys) break
-  const endedMillis = transaction.clock().currentTimeMillisUnsafe()
-  const millis = endedMillis - startMillis - waitedMillis
-  engine.contended.add({ label, attempts, millis, keys: first, endedMillis })
 }
 
 /**
@@ -354,7 +342,7 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
     return transaction.options.aroundWait?.(changed) ?? changed
   })
   return Effect.flatMap(announced, () => {
-    transaction.endWait()
+    transaction.startTime()
     transaction.endAttempt()
     transaction.number++
     transaction.reason = "retry"

@@ -66,7 +66,7 @@ export const versionedOf = <Id, A, E, R>(
       })
     )
     // `transact` has no types, because operations of all stores run through it.
-    const ended = transact(body, store, { label, ...options }) as typeof body
+    const ended = transact(body, store, { label, isOwn: options.label === undefined, ...options }) as typeof body
     return Effect.flatMap(ended, ({ snapshot, transaction: { committedAt, engine, taken }, value }) => {
       // `committedAt` is set if the transaction wrote, or if a commit has checked its speculative reads. Any other
       // transaction has read at its snapshot's version, or has read nothing.

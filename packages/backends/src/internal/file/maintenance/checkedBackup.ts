@@ -34,5 +34,8 @@ export const checkedBackup = Effect.fnUntraced(function* (
     const message = `The store is corrupt. ${corruptions.slice(0, 3).join(" ")} No backup was made. Keep the earlier backups`
     return yield* corrupt(message)
   }
-  return yield* Effect.provide(Backup.toFile(to), Layer.merge(yield* loadFileSystem, Store.layer(backend)))
+  return yield* Effect.provide(
+    Backup.toFile(to),
+    Layer.merge(yield* loadFileSystem, Store.layer(backend, { reportMillis: 0 }))
+  )
 })

@@ -7,7 +7,7 @@
  * as a cleanup action that does nothing, so it disappears with the session.
  */
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
+import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
@@ -30,6 +30,8 @@ export interface Leasable<H extends LeasedItem, B> {
   readonly heldAt: (tx: TxView, reference: Key, session: Sessions.Session) => H | undefined
   /** Acknowledges an item or requeues it. Returns `false` if it does not belong to the lease any more. */
   readonly end: (held: H, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
+  /** Called in the transaction in which a handler gives its item up. */
+  readonly onEnd?: (tx: TxView, held: H, exit: Exit.Exit<unknown, unknown>) => void
 }
 
 /** A lease that its client has not ended. */
@@ -103,6 +105,7 @@ export class ClientLeases<H extends LeasedItem, B> {
         if (!Sessions.exists(tx, session)) return false
         const found = this.#find(tx, session, ClientRequests.end(tx, session, id))
         if (found !== undefined) Sessions.dropCleanup(tx, session, found.slot)
+        if (found?.held !== undefined && exit !== undefined) this.#of.onEnd?.(tx, found.held, exit)
         return found === undefined || (found.held ?? false)
       })
       return Effect.flatMap(ending, (held) => {
@@ -128,12 +131,17 @@ export class ClientLeases<H extends LeasedItem, B> {
         const request = Sessions.exists(tx, session) ? ClientRequests.find(tx, session, id) : undefined
         return typeof request === "object" ? this.#find(tx, session, request.stamp) : undefined
       }
-      const forgetIfEnded = base.operation("lease.use", (tx) => {
-        const { held, slot } = find(tx)!
-        if (held === undefined) Sessions.dropCleanup(tx, session, slot)
-      })
+      const forgetIfEnded = (before: H) =>
+        base.operation("lease.use", (tx) => {
+          const { held, slot } = find(tx)!
+          if (held !== undefined) return
+          Sessions.dropCleanup(tx, session, slot)
+          this.#of.onEnd?.(tx, before, Exit.void)
+        })
       return Effect.flatMap(base.operation("lease.use", find), (found) =>
-        found?.held === undefined ? Effect.succeedNone : Effect.asSome(Effect.tap(step(found.held), forgetIfEnded))
+        found?.held === undefined
+          ? Effect.succeedNone
+          : Effect.asSome(Effect.tap(step(found.held), forgetIfEnded(found.held)))
       )
     })
   }

@@ -9,7 +9,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type { ReadReply } from "../../../backend/Backend.ts"
+import type { ReadReply, ReadRequest } from "../../../backend/Backend.ts"
 import { rangeName } from "../../../backend/rangeName.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range, RecentKeys } from "../../../core/commits/Commit.ts"
@@ -119,6 +119,11 @@ export class Fetcher {
 
   // Reading ----------------------------------------------------------------------------------------------------------
 
+  private request({ transaction }: AttemptState, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+    transaction.roundTrips++
+    return this.engine.backend.read(request)
+  }
+
   private read(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
     const { snapshot, transaction } = attempt
     const isFar = this.engine.backend.capabilities.reach !== "host"
@@ -182,7 +187,7 @@ export class Fetcher {
     const ahead = this.ahead(attempt, fetched.expected, wanted)
     const { keys, ranges } = concat(wanted, ahead)
     const at = snapshot.state === "empty" ? undefined : version
-    return Effect.flatMap(this.engine.backend.read({ keys, ranges, at }), (reply) => {
+    return Effect.flatMap(this.request(attempt, { keys, ranges, at }), (reply) => {
       this.groupCommit.noticeVersion(reply.version)
       // The body has ended while this fiber waited, so the reply is of no use.
       if (!attempt.active || snapshot.version !== version) return Effect.void
@@ -306,7 +311,7 @@ export class Fetcher {
       })
       return Effect.void
     }
-    return Effect.flatMap(this.engine.backend.read({ keys, ranges: [...missing, ...after] }), add)
+    return Effect.flatMap(this.request(attempt, { keys, ranges: [...missing, ...after] }), add)
   }
 
   /** Returns the first part of a range that the speculative rows lack. */
@@ -343,7 +348,7 @@ export class Fetcher {
     // The version alone would not tell whether the reads have changed.
     if (backend.readCache?.willHear?.([...attempt.journal.readChannels()]) === false)
       return Effect.asVoid(this.check(attempt))
-    return Effect.flatMap(backend.read(noReads), ({ version }) => {
+    return Effect.flatMap(this.request(attempt, noReads), ({ version }) => {
       const before = attempt.version
       if (version !== before) {
         // In a busy store the version has nearly always moved. If this process knows the keys of the commits in
@@ -379,7 +384,7 @@ export class Fetcher {
       const before = snapshot.version
       const position = this.groupCommit.settledPosition
       return Effect.flatMap(
-        this.engine.backend.read(concat(readSet, concat(wanted, ahead))),
+        this.request(attempt, concat(readSet, concat(wanted, ahead))),
         (reply): Effect.Effect<Version | undefined, StoreError> => {
           const { version } = reply
           this.groupCommit.noticeVersion(version)

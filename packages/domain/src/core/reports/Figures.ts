@@ -1,0 +1,143 @@
+/** What processes report of their work, how figures are added, and how they are stored in a bounded size. Pure. */
+import type { Key } from "../keys/Key.ts"
+import { jsonOf, jsonValue } from "../values/JsonValue.ts"
+import type { Value } from "../values/Value.ts"
+import * as Times from "./Times.ts"
+
+/**
+ * | kind | name | a call |
+ * |---|---|---|
+ * | `transaction` | its label | a transaction that has ended |
+ * | `unnamed` | its only operation, if any | a transaction without a label that has ended, if it had a conflict |
+ * | `queue` | the job queue | a run of a handler |
+ * | `refusal` | the reason | something that a server has refused |
+ * | `clock` | the process | a report from a process whose clock is off |
+ */
+const kinds = ["transaction", "unnamed", "queue", "refusal", "clock"] as const
+export type Kind = (typeof kinds)[number]
+
+/** What has happened under one name in some time. */
+export interface Figures {
+  readonly kind: Kind
+  readonly name: string
+  readonly calls: number
+  readonly errors: number
+  /** Attempts that have lost. */
+  readonly conflicts: number
+  readonly roundTrips: number
+  readonly times: Times.Times
+  /** The keys on which most attempts have lost, and how many. The first key of a range stands for the range. */
+  readonly lost: ReadonlyArray<readonly [Key, number]>
+  /** The latest error, or how far a clock is off. Empty if there is none. */
+  readonly detail: string
+}
+
+/** Longer names, details and keys are cut to so many characters. */
+export const maxCharacters = 256
+
+/** Keys that are stored for each name. */
+const maxLostKeys = 5
+
+/** Most bytes of a report, and of a step of the history. That is enough for 100 to 400 names. */
+export const maxBytes = 44 * 1024
+
+/** Stands for the names of a kind that there was no room for. */
+export const otherNames = "(others)"
+
+const addLost = (a: Figures["lost"], b: Figures["lost"]): Figures["lost"] => {
+  if (a.length === 0 || b.length === 0) return a.length === 0 ? b : a
+  const sums = new Map(a)
+  for (const [key, count] of b) sums.set(key, (sums.get(key) ?? 0) + count)
+  return [...sums]
+}
+
+/** Adds figures to earlier ones, and keeps the name of these. */
+export const add = (a: Figures, b: Figures): Figures => ({
+  kind: a.kind,
+  name: a.name,
+  calls: a.calls + b.calls,
+  errors: a.errors + b.errors,
+  conflicts: a.conflicts + b.conflicts,
+  roundTrips: a.roundTrips + b.roundTrips,
+  times: Times.add(a.times, b.times),
+  lost: addLost(a.lost, b.lost),
+  detail: b.detail === "" ? a.detail : b.detail
+})
+
+/** Adds the figures that have the same kind and name. */
+export const sumByName = (all: Iterable<Figures>): Array<Figures> => {
+  const sums = new Map<string, Figures>()
+  for (const figures of all) {
+    const id = `${figures.kind} ${figures.name}`
+    const before = sums.get(id)
+    sums.set(id, before === undefined ? figures : add(before, figures))
+  }
+  return [...sums.values()]
+}
+
+/** The figures of a process or of a step. `atMillis` is when they began, by the store's clock. */
+export interface Report {
+  readonly atMillis: number
+  readonly figures: ReadonlyArray<Figures>
+}
+
+const rowOf = ({ calls, conflicts, detail, errors, kind, lost, name, roundTrips, times }: Figures) => [
+  kind,
+  name.slice(0, maxCharacters),
+  calls,
+  errors,
+  conflicts,
+  roundTrips,
+  times,
+  lost.toSorted((a, b) => b[1] - a[1]).slice(0, maxLostKeys),
+  detail.slice(0, maxCharacters)
+]
+
+/** What is wrong comes first, then queues, which the first screen shows, and then what is called most. */
+const byInterest = (a: Figures, b: Figures): number =>
+  b.errors + b.conflicts - (a.errors + a.conflicts) ||
+  Number(b.kind === "queue") - Number(a.kind === "queue") ||
+  b.calls - a.calls
+
+/**
+ * Encodes a report in at most `bytes`, if that has room for one row of each kind. The names of least interest are summed
+ * up as `otherNames`, so the totals stay right.
+ */
+export const toValue = ({ atMillis, figures }: Report, bytes: number): Value => {
+  const sorted = sumByName(figures).sort(byInterest)
+  for (let kept = sorted.length; ; kept = Math.floor(kept * 0.9)) {
+    const others = sorted.slice(kept).map((each) => ({ ...each, name: otherNames, lost: [], detail: "" }))
+    const value = jsonValue([atMillis, ...sumByName([...sorted.slice(0, kept), ...others]).map(rowOf)])
+    if (value.size <= bytes || kept === 0) return value
+  }
+}
+
+const isCount = (n: unknown): boolean => Number.isSafeInteger(n) && (n as number) >= 0
+
+const isText = (text: unknown): boolean => typeof text === "string" && text.length <= maxCharacters
+
+const isLoss = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]) && isCount(loss[1])
+
+const figuresOf = (row: unknown): Figures | undefined => {
+  if (!Array.isArray(row)) return undefined
+  const [kind, name, calls, errors, conflicts, roundTrips, times, lost, detail] = row
+  const isValid =
+    kinds.includes(kind) &&
+    [name, detail].every(isText) &&
+    [times, lost].every(Array.isArray) &&
+    [calls, errors, conflicts, roundTrips, ...times].every(isCount) &&
+    (times[0] ?? 0) + times.length - 1 <= Times.bucketCount &&
+    lost.every(isLoss)
+  return isValid ? { kind, name, calls, errors, conflicts, roundTrips, times, lost, detail } : undefined
+}
+
+/** Decodes a report, without the rows that this version can't read. Returns `undefined` for any other value. */
+export const fromValue = (value: Value): Report | undefined => {
+  try {
+    // The cast is checked: anything but a list throws here, or has no time.
+    const [atMillis, ...rows] = jsonOf(value) as ReadonlyArray<number>
+    return isCount(atMillis) ? { atMillis: atMillis!, figures: rows.flatMap((row) => figuresOf(row) ?? []) } : undefined
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,67 @@
+/**
+ * The cells of reports and of their history. Pure.
+ *
+ * | key | value |
+ * |---|---|
+ * | `(null, "report", "new", user, stamp)` | a report that is not in the history yet. `user` is `null` for an administrator |
+ * | `(null, "report", span, start)` | the sum of all reports in one step of a span |
+ * | `(null, "report", "folds")` | a counter that rises whenever the history changes |
+ *
+ * Reports are appended, so they never conflict. *Folding* adds them to one step of each span, and deletes them. The spans
+ * have 436 steps of at most `maxBytes`, so the history never takes more than 20 MB.
+ */
+import type { Entry, Range } from "../commits/Commit.ts"
+import { type Key, prefixEnd } from "../keys/Key.ts"
+import { encodePart } from "../keys/KeyCodec.ts"
+import { decodePart } from "../keys/KeyDecode.ts"
+import { shared } from "../SystemKeys.ts"
+import { type Figures, fromValue, type Report } from "./Figures.ts"
+
+/** How far the history looks back, and how finely. It has `steps` whole steps, and the one that has not ended. */
+export const spans = {
+  minutes: { stepMillis: 10_000, steps: 60 },
+  hour: { stepMillis: 60_000, steps: 60 },
+  day: { stepMillis: 600_000, steps: 144 },
+  week: { stepMillis: 3_600_000, steps: 168 }
+} as const
+
+export type Span = keyof typeof spans
+
+// The cast is right, because `spans` has no other keys.
+export const allSpans = Object.keys(spans) as ReadonlyArray<Span>
+
+const newPrefix = shared.reports + encodePart("new")
+
+export const newReports: Range = { start: newPrefix, end: prefixEnd(newPrefix) }
+
+export const newReportsOf = (user: string | undefined): Key => newPrefix + encodePart(user ?? null)
+
+export const foldsKey: Key = shared.reports + encodePart("folds")
+
+/** Returns when the step begins that a time is in. */
+export const stepAt = (span: Span, millis: number): number =>
+  Math.floor(millis / spans[span].stepMillis) * spans[span].stepMillis
+
+/** Returns when the oldest step begins that is still kept. */
+export const firstStep = (span: Span, nowMillis: number): number =>
+  stepAt(span, nowMillis) - spans[span].steps * spans[span].stepMillis
+
+export const stepKey = (span: Span, startMillis: number): Key =>
+  shared.reports + encodePart(span) + encodePart(startMillis)
+
+export const stepsBetween = (span: Span, fromMillis: number, beforeMillis: number): Range => ({
+  start: stepKey(span, fromMillis),
+  end: stepKey(span, beforeMillis)
+})
+
+/** A server has checked the queues in the report of a user. Its other names must not pass for those of others. */
+const signed = (user: string, figures: Figures): Figures =>
+  figures.kind === "queue" ? figures : { ...figures, name: `${user}: ${figures.name}` }
+
+/** Decodes a new report. A user could fill the store with steps in the future, so its reports are never later than now. */
+export const newReportAt = ({ cell, key }: Entry, nowMillis: number): Report | undefined => {
+  const report = fromValue(cell.value)
+  const user = decodePart(key, newPrefix.length).part
+  if (report === undefined || typeof user !== "string") return report
+  return { atMillis: Math.min(report.atMillis, nowMillis), figures: report.figures.map((each) => signed(user, each)) }
+}

@@ -1,0 +1,31 @@
+/** Counts the runs of a job queue for the reports of this process. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type { Collection } from "../../collections/base/Collection.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import type { OnEnd } from "./observeRun.ts"
+
+type Queue = Pick<Collection<unknown>, "name" | "store">
+
+export const countRun =
+  ({ name, store }: Queue): OnEnd =>
+  (context, millis, cause) => {
+    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.tally("queue", name)
+    tally?.call(cause)
+    tally?.time(millis)
+  }
+
+/** A client of a server has no store to report to. So the server counts its run, when the end of that run has committed. */
+export const countRunOfClient = (
+  queue: Queue,
+  tx: TxView,
+  started: number,
+  exit: Exit.Exit<unknown, unknown>
+): void => {
+  const cause = Exit.isFailure(exit) ? exit.cause : undefined
+  if (cause !== undefined && Cause.hasInterruptsOnly(cause)) return
+  const millis = tx.nowMillis() - started
+  tx.onCommit({ effect: Effect.map(Effect.context<never>(), (context) => countRun(queue)(context, millis, cause)) })
+}

@@ -1,0 +1,189 @@
+/**
+ * Writes what this process has done to the store, for the web page and `weft problems`. docs/internals/REPORTS.md has the
+ * whole picture.
+ *
+ * A report is a commit of its own that reads nothing. So it can't conflict, and a store that refuses it refuses nothing
+ * else. It is a best effort: one that fails is dropped.
+ */
+import * as Config from "effect/Config"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Random from "effect/Random"
+import type * as Scope from "effect/Scope"
+import { skewInWords } from "../../backend/clockWarnings.ts"
+import { hasHostTimers } from "../../backend/hostClock.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { Journal } from "../../core/commits/Journal.ts"
+import { placeholderStamp } from "../../core/keys/KeyCodec.ts"
+import * as Figures from "../../core/reports/Figures.ts"
+import { newReportsOf } from "../../core/reports/ReportCells.ts"
+import { inBackground } from "../engine/timers.ts"
+import { bytesWithin, type Engine, fold } from "./fold.ts"
+import { Owner } from "./ProcessName.ts"
+import { Tally } from "./Tally.ts"
+
+const defaultReportMillis = 10_000
+
+/** Names of each kind that a process counts between two reports. Further ones count as `otherNames`. */
+const maxNames = 1_000
+
+/**
+ * A process folds after one in so many of its reports, by chance. That needs no leader, and also works if no process
+ * lives long.
+ */
+const reportsPerFold = 8
+
+/** How long a store that closes waits for its last report, in milliseconds. */
+const closeMillis = 500
+
+/** A server refuses the reports of a user who may only read. The process tries again after this time, in milliseconds. */
+const deniedMillis = 600_000
+
+export class Reporter {
+  private readonly engine: Engine
+  private readonly reportMillis: number
+  private readonly transactions = new Map<string, Tally>()
+  private readonly others = new Map<Figures.Kind, Map<string, Tally>>([["transaction", this.transactions]])
+  /** Those that have counted something since `sinceMillis`. */
+  private active: Array<Tally> = []
+  private sinceMillis = 0
+  /** The report that waits for a commit to ride with. */
+  private due: Figures.Report | undefined = undefined
+  private isRunning = false
+  private deniedUntilMillis = -Infinity
+  /** Called after a transaction has queued its commit. Set while a report waits for one. */
+  onCommit: (() => void) | undefined = undefined
+
+  constructor(engine: Engine, reportMillis: number) {
+    this.engine = engine
+    this.reportMillis = reportMillis
+  }
+
+  /** Returns the tally of a named transaction. */
+  transaction(name: string): Tally {
+    return this.transactions.get(name) ?? this.tally("transaction", name)
+  }
+
+  tally(kind: Figures.Kind, given: string): Tally {
+    let byName = this.others.get(kind)
+    if (byName === undefined) this.others.set(kind, (byName = new Map()))
+    const name = byName.size < maxNames || byName.has(given) ? given : Figures.otherNames
+    let tally = byName.get(name)
+    if (tally === undefined) byName.set(name, (tally = new Tally(kind, name, this.onActive)))
+    return tally
+  }
+
+  /** There is a timer only while there is something to report. */
+  private readonly onActive = (tally: Tally): void => {
+    if (this.active.push(tally) === 1) this.sinceMillis = this.engine.nowMillis()
+    if (this.isRunning || this.engine.isClosing) return
+    this.isRunning = true
+    this.engine.fork(this.run)
+  }
+
+  /** Reports end at multiples of `reportMillis`, as the steps of the history do. So each lies within one step. */
+  private readonly run: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
+    const { engine, reportMillis } = this
+    while (this.active.length > 0) {
+      const endMillis = (Math.floor(this.sinceMillis / reportMillis) + 1) * reportMillis
+      yield* inBackground(Effect.sleep(Math.min(reportMillis, endMillis - engine.nowMillis())))
+      this.due = this.take()
+      if (engine.sync === undefined) yield* this.nextCommit
+      if (!(yield* this.sendDue) || !(yield* this.isTurnToFold)) continue
+      // All processes report at the same time, and would also fold at the same time.
+      yield* inBackground(Effect.sleep(((yield* Random.next) * reportMillis) / 2))
+      yield* Effect.ignore(fold(engine))
+    }
+    this.isRunning = false
+  })
+
+  /**
+   * Waits for a commit of a transaction, for a quarter of `reportMillis` at most. The fiber goes on within that call, so
+   * the report joins the same batch, and costs neither a round trip nor a sync.
+   */
+  private readonly nextCommit: Effect.Effect<void> = Effect.callback<void>((resume) => {
+    const end = (this.onCommit = () => {
+      if (this.onCommit !== end) return
+      this.onCommit = undefined
+      resume(Effect.void)
+    })
+    this.engine.fork(Effect.map(inBackground(Effect.sleep(this.reportMillis / 4)), end))
+  })
+
+  private readonly isTurnToFold: Effect.Effect<boolean> = Effect.map(
+    Random.next,
+    (random) => this.engine.user === undefined && random < 1 / reportsPerFold
+  )
+
+  private take(): Figures.Report | undefined {
+    const { backend, clientId, context } = this.engine
+    if (this.active.length === 0) return undefined
+    const skewMillis = backend.capabilities.clock?.skewMillis
+    if (skewMillis !== undefined) {
+      const tally = this.tally("clock", Context.get(context, Owner) ?? clientId.slice(0, 6))
+      tally.call()
+      tally.detail = skewInWords(skewMillis)
+    }
+    for (const byName of this.others.values())
+      for (const [name, { isActive }] of byName) isActive || byName.delete(name)
+    return { atMillis: Math.floor(this.sinceMillis), figures: this.active.splice(0).map((tally) => tally.take()) }
+  }
+
+  /** Returns whether a report was stored. */
+  private readonly sendDue: Effect.Effect<boolean> = Effect.suspend(() => {
+    const { due, engine } = this
+    this.due = undefined
+    if (due === undefined || engine.nowMillis() < this.deniedUntilMillis) return Effect.succeed(false)
+    const journal = new Journal()
+    const prefix = newReportsOf(engine.user)
+    const value = Figures.toValue(due, bytesWithin(engine.limits))
+    journal.append(prefix + placeholderStamp(0), { prefix, index: 0, suffix: "" }, value)
+    const commit = Effect.map(
+      Effect.suspend(() => engine.commitJournal(journal)),
+      (version) => version !== undefined
+    )
+    const refused = ({ reason }: StoreError) => {
+      if (reason._tag === "Denied") this.deniedUntilMillis = engine.nowMillis() + deniedMillis
+      return Effect.succeed(false)
+    }
+    // The store rejects the commit if this process has not seen its epoch yet. The rejection tells it.
+    return Effect.catch(
+      Effect.flatMap(commit, (isStored) => (isStored ? Effect.succeed(true) : commit)),
+      refused
+    )
+  })
+
+  /** Sends what is left. Otherwise a program that runs for a few seconds would never report. */
+  readonly close: Effect.Effect<void> = Effect.suspend(() => {
+    const [earlier, last] = [this.due, this.take()]
+    this.due = earlier && last ? { ...earlier, figures: [...earlier.figures, ...last.figures] } : (earlier ?? last)
+    if (this.due === undefined) return Effect.void
+    const finish = Effect.gen({ self: this }, function* () {
+      if ((yield* this.sendDue) && (yield* this.isTurnToFold)) yield* Effect.ignore(fold(this.engine))
+    })
+    // A finalizer can't be interrupted, so the time limit needs a fiber that can.
+    const limited = Effect.interruptible(Effect.timeoutOption(finish, closeMillis))
+    return Effect.asVoid(Effect.flatMap(Effect.forkDetach(limited), Fiber.await))
+  })
+}
+
+/** Simulated time leaps, and a test that closes a store does not let it pass. So tests report only if they ask for it. */
+const defaultOf = ({ clock }: Engine): Effect.Effect<number> =>
+  !hasHostTimers(clock)
+    ? Effect.succeed(0)
+    : Config.Int("WEFT_REPORT_MILLIS").pipe(
+        Config.withDefault(defaultReportMillis),
+        Effect.catch(({ message }) => Effect.as(Effect.logWarning(`Weft ignores ${message}`), defaultReportMillis))
+      )
+
+/** Lets an engine report until the scope ends, unless reports are switched off. */
+export const startReports = (
+  engine: Engine & { reporter: Reporter | undefined }
+): Effect.Effect<void, never, Scope.Scope> =>
+  Effect.gen(function* () {
+    const reportMillis = engine.options.reportMillis ?? (yield* defaultOf(engine))
+    if (reportMillis <= 0) return
+    const reporter = (engine.reporter = new Reporter(engine, reportMillis))
+    yield* Effect.addFinalizer(() => reporter.close)
+  })

@@ -1,0 +1,105 @@
+/** Shows what all processes have reported: plots for up to a week, and the columns of a table with their figures. */
+import { type Figures, type NameFigures, Span, type WorkKind } from "../src/protocol/ReportAnswers.ts"
+import { usePoll } from "./client.ts"
+import { shortNumber, time } from "./format.ts"
+import { type Column, When } from "./parts.tsx"
+import { type Line, Plot, Sparkline } from "./Plot.tsx"
+import { link, type Params, type View } from "./route.ts"
+
+const spans: Record<Span, { readonly title: string; readonly step: string }> = {
+  minutes: { title: "10 min", step: "10 seconds" },
+  hour: { title: "hour", step: "minute" },
+  day: { title: "day", step: "10 minutes" },
+  week: { title: "week", step: "hour" }
+}
+
+export const spanOf = (params: Params): Span => Span.literals.find((span) => span === params.span) ?? "hour"
+
+export const useFigures = (kind: WorkKind, params: Params, name?: string): Figures | undefined => {
+  const question = { span: spanOf(params), kind, name }
+  return usePoll(question, (admin) => admin["Admin.figures"](question)).value
+}
+
+interface Props {
+  readonly view: View
+  readonly params: Params
+  readonly figures: Figures | undefined
+}
+
+export const Spans = ({ params, view }: Omit<Props, "figures">) => (
+  <nav class="spans" aria-label="Time">
+    {Span.literals.map((span) => (
+      <a key={span} href={link(view, { ...params, span })} aria-current={span === spanOf(params) ? "true" : undefined}>
+        {spans[span].title}
+      </a>
+    ))}
+  </nav>
+)
+
+export const timesOf = (figures: Figures | undefined): ReadonlyArray<number> =>
+  figures?.calls.map((_, step) => (figures.startMillis + step * figures.stepMillis) / 1000) ?? []
+
+/** Says since when the name with most errors has had them. */
+const Began = ({ figures }: Pick<Props, "figures">) => {
+  const { errorsSinceMillis: since, name } = figures?.rows[0] ?? {}
+  if (since === undefined) return null
+  return (
+    <p class="began">
+      Failures of {name} began {since === figures?.startMillis ? "before" : "at"} {time(new Date(since)).slice(0, 16)} (
+      <When millis={since} />)
+    </p>
+  )
+}
+
+export const CallsPlot = ({ lines, what, ...props }: Props & { what: string; lines: ReadonlyArray<Line> }) => (
+  <Plot title={`${what} per ${spans[spanOf(props.params)].step}`} unit="" times={timesOf(props.figures)} lines={lines}>
+    <Spans {...props} />
+    <Began {...props} />
+  </Plot>
+)
+
+export const RunsPlot = (props: Props) => {
+  const { calls = [], errors = [] } = props.figures ?? {}
+  const lines = [
+    { label: "succeeded", color: "--line-1", values: calls.map((count, step) => count - errors[step]!) },
+    { label: "failed", color: "--line-3", values: errors }
+  ]
+  return <CallsPlot {...props} what="Runs of jobs" lines={lines} />
+}
+
+/** Two digits, because the histograms are no more exact. */
+const roughly = (millis: number | undefined) =>
+  millis === undefined
+    ? undefined
+    : millis < 1_000
+      ? `${Number(millis.toPrecision(2))} ms`
+      : `${Number((millis / 1000).toPrecision(2))} s`
+
+export const figureColumns = <A,>(figuresOf: (row: A) => NameFigures | undefined) => {
+  const column = (
+    title: string,
+    more: string,
+    show: (row: NameFigures) => ReturnType<Column<A>["cell"]>
+  ): Column<A> => ({
+    title,
+    class: `number ${more}`,
+    cell: (row) => {
+      const figures = figuresOf(row)
+      return (figures && show(figures)) ?? <span class="muted">–</span>
+    }
+  })
+  return {
+    calls: column("calls", "", ({ calls, callsByStep }) => (
+      <>
+        <Sparkline values={callsByStep} /> {shortNumber(calls)}
+      </>
+    )),
+    errors: column("errors", "", ({ errors }) => (
+      <span class={errors > 0 ? "bad" : "muted"}>{shortNumber(errors)}</span>
+    )),
+    attempts: column("attempts / call", "extra", ({ attempts, calls }) => shortNumber(attempts / Math.max(1, calls))),
+    roundTrips: column("round trips", "extra", ({ roundTrips }) => shortNumber(roundTrips)),
+    p50: column("p50", "extra", ({ p50 }) => roughly(p50)),
+    p99: column("p99", "extra", ({ p99 }) => roughly(p99))
+  }
+}

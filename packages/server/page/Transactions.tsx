@@ -1,0 +1,61 @@
+/** The view "Transactions" of the web page: the figures of each named transaction, function and query, in all processes. */
+import type { NameFigures } from "../src/protocol/ReportAnswers.ts"
+import { CallsPlot, figureColumns, timesOf, useFigures } from "./History.tsx"
+import { Card, Empty, Heading, Table } from "./parts.tsx"
+import { Plot } from "./Plot.tsx"
+import { link, type Params } from "./route.ts"
+
+const columns = figureColumns((row: NameFigures) => row)
+
+export const Transactions = ({ params }: { readonly params: Params }) => {
+  const figures = useFigures("transaction", params, params.name)
+  const { calls = [], conflicts = [], errors = [], p50 = [], p99 = [] } = figures ?? {}
+  return (
+    <>
+      <Heading title={params.name ?? "Transactions"} note="in all processes">
+        <a class="button" href={link("conflicts", { span: params.span })}>
+          Hot keys
+        </a>
+      </Heading>
+      <div class="columns">
+        <CallsPlot
+          what="Calls"
+          view="transactions"
+          params={params}
+          figures={figures}
+          lines={[
+            { label: "calls", color: "--line-1", values: calls },
+            { label: "conflicts", color: "--line-2", values: conflicts },
+            { label: "errors", color: "--line-3", values: errors }
+          ]}
+        />
+        <Plot
+          title="Time of a call"
+          unit="ms"
+          times={timesOf(figures)}
+          lines={[
+            { label: "p50", color: "--line-1", values: p50 },
+            { label: "p99", color: "--line-3", values: p99 }
+          ]}
+        />
+      </div>
+      <Card>
+        {figures === undefined ? (
+          <Empty>Loading…</Empty>
+        ) : (
+          <Table
+            rows={figures.rows}
+            columns={[
+              { title: "transaction", class: "value", cell: ({ name }) => name },
+              { title: "last error", class: "wide extra", cell: ({ error }) => error },
+              ...Object.values(columns)
+            ]}
+            keyOf={({ name }) => name}
+            linkOf={({ name }) => link("transactions", { ...params, name })}
+            empty="No process has reported a named transaction in this time. Tx.fn gives a transaction a name."
+          />
+        )}
+      </Card>
+    </>
+  )
+}

@@ -1,0 +1,134 @@
+/** Sums up what processes have reported: the figures of each name, and the keys that attempts lose on. Pure. */
+import type { Key } from "@weft/domain/core/keys/Key"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import { type Figures, sumByName } from "@weft/domain/core/reports/Figures"
+import * as Times from "@weft/domain/core/reports/Times"
+import type { InspectHistory } from "@weft/domain/internal"
+import { maxRows } from "../protocol/AdminAnswers.ts"
+import type * as Answers from "../protocol/ReportAnswers.ts"
+import { keyInWords } from "./keyNames.ts"
+
+type History = InspectHistory.History
+
+const sum = <A>(all: ReadonlyArray<A>, numberOf: (each: A) => number): number =>
+  all.reduce((total, each) => total + numberOf(each), 0)
+
+/** Figures with the number of their step. */
+type InStep = readonly [step: number, figures: Figures]
+
+const inSteps = ({ steps }: History, isWanted: (figures: Figures) => boolean): ReadonlyArray<InStep> =>
+  steps.flatMap((all, step) => all.filter(isWanted).map((figures) => [step, figures] as const))
+
+const byStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (figures: Figures) => number) => {
+  const sums = steps.map(() => 0)
+  for (const [step, figures] of found) sums[step]! += numberOf(figures)
+  return sums
+}
+
+const timesOf = (all: ReadonlyArray<Figures>): Times.Times => all.map(({ times }) => times).reduce(Times.add, [])
+
+/** Jobs that keep failing wait ever longer for their next attempt. So a step without calls does not end the errors. */
+const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<number>): number | undefined => {
+  const last = errors.findLastIndex((count) => count > 0)
+  const healthy = calls.findLastIndex((count, step) => step < last && count > 0 && errors[step] === 0)
+  return last < 0 ? undefined : errors.findIndex((count, step) => step > healthy && count > 0)
+}
+
+const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Answers.NameFigures => {
+  const all = found.map(([, figures]) => figures)
+  const callsByStep = byStep(history, found, ({ calls }) => calls)
+  const errorsByStep = byStep(history, found, ({ errors }) => errors)
+  const [calls, times] = [sum(all, (each) => each.calls), timesOf(all)]
+  const since = firstOfLastErrors(callsByStep, errorsByStep)
+  return {
+    name,
+    calls,
+    callsByStep,
+    errors: sum(all, ({ errors }) => errors),
+    error: all.findLast(({ detail }) => detail !== "")?.detail,
+    errorsSinceMillis: since === undefined ? undefined : history.startMillis + since * history.stepMillis,
+    attempts: calls + sum(all, ({ conflicts }) => conflicts),
+    p50: Times.percentile(times, 0.5),
+    p99: Times.percentile(times, 0.99),
+    roundTrips: sum(all, ({ roundTrips }) => roundTrips) / Math.max(1, calls)
+  }
+}
+
+export const figuresOf = (
+  history: History,
+  kind: Answers.WorkKind,
+  isWanted: (name: string) => boolean
+): Answers.Figures => {
+  const isShown = (figures: Figures) => figures.kind === kind && isWanted(figures.name)
+  const found = inSteps(history, isShown)
+  const times = history.steps.map((all) => timesOf(all.filter(isShown)))
+  return {
+    startMillis: history.startMillis,
+    stepMillis: history.stepMillis,
+    calls: byStep(history, found, ({ calls }) => calls),
+    errors: byStep(history, found, ({ errors }) => errors),
+    conflicts: byStep(history, found, ({ conflicts }) => conflicts),
+    p50: times.map((each) => Times.percentile(each, 0.5) ?? null),
+    p99: times.map((each) => Times.percentile(each, 0.99) ?? null),
+    rows: Array.from(
+      Map.groupBy(found, ([, { name }]) => name),
+      ([name, own]) => rowOf(history, name, own)
+    )
+      .sort((a, b) => b.errors - a.errors || b.calls - a.calls)
+      .slice(0, maxRows)
+  }
+}
+
+/**
+ * Of transactions without a name, only those with a conflict are counted. Each has lost its first attempt, so only the
+ * later attempts tell how likely a loss is.
+ */
+const shareOf = ({ calls, conflicts, kind }: Figures, lost: number): number =>
+  Math.min(1, kind === "unnamed" ? Math.max(0, lost - calls) / Math.max(1, conflicts) : lost / (calls + conflicts))
+
+const maxHotKeys = 24
+
+/** Keys with the same words count as one, such as the cells of an index. `kinds` has the kind of each collection. */
+export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Answers.HotKey> => {
+  const found = inSteps(history, ({ kind }) => kind === "transaction" || kind === "unnamed")
+  const totals = Map.groupBy(sumByName(found.map(([, figures]) => figures)), ({ name }) => name)
+  const words = new Map<Key, string>()
+  const wordsOf = (key: Key) => words.get(key) ?? words.set(key, keyInWords(format(key), kinds)).get(key)!
+  // One attempt may lose on several cells with the same words, and then counts once.
+  const losses = found.flatMap(([step, { conflicts, lost, name }]) =>
+    Array.from(
+      Map.groupBy(lost, ([key]) => wordsOf(key)),
+      ([key, same]) => ({
+        step,
+        name,
+        key,
+        stored: same[0]![0],
+        lost: Math.min(
+          conflicts,
+          sum(same, ([, n]) => n)
+        )
+      })
+    )
+  )
+  const lostIn = (some: typeof losses) => sum(some, ({ lost }) => lost)
+  return [...Map.groupBy(losses, ({ key }) => key)]
+    .map(([key, same]) => ({ key, same, lost: lostIn(same) }))
+    .sort((a, b) => b.lost - a.lost)
+    .slice(0, maxHotKeys)
+    .map(({ key, lost, same }) => {
+      const steps = Map.groupBy(same, ({ step }) => step)
+      const losers = Array.from(
+        Map.groupBy(same, ({ name }) => name),
+        ([name, own]) => ({ name, lost: lostIn(own), share: shareOf(totals.get(name)![0]!, lostIn(own)) })
+      )
+      return {
+        key,
+        collection: [...kinds.keys()].find((name) => same[0]!.stored.startsWith(encodePart(name))),
+        formatted: format(same[0]!.stored),
+        lost,
+        lostByStep: history.steps.map((_, step) => lostIn(steps.get(step) ?? [])),
+        losers: losers.sort((a, b) => b.lost - a.lost).slice(0, maxRows)
+      }
+    })
+}

@@ -1,0 +1,59 @@
+/** What `AdminRpcs` tell about the work that all processes have reported. Times are in milliseconds. */
+import * as Schema from "effect/Schema"
+
+const { Array: List, Literals, NullOr, Number: Num, optional, String: Text, Struct } = Schema
+
+/** How far to look back. The steps are 10 seconds of 10 minutes, minutes of an hour, 10 minutes of a day, and hours. */
+export const Span = Literals(["minutes", "hour", "day", "week"])
+export type Span = typeof Span.Type
+
+/** Functions and queries of a server are named transactions. The calls of a job queue are the runs of its handlers. */
+export const WorkKind = Literals(["transaction", "queue"])
+export type WorkKind = typeof WorkKind.Type
+
+/** One name in a whole span. */
+export const NameFigures = Struct({
+  name: Text,
+  calls: Num,
+  callsByStep: List(Num),
+  errors: Num,
+  /** The tag or name of the latest error. */
+  error: optional(Text),
+  /** The step since which each step with calls had errors, up to the last one that had any. */
+  errorsSinceMillis: optional(Num),
+  /** The calls, and the attempts that have lost a conflict. */
+  attempts: Num,
+  p50: optional(Num),
+  p99: optional(Num),
+  /** Of a call, on average. */
+  roundTrips: Num
+})
+export type NameFigures = typeof NameFigures.Type
+
+/** The sums of some names in each step. The last step has not ended. */
+export const Figures = Struct({
+  startMillis: Num,
+  stepMillis: Num,
+  calls: List(Num),
+  errors: List(Num),
+  conflicts: List(Num),
+  p50: List(NullOr(Num)),
+  p99: List(NullOr(Num)),
+  /** At most `maxRows`. Those with most errors come first, and then those with most calls. */
+  rows: List(NameFigures)
+})
+export type Figures = typeof Figures.Type
+
+/** A key on which attempts have lost. */
+export const HotKey = Struct({
+  /** In the user's words, such as `stock: apples`. */
+  key: Text,
+  collection: optional(Text),
+  /** The stored key, as `format` writes it. */
+  formatted: Text,
+  lost: Num,
+  lostByStep: List(Num),
+  /** The transactions, most lost first. `share` is the part of their attempts that has lost here, from 0 to 1. */
+  losers: List(Struct({ name: Text, lost: Num, share: Num }))
+})
+export type HotKey = typeof HotKey.Type

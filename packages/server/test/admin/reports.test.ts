@@ -1,0 +1,192 @@
+/** The problems and figures that come from the reports of processes, and what a user may report. */
+import { assert, it } from "@effect/vitest"
+import { Array, Clock, ConfigProvider, Effect, Layer, Logger, Redacted, Schedule, Schema } from "effect"
+import { TestClock } from "effect/testing"
+import { Backend, DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
+import { StoreClock } from "@weft/domain/BackendKit"
+import * as Catalog from "@weft/domain/Catalog"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import * as Figures from "@weft/domain/core/reports/Figures"
+import { newReportsOf } from "@weft/domain/core/reports/ReportCells"
+import { InspectCollections, InspectHistory } from "@weft/domain/internal"
+import * as Lock from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { figuresOf, hotKeysOf } from "../../src/admin/reports.ts"
+import { statusOf } from "../../src/admin/status.ts"
+import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
+import { Access } from "../../src/auth/Access.ts"
+import { rights } from "../../src/auth/Rights.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { serve } from "../support/served.ts"
+import { client, served } from "./servedPage.ts"
+
+const mails = DJobs.make("mails", { value: Schema.Int, retry: Schedule.forever })
+const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+
+const reporting = (backend: Backend["Service"], reportMillis = 10_000) =>
+  Store.layer(Layer.succeed(Backend, backend), { reportMillis })
+
+const onMemory = () => {
+  const backend = MemoryBackend.make()
+  return Layer.mergeAll(reporting(backend), Layer.succeed(Backend, backend), Logger.layer([]))
+}
+
+const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
+
+const problemsFor = (viewer: Viewer) =>
+  Effect.flatMap(Catalog.list, (entries) => statusOf(viewer, entries, [], noneLost)).pipe(
+    Effect.map(({ problems }) => problems.map(({ detail, message }) => `${message}: ${detail}`))
+  )
+
+const problems = problemsFor(administrator)
+const stranger: Viewer = { user: { name: "eve", rights: {} }, isReadOnly: false }
+const afterReport = Effect.andThen(TestClock.adjust("10 seconds"), problems)
+
+it.effect("a key that most attempts lose on is a problem, with its transactions, for five minutes", () =>
+  Effect.gen(function* () {
+    const other = yield* Layer.build(Layer.fresh(reporting(yield* Backend, 0)))
+    const interfere = Effect.promise(() => Effect.runPromise(Effect.provide(stock.set("apples", 0), other)))
+    const losing = (losses: number, label?: string) =>
+      Effect.suspend(() => {
+        let left = losses
+        const body = Effect.andThen(
+          stock.get("apples"),
+          Effect.suspend(() => Effect.andThen(left-- > 0 ? interfere : Effect.void, stock.set("pears", 1)))
+        )
+        return Tx.transactWith(body, { ...(label && { label }), escalate: false, retry: Schedule.forever })
+      })
+    yield* stock.set("apples", 1)
+    yield* Effect.replicateEffect(Effect.all([losing(1, "restock"), losing(0, "restock"), losing(1)]), 60)
+    assert.deepStrictEqual(yield* afterReport, [])
+    yield* Effect.replicateEffect(losing(2, "buy"), 40)
+    assert.deepStrictEqual(yield* afterReport, ['most attempts lose on "stock: apples": buy loses 67 %'])
+    assert.deepStrictEqual(yield* problemsFor(stranger), [])
+    yield* TestClock.adjust("5 minutes")
+    assert.deepStrictEqual(yield* problems, [])
+    const [hot] = hotKeysOf(yield* InspectHistory.reader()("day"), yield* InspectCollections.kinds)
+    assert.deepInclude(hot, { key: "stock: apples", collection: "stock", lost: 200 })
+    assert.sameMembers(
+      hot!.losers.map(({ lost, name }) => `${name} ${lost}`),
+      ["buy 80", "restock 60", "(no name) 60"]
+    )
+  }).pipe(Effect.provide(onMemory()))
+)
+
+it.effect("jobs that fail without a backoff are a problem, and the history knows when that began", () =>
+  Effect.gen(function* () {
+    const run = (handler: Effect.Effect<void, object>) =>
+      Effect.replicateEffect(Effect.ignore(mails.process(() => handler)), 10)
+    const add = mails.addMany(Array.makeBy(11, (value) => ({ value })))
+    yield* Effect.all([add, run(Effect.void), TestClock.adjust("3 hours")])
+    for (let hour = 0; hour < 3; hour++)
+      yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 hour"))
+    yield* run(Effect.fail({ _tag: "Declined" }))
+    assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
+    yield* Effect.andThen(add, run(Effect.void))
+    assert.deepStrictEqual(yield* afterReport, [])
+    const [row] = figuresOf(yield* InspectHistory.reader()("day"), "queue", () => true).rows
+    assert.deepInclude(row, { name: "mails", calls: 60, errors: 40, errorsSinceMillis: 3 * 3_600_000 })
+  }).pipe(Effect.provide(onMemory()))
+)
+
+it.effect("a job that runs far longer than its kind is a problem, but not one whose kind is slow", () =>
+  Effect.gen(function* () {
+    yield* mails.addMany(Array.makeBy(21, (value) => ({ value, id: `m${value}` })))
+    for (let i = 0; i < 20; i++)
+      yield* Effect.all([mails.process(() => Effect.sleep("20 seconds")), TestClock.adjust("20 seconds")], {
+        concurrency: 2
+      })
+    yield* Effect.forkScoped(mails.process(() => Effect.never))
+    yield* TestClock.adjust("2 minutes")
+    assert.deepStrictEqual(yield* problems, [])
+    yield* TestClock.adjust("3 minutes")
+    assert.match(
+      (yield* problems).join(),
+      /^job "m\d+" has run for 5m: 99 % of the runs of the last day took at most 2\ds/
+    )
+  }).pipe(Effect.scoped, Effect.provide(onMemory()))
+)
+
+it.effect("a lock is a problem if others have waited for a minute, for those who may take it", () =>
+  Effect.gen(function* () {
+    yield* Effect.provideService(Lock.write("/reports").scoped, Sessions.Owner, "archiver")
+    yield* TestClock.adjust("2 minutes")
+    yield* Effect.forkScoped(Lock.read("/reports/2026").withLock(Effect.void))
+    assert.deepStrictEqual(yield* afterReport, [])
+    yield* TestClock.adjust("1 minute")
+    assert.match(
+      (yield* problems).join(),
+      /^The lock "reports\/2026" has kept 1 request waiting for up to 1m: archiver/
+    )
+    assert.deepStrictEqual(yield* problemsFor(stranger), [])
+  }).pipe(Effect.scoped, Effect.provide(onMemory()))
+)
+
+it.live("a process whose clock is off is a problem", () =>
+  Effect.gen(function* () {
+    const [backend, clock] = [yield* Backend, yield* StoreClock.make("the store")]
+    clock.observe((yield* Clock.currentTimeMillis) - 120_000, clock.mark())
+    yield* Tx.transactWith(Effect.void, { label: "visit" }).pipe(
+      Effect.provide(reporting({ ...backend, capabilities: { ...backend.capabilities, clock } })),
+      Effect.provideService(Sessions.Owner, "billing 3")
+    )
+    assert.match((yield* problems).join(), /^The clock of process "billing 3" is [\dms ]+ ahead of the store's/)
+  }).pipe(Effect.provide(onMemory()))
+)
+
+it.live("a server reports the calls that it refuses, and takes the reports of users under their names", () =>
+  Effect.gen(function* () {
+    const [admin, backend] = [yield* client, Layer.succeed(Backend, yield* Backend)]
+    yield* Effect.all([rights.set("ada", { write: ["mails"] }), rights.set("bob", { read: ["mails"] }), mails.add(1)])
+    const users = { ada: Redacted.make("ada"), bob: Redacted.make("bob") }
+    yield* Effect.gen(function* () {
+      const url = `weft://127.0.0.1:${yield* serve({ token: Redacted.make("root"), users }, backend)}`
+      const as = (token: Redacted.Redacted) => Effect.provide(Store.layer(RemoteStore.layer({ url, token })))
+      const look = Tx.transactWith(mails.counts, { label: "look" })
+      yield* as(users.ada)(
+        Effect.andThen(
+          look,
+          mails.process(() => Effect.void)
+        )
+      )
+      yield* as(users.bob)(Effect.andThen(look, Effect.replicateEffect(Effect.flip(stock.get("apples")), 10)))
+    }).pipe(
+      Effect.scoped,
+      Effect.provide([ConfigProvider.layer(ConfigProvider.fromEnv({ env: {} })), Logger.layer([])])
+    )
+    const names = (kind: "queue" | "transaction") =>
+      Effect.map(admin["Admin.figures"]({ span: "hour", kind }), ({ rows }) =>
+        rows.map(({ calls, name }) => [name, calls])
+      )
+    assert.deepStrictEqual([yield* names("queue"), yield* names("transaction")], [[["mails", 1]], [["ada: look", 1]]])
+    const found = (yield* admin["Admin.status"]()).problems.map(({ message }) => message)
+    assert.deepStrictEqual(found, ["Servers have refused 10 calls in 5m (Denied)"])
+  }).pipe(Effect.scoped, Effect.provide(served()))
+)
+
+it("a user reports only under its own name, and only of its own queues and keys", () => {
+  const access = new Access("ada", { write: ["mails"], read: ["stock"] })
+  const plain = { kind: "transaction", name: "buy", calls: 1, errors: 0, conflicts: 1, roundTrips: 0 } as const
+  const mayReport = (more: Partial<Figures.Figures>, user: string | undefined) => {
+    const figures = [{ ...plain, times: [], lost: [], detail: "", ...more }]
+    const value = Figures.toValue({ atMillis: 0, figures }, Figures.maxBytes)
+    const writes = [{ _tag: "Append", prefix: newReportsOf(user), index: 0, suffix: "", value }] as const
+    return access.forbiddenKey({ reads: [], ranges: [], writes }) === undefined
+  }
+  const allowed: ReadonlyArray<Partial<Figures.Figures>> = [
+    { kind: "queue", name: "mails" },
+    { lost: [[encode(["stock", true]), 1]] }
+  ]
+  const forbidden: typeof allowed = [
+    { kind: "queue", name: "stock" },
+    { lost: [[encode(["pay", true]), 1]] },
+    { kind: "refusal" }
+  ]
+  for (const figures of allowed)
+    assert.deepStrictEqual(
+      ["ada", "bob", undefined].map((user) => mayReport(figures, user)),
+      [true, false, false]
+    )
+  for (const figures of forbidden) assert.isFalse(mayReport(figures, "ada"))
+  assert.isFalse(access.mayRead(newReportsOf("ada")))
+})
