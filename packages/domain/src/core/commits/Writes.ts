@@ -68,6 +68,10 @@ export const sourceOf = ({ from, suffix, to }: Omit<Take, "_tag" | "limit">, key
 export const rangesOfTake = ({ from, to }: Take): ReadonlyArray<{ readonly start: Key; readonly end: Key }> =>
   (to === undefined ? [from] : [from, to]).map((start) => ({ start, end: prefixEnd(start) }))
 
+/** The ranges in which a write may change any key. */
+export const rangesOf = (write: Extract<Write, { _tag: "Take" | "DeleteRange" }>): ReturnType<typeof rangesOfTake> =>
+  write._tag === "Take" ? rangesOfTake(write) : [{ start: write.start, end: write.end }]
+
 /** Combines the takes that differ only in their limit into one take, with the sum of the limits. */
 export const combineTakes = (takes: ReadonlyArray<Take>): Iterable<Take> => {
   const combined = new Map<string, Take>()

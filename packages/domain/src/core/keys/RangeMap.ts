@@ -75,6 +75,14 @@ const without = <A>(tree: Node<A>, node: Node<A>): Tree<A> => {
   return balance(left, next, without(right, next))
 }
 
+const overlapping = <A>(tree: Tree<A>, start: Key, end: Key, found: Array<Set<A>>): Array<Set<A>> => {
+  if (tree === undefined || start >= tree.maxEnd) return found
+  overlapping(tree.left, start, end, found)
+  if (end <= tree.start) return found
+  if (start < tree.end) found.push(tree.values)
+  return overlapping(tree.right, start, end, found)
+}
+
 export class RangeMap<A> {
   private root: Tree<A> = undefined
   /**
@@ -110,6 +118,11 @@ export class RangeMap<A> {
     const found: Array<A> = []
     this.collect(this.root, key, found)
     return found
+  }
+
+  /** Returns the values of each range that has a key of [start, end), in the order in which they were added. */
+  overlapping(start: Key, end: Key): ReadonlyArray<ReadonlySet<A>> {
+    return this.root === undefined ? none : overlapping(this.root, start, end, [])
   }
 
   private find(start: Key, end: Key): Tree<A> {

@@ -1,27 +1,52 @@
 /**
- * An index from each key to the latest commit of this process that wrote it. An attempt may be thousands of local
+ * An index from each key and range to the commits of this process that write it. An attempt may be thousands of local
  * commits behind. Comparing each of these commits with the read set would be slow, so `SpeculativeReads` looks up the
  * attempt's reads here.
+ *
+ * The index must answer for every kind of write. Each added job has a take, for example, and many commits fail under
+ * contention. If these fell back on the comparison, n concurrent transactions would cost n² steps.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { OrderedKeys } from "../../core/keys/OrderedKeys.ts"
+import { RangeMap } from "../../core/keys/RangeMap.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { appendKey } from "../../core/commits/Writes.ts"
-import type { PendingCommit } from "./PendingCommit.ts"
+import { appendKey, rangesOf } from "../../core/commits/Writes.ts"
+import { movesOf, type PendingCommit } from "./PendingCommit.ts"
 
-interface LastWriter {
-  pending: PendingCommit
+/** The commits that write a key or a range, in order. */
+type Writers = Array<PendingCommit>
+
+const hasFailed = (pending: PendingCommit): boolean => pending.status === "failed"
+
+/** Once the reply has named the cells that a take has moved, these count instead of its ranges. */
+const takesNoRange = (pending: PendingCommit): boolean => hasFailed(pending) || pending.effects !== pending.writes
+
+/** Whether the last writer that counts comes after `position`, and is not yet part of the store at `version`. */
+const isLater = (writers: Writers, isVoid: typeof hasFailed, version: Version, position: number): boolean => {
+  while (writers.length > 0 && isVoid(writers.at(-1)!)) writers.pop()
+  const last = writers.at(-1)
+  return last !== undefined && last.position > position && last.settledAt > version
+}
+
+class RangeWriters {
+  private readonly byName = new Map<string, Writers>()
+  readonly byRange = new RangeMap<Writers>()
+
+  add(start: Key, end: Key, pending: PendingCommit): void {
+    // No key has the character between the two.
+    const name = `${start}\u0100${end}`
+    const writers = this.byName.get(name) ?? []
+    writers.push(pending)
+    this.byName.set(name, writers)
+    this.byRange.add(start, end, writers)
+  }
 }
 
 export class LastWriters {
-  private readonly byKey = new OrderedKeys<LastWriter>()
+  private readonly byKey = new OrderedKeys<{ readonly key: Key; readonly writers: Writers }>()
+  private readonly ranges = { DeleteRange: new RangeWriters(), Take: new RangeWriters() }
   /** The index has all commits up to this position. */
   private position = -1
-  /**
-   * Position of the newest commit that deletes a range or takes cells. The index lacks the keys that such a commit
-   * changes.
-   */
-  private deletedRangeAt = -1
 
   /** Indexes those of the `recent` commits that are not indexed yet. */
   addNew(recent: ReadonlyArray<PendingCommit>): void {
@@ -31,46 +56,55 @@ export class LastWriters {
       const pending = recent[i]!
       this.position = pending.position
       for (const write of pending.writes) {
-        if ("key" in write) this.set(write.key, pending)
-        else if (write._tag !== "Append") this.deletedRangeAt = pending.position
+        if ("key" in write) this.add(write.key, pending)
+        else if (write._tag !== "Append")
+          for (const { end, start } of rangesOf(write)) this.ranges[write._tag].add(start, end, pending)
       }
       this.committed(pending)
     }
   }
 
-  /**
-   * Indexes the keys that a commit has appended. These keys contain the commit's version, so they are known only once
-   * the commit has taken effect.
-   */
+  /** Indexes the keys that a commit has appended or moved. These are known only once the commit has taken effect. */
   committed(pending: PendingCommit): void {
     if (pending.status !== "committed" || pending.position > this.position) return
     for (const write of pending.writes)
-      if (write._tag === "Append") this.set(appendKey(write, pending.version), pending)
+      if (write._tag === "Append") this.add(appendKey(write, pending.version), pending)
+    for (const write of movesOf(pending)) if ("key" in write) this.add(write.key, pending)
   }
 
-  private set(key: Key, pending: PendingCommit): void {
-    const known = this.byKey.get(key)
-    if (known === undefined) this.byKey.insert(key, { pending })
-    else known.pending = pending
+  private add(key: Key, pending: PendingCommit): void {
+    const writers = this.byKey.get(key)?.writers
+    if (writers === undefined) this.byKey.insert(key, { key, writers: [pending] })
+    else writers.splice(writers.findLastIndex(({ position }) => position <= pending.position) + 1, 0, pending)
   }
 
   /**
    * Whether a commit after `position` writes a key of [start, end), and is not yet part of the store at `version`.
-   * Appends of pending commits don't count. Returns `undefined` if the index can't tell, or would have to look at more
-   * than `max` keys.
+   * Appends of pending commits don't count. Returns `undefined` if it would have to look at more than `max` keys.
    */
   hasWritten(start: Key, end: Key, version: Version, position: number, max: number): boolean | undefined {
-    if (this.deletedRangeAt > position) return undefined
+    for (const [writers] of this.ranges.DeleteRange.byRange.overlapping(start, end))
+      if (isLater(writers!, hasFailed, version, position)) return true
+    for (const [writers] of this.ranges.Take.byRange.overlapping(start, end))
+      if (isLater(writers!, takesNoRange, version, position)) return true
     let found: boolean | undefined = false
     let left = max
-    this.byKey.forEach(start, end, ({ pending }) => {
-      const isStored = pending.settledAt <= version
-      // If the last writer has failed, an earlier commit may still write this key. The index has forgotten that commit,
-      // so it can't tell.
-      if (pending.position > position && !isStored) found = pending.status === "failed" ? undefined : true
+    this.byKey.forEach(start, end, ({ writers }) => {
+      if (isLater(writers, hasFailed, version, position)) found = true
       else if (--left < 0) found = undefined
       return found === false
     })
     return found
+  }
+
+  /** Returns the keys of [start, end) that a commit has written which is acknowledged, but not in the store at `version`. */
+  storedSince(start: Key, end: Key, version: Version): ReadonlyArray<Key> {
+    const keys: Array<Key> = []
+    this.byKey.forEach(start, end, ({ key, writers }) => {
+      const last = writers.findLast(({ status }) => status === "committed")
+      if (last !== undefined && last.settledAt > version) keys.push(key)
+      return true
+    })
+    return keys
   }
 }

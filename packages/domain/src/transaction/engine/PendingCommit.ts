@@ -300,3 +300,10 @@ export const tooManyQueued = (max: number, actual: number): StoreError =>
       "Run fewer transactions at once, or raise maxQueuedRequests.",
     { limit: "maxQueuedRequests", max, actual }
   )
+
+/**
+ * Returns the deletions and sets that the takes of a commit have made. Takes are the last writes of a commit, so these
+ * are the end of its `effects`.
+ */
+export const movesOf = ({ effects, writes }: PendingCommit): ReadonlyArray<Write> =>
+  effects === writes ? none : effects.slice(writes.findIndex(({ _tag }) => _tag === "Take"))

@@ -12,18 +12,18 @@
  * write of this process updates the cache. So the next consumer of a queue finds the first item at once, and need not
  * skip all items that pending commits delete.
  */
-import type { Cell, Entry, Range, Write } from "../../core/commits/Commit.ts"
+import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { prefixEnd, type Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import { KnownRows } from "../../core/machine/KnownRows.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { appendKey, rangesOfTake } from "../../core/commits/Writes.ts"
+import { appendKey, rangesOf } from "../../core/commits/Writes.ts"
 import type { AttemptState } from "./AttemptState.ts"
 import { LastWriters } from "./LastWriters.ts"
 import { rangeOf, type ReadPoint } from "./reads/Fetched.ts"
 import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./UnacknowledgedWrites.ts"
-import { dependencyOf, type Lineage, type Overwritten, type PendingCommit } from "./PendingCommit.ts"
+import { dependencyOf, type Lineage, movesOf, type Overwritten, type PendingCommit } from "./PendingCommit.ts"
 
 /**
  * To move a snapshot, its reads are compared with the commits since. So resolved commits are remembered, up to this
@@ -171,9 +171,23 @@ export class SpeculativeReads {
   private hasWritten(start: Key, end: Key, version: Version, position: number): boolean | undefined {
     const appends = this.unacknowledged.appendsWithin(start, end, this.version)
     if (appends?.some((pending) => pending.position > position && !pending.isResolved) === true) return true
+    return this.index().hasWritten(start, end, version, position, this.position - position)
+  }
+
+  private index(): LastWriters {
     this.lastWriters ??= new LastWriters()
     this.lastWriters.addNew(this.recent)
-    return this.lastWriters.hasWritten(start, end, version, position, this.position - position)
+    return this.lastWriters
+  }
+
+  /** Returns the keys of a range that acknowledged commits of this process have written after `version`. */
+  private storedSince({ end, start }: Range, version: Version): ReadonlyArray<Key> {
+    if (version >= this.version) return []
+    const isFarBehind = (this.recent.at(-maxComparedCommits)?.settledAt ?? version) > version
+    if (isFarBehind) return this.index().storedSince(start, end, version)
+    return this.changesSince(version, this.forgottenUpTo).flatMap(({ isStored, key }) =>
+      isStored && key !== undefined && key >= start && key < end ? [key] : []
+    )
   }
 
   /** Returns the position of the newest commit of this process that is part of the store at `version`. */
@@ -211,9 +225,8 @@ export class SpeculativeReads {
       if (settledAt <= version) break
       if (status === "failed") continue
       for (const write of effects) {
-        if (write._tag === "DeleteRange") changes.push({ isStored, key: undefined, start: write.start, end: write.end })
-        else if (write._tag === "Take")
-          for (const range of rangesOfTake(write)) changes.push({ isStored, key: undefined, ...range })
+        if (write._tag === "DeleteRange" || write._tag === "Take")
+          for (const range of rangesOf(write)) changes.push({ isStored, key: undefined, ...range })
         else if (isStored || write._tag !== "Append") {
           const key = write._tag === "Append" ? appendKey(write, committedAt) : write.key
           changes.push({ isStored, key, start: key, end: `${key}\0` })
@@ -278,9 +291,7 @@ export class SpeculativeReads {
 
   private addUnknownRows(range: Range, rows: ReadonlyArray<Entry>, version: Version, since: number): void {
     this.rows.addRead(range, rows, since)
-    for (const { isStored, key } of version < this.version ? this.changesSince(version, this.forgottenUpTo) : []) {
-      if (isStored && key !== undefined && key >= range.start && key < range.end) this.rows.forget(key)
-    }
+    for (const key of this.storedSince(range, version)) this.rows.forget(key)
     this.unacknowledged.forEach(range.start, range.end, (key, newest) => {
       if (!newest.isKnown && this.rows.has(key)) computeValue(newest, this.rows.get(key)?.cell)
       this.updateRow(key, newest)
@@ -387,12 +398,3 @@ export class SpeculativeReads {
     this.resolvedBytes = 0
   }
 }
-
-/**
- * Returns the deletions and sets that the takes of a commit have made. Takes are the last writes of a commit, so these
- * are the end of its `effects`.
- */
-const movesOf = ({ effects, writes }: PendingCommit): ReadonlyArray<Write> =>
-  effects === writes ? noWrites : effects.slice(writes.findIndex(({ _tag }) => _tag === "Take"))
-
-const noWrites: ReadonlyArray<Write> = []

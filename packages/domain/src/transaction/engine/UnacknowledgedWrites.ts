@@ -10,7 +10,7 @@ import { OrderedKeys } from "../../core/keys/OrderedKeys.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { rangesOfTake } from "../../core/commits/Writes.ts"
+import { rangesOf } from "../../core/commits/Writes.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
 /** The newest pending write of a key. `shortLived.ts` says why this and `WrittenKey` are classes. */
@@ -55,7 +55,7 @@ class WrittenKey {
   }
 }
 
-/** Keys that are not known yet: those of appends with one prefix, of a take, or of a deleted range. */
+/** The keys of the appends with one prefix, which are not known yet. */
 interface UnknownKeys {
   readonly start: Key
   readonly end: Key
@@ -75,10 +75,11 @@ export class UnacknowledgedWrites {
   private readonly appends = new OrderedKeys<UnknownKeys>()
   private readonly appendsByRange = new RangeMap<UnknownKeys>()
   /** The ranges in which any key may change, for each pending `DeleteRange` and `Take`. */
-  private readonly openRanges = new Map<Write, ReadonlyArray<UnknownKeys>>()
+  private readonly openRanges = new RangeMap<PendingCommit>()
+  private readonly rangeWrites = new Set<Write>()
 
   get size(): number {
-    return this.writtenKeys.size + this.appends.size + this.openRanges.size
+    return this.writtenKeys.size + this.appends.size + this.rangeWrites.size
   }
 
   get(key: Key): UnacknowledgedWrite | undefined {
@@ -106,13 +107,9 @@ export class UnacknowledgedWrites {
           this.addAppend(write.prefix, pending)
           break
         case "DeleteRange":
-          this.openRanges.set(write, [{ start: write.start, end: write.end, open: [pending] }])
-          break
         case "Take":
-          this.openRanges.set(
-            write,
-            rangesOfTake(write).map(({ end, start }) => ({ start, end, open: [pending] }))
-          )
+          this.rangeWrites.add(write)
+          for (const { end, start } of rangesOf(write)) this.openRanges.add(start, end, pending)
       }
     }
   }
@@ -159,7 +156,8 @@ export class UnacknowledgedWrites {
   remove(pending: PendingCommit): void {
     for (const write of pending.writes) {
       if (write._tag === "Append") this.removeAppends(write.prefix)
-      if (write._tag === "DeleteRange" || write._tag === "Take") this.openRanges.delete(write)
+      if ((write._tag === "DeleteRange" || write._tag === "Take") && this.rangeWrites.delete(write))
+        for (const { end, start } of rangesOf(write)) this.openRanges.remove(start, end, pending)
       const writtenKey = "key" in write ? this.writtenKeys.get(write.key) : undefined
       if (writtenKey?.newest.pending !== pending) continue
       const next = firstUnresolved(writtenKey.newest)
@@ -192,13 +190,14 @@ export class UnacknowledgedWrites {
 
   /** Returns a pending commit that deletes a range with this key, or may take from it or move a cell to it. */
   deletesRangeWith(key: Key): PendingCommit | undefined {
-    return this.openRanges.size === 0 ? undefined : this.changesAnyKeyOf(key, `${key}\0`)
+    return this.rangeWrites.size === 0 ? undefined : this.changesAnyKeyOf(key, `${key}\0`)
   }
 
   private changesAnyKeyOf(start: Key, end: Key): PendingCommit | undefined {
-    for (const ranges of this.openRanges.values())
-      for (const range of ranges) if (range.start < end && start < range.end) return range.open[0]
-    return undefined
+    let earliest: PendingCommit | undefined
+    for (const [first] of this.openRanges.overlapping(start, end))
+      if (earliest === undefined || first!.position < earliest.position) earliest = first
+    return earliest
   }
 
   /** Whether a pending commit writes a known key of [start, end). */

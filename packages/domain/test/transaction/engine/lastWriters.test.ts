@@ -16,6 +16,8 @@ import * as Prng from "../../../testing/Prng.ts"
 
 const value = fromCounter(1)
 
+const take = (from: string): Write => ({ _tag: "Take", from, to: undefined, limit: 1, suffix: "" })
+
 const commit = (reads: SpeculativeReads, writes: ReadonlyArray<Write>): PendingCommit => {
   const pending = new PendingCommit(++reads.position, 0, new Journal(), writes)
   pending.lineage = reads.lineage
@@ -45,6 +47,7 @@ it("finds whether a commit since then has overwritten a range, in every history"
       const kind = random.unit()
       if (kind < 0.2) return { _tag: "Append", prefix: random.pick(["a", "ab", "c", "d"]), index: 0, suffix: "", value }
       if (kind < 0.21) return { _tag: "DeleteRange", start: "b1", end: "b2" }
+      if (kind < 0.3) return take(random.pick(["a1", "ab2", "b"]))
       return kind < 0.6 ? { _tag: "Set", key: key(), value } : { _tag: "Delete", key: key() }
     }
     const all: Array<PendingCommit> = []
@@ -54,7 +57,12 @@ it("finds whether a commit since then has overwritten a range, in every history"
       for (; resolved < all.length && random.chance(0.6); resolved++) {
         const pending = all[resolved]!
         const isCommitted = random.chance(0.9)
-        if (isCommitted) pending.resolve({ _tag: "Committed", version: ++version })
+        // After a lost reply, nobody knows what a take has moved.
+        const [first] = pending.writes
+        const cell = { value, version }
+        const taken =
+          first!._tag === "Take" && random.chance(0.95) ? { taken: [[{ key: first!.from + random.below(9), cell }]] } : {}
+        if (isCommitted) pending.resolve({ _tag: "Committed", version: ++version, ...taken })
         else pending.resolve({ _tag: "Stale", stale: { keys: [], ranges: [], local: true } })
         if (isCommitted) reads.committed(pending, version)
         else reads.failed(pending)
@@ -74,7 +82,7 @@ it("finds whether a commit since then has overwritten a range, in every history"
           each.position > position &&
           each.status !== "failed" &&
           !(each.status === "committed" && each.version <= since) &&
-          each.writes.some((write) => {
+          each.effects.some((write) => {
             const [from, to] = writtenBy(each, write, reads.version)
             return from < end && start < to
           })
@@ -104,10 +112,32 @@ it("many transactions on different keys commit at once without being compared wi
     assert.isUndefined(reads.findOverwritten(journal, { position: -1, version: 1 }))
     const writes: ReadonlyArray<Write> = [
       { _tag: "Set", key, value },
-      { _tag: "Append", prefix: `q${i}/`, index: 0, suffix: "", value }
+      { _tag: "Append", prefix: `q${i}/`, index: 0, suffix: "", value },
+      { _tag: "DeleteRange", start: `d${i}/`, end: `d${i}0` },
+      take("idle/")
     ]
     const pending = commit(reads, writes)
-    Object.defineProperty(pending, "writes", { get: () => (looks++, writes) })
+    for (const name of ["writes", "effects"]) Object.defineProperty(pending, name, { get: () => (looks++, writes) })
   }
   assert.isBelow(looks, 10 * transactions)
+})
+
+it("rows that were fetched many commits ago are cached unless one of these has written them, without a look at each", () => {
+  const reads = new SpeculativeReads()
+  reads.restart(1)
+  let looks = 0
+  const count = 1_000
+  for (let i = 0; i < count; i++) {
+    const writes: ReadonlyArray<Write> = [{ _tag: "Set", key: `k${i}`, value }]
+    const pending = commit(reads, writes)
+    pending.resolve({ _tag: "Committed", version: i + 2 })
+    reads.committed(pending, i + 2)
+    Object.defineProperty(pending, "effects", { get: () => (looks++, writes) })
+  }
+  // The store at this version has the first 500 commits.
+  for (let i = 0; i < count; i++) {
+    reads.addCell(`k${i}`, { value, version: 1 }, 501, reads.rows.overflows)
+    assert.strictEqual(reads.rows.has(`k${i}`), i < 500, `k${i}`)
+  }
+  assert.isBelow(looks, 10 * count)
 })
