@@ -4,6 +4,8 @@
  * If no worker has run for a while, a replay may find both an approval and the end of its time limit. The side of the race
  * that asks first would win, even if it came last. So an arrival is held back while an earlier one is undelivered, until
  * the other branches have had their chance to ask for that. Most workflows ask in the order of time, and never wait here.
+ *
+ * A stored step holds later arrivals back, too. If it lost against a time limit that came after it, nothing would undo it.
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"

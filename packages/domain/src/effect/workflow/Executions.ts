@@ -35,22 +35,25 @@ export const Entry = Schema.Struct({
   took: Schema.optionalKey(Schema.Finite),
   /** Set for a signal that came before its execution. Such an entry expires. */
   isEarly: Schema.optionalKey(Schema.Boolean),
-  /** Set for a signal that came after an interrupt. Only compensations get it. */
+  /** Set for a signal that came after an interrupt or an `undo`. Only compensations get it. */
   isLate: Schema.optionalKey(Schema.Boolean)
 })
 export type Entry = typeof Entry.Type
 
-/** What others have asked of an execution. Each checkpoint reads it. */
+/** Whether the function of an execution must stop, and who gets its outcome. Each checkpoint reads it. */
 export type Control = {
   readonly interrupt?: { readonly at: number; readonly isUnsafe: boolean }
+  /** Set before the first compensation runs. From then on the execution can only end with a failure. */
+  readonly undo?: { readonly at: number; readonly outcome: Outcome }
   readonly parents?: ReadonlyArray<Ref>
 }
 
-/** Why an execution with `SuspendOnFailure` has stopped, and the steps and clocks that a resume forgets. */
+/** Why an execution has failed and stopped, and the steps and clocks that a resume forgets. */
 export type Halt = {
   readonly message: string
   readonly defect: Schema.Json
   readonly forget: ReadonlyArray<readonly [Kind, string]>
+  readonly isInCompensation: boolean
 }
 
 /** An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. */
@@ -61,12 +64,16 @@ export type Outcome =
 export const Ending = Schema.Literals(["success", "failure", "interrupted"])
 export type Ending = typeof Ending.Type
 
+/** Names one wait for data, and who watches it (`DataWaits.ts`). */
+export const Wait = Schema.Tuple([Schema.String, Schema.Int])
+export type Wait = readonly [watcher: string, number: number]
+
 /** The value of an execution's job: what the last run has waited for. */
 const Suspension = Schema.Struct({
   /** The first few of these, each made by `labelOf`. */
   waitsFor: Schema.optionalKey(Schema.Array(Schema.String)),
-  /** Who watches the data that a step waits for (`DataWaits.ts`). */
-  watcher: Schema.optionalKey(Schema.String)
+  /** Set if a step waits for data. */
+  wait: Schema.optionalKey(Wait)
 })
 export type Suspension = typeof Suspension.Type
 
@@ -138,13 +145,13 @@ export class Executions {
   }
 
   control(ref: Ref) {
-    // The cast is right, because only `#changeControl` writes this entry.
+    // The cast is right, because only `changeControl` writes this entry.
     return Effect.map(this.journal.get([...ref, "control", ""]), (entry) =>
       Option.isSome(entry) ? (entry.value.value as Control) : {}
     )
   }
 
-  readonly #changeControl = Effect.fnUntraced(
+  readonly changeControl = Effect.fnUntraced(
     { self: this },
     function* (ref: Ref, change: (before: Control) => Control) {
       const value = change(yield* this.control(ref))
@@ -161,7 +168,7 @@ export class Executions {
     if (!exists) yield* this.journal.set(key, { at: yield* now, value: payload })
     if (job === undefined) yield* this.queue(ref[0]).add({}, { id: ref[1] })
     if (parent !== undefined)
-      yield* this.#changeControl(ref, (control) => ({ ...control, parents: [...(control.parents ?? []), parent] }))
+      yield* this.changeControl(ref, (control) => ({ ...control, parents: [...(control.parents ?? []), parent] }))
     return undefined
   })
 
@@ -176,12 +183,12 @@ export class Executions {
     function* (ref: Ref, name: string, value: Schema.Json, earlyMillis?: number) {
       const key = [...ref, "signal", name] as const
       const queue = this.queue(ref[0])
-      const [job, isKnown, { interrupt }] = yield* Effect.all(
+      const [job, isKnown, { interrupt, undo }] = yield* Effect.all(
         [queue.get(ref[1]), this.journal.has(key), this.control(ref)],
         together
       )
       if (isKnown) return
-      const entry = { at: yield* now, value, ...(interrupt && { isLate: true }) }
+      const entry = { at: yield* now, value, ...((interrupt ?? undo) && { isLate: true }) }
       if (Option.isSome(job)) {
         yield* this.journal.set(key, entry)
         if (job.value.state === "delayed") yield* queue.retry(ref[1])
@@ -209,7 +216,7 @@ export class Executions {
     if (result !== undefined || !(yield* this.journal.has([...ref, "start", ""]))) return false
     if (interrupt !== undefined) {
       const first = { at: yield* now, isUnsafe: false }
-      yield* this.#changeControl(ref, (was) => ({
+      yield* this.changeControl(ref, (was) => ({
         ...was,
         interrupt: { ...(was.interrupt ?? first), ...(interrupt === "unsafe" && { isUnsafe: true }) }
       }))

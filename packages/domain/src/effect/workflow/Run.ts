@@ -18,6 +18,7 @@ import {
   type Control,
   type Entry,
   type Executions,
+  type Halt,
   type Kind,
   labelOf,
   now,
@@ -59,11 +60,16 @@ export class Run {
   readonly preemption = WorkflowEngine.makeDeferredState()
   readonly order: ArrivalOrder
   readonly failures = new UnhandledFailures()
+  readonly failedCompensations: Array<{ readonly cause: Cause.Cause<never>; readonly forget: Halt["forget"] }> = []
   /** The names of the signals that a branch has asked for in vain. Each tells whether a branch still waits for it. */
   readonly missed = new Map<string, () => boolean>()
-  /** The steps that wait for data, by their labels. */
+  /** The steps that wait for data, by the names of their entries. */
   readonly probes = new Map<string, Probe>()
-  interrupt: Control["interrupt"]
+  control: Control = {}
+  /** Whether the workflow's function has returned, failed or suspended. Only its finalizers run from then on. */
+  hasBodyEnded = false
+  /** Whether the function has an outcome, so that its compensations and other finalizers run. */
+  isEnding = false
   /** The store's time just before the signals were read. A clock that is due later might pass an unread signal. */
   knownMillis = 0
   /** Whether the run has waited for anything since it has read the journal, so that new signals are likely. */
@@ -98,9 +104,14 @@ export class Run {
     return this.instance.suspended && this.instance.scope.state._tag === "Closed"
   }
 
-  /** An interrupted execution is replayed only to collect its compensations. Until these begin, it starts nothing. */
+  /** When the execution was interrupted, or its compensations began. `Infinity` if neither has happened. */
+  get stopMillis(): number {
+    return Math.min(this.control.interrupt?.at ?? Infinity, this.control.undo?.at ?? Infinity)
+  }
+
+  /** An execution that has stopped is replayed only to collect its compensations. Until these begin, it starts nothing. */
   get refusesWork(): boolean {
-    return this.interrupt !== undefined && !this.instance.interrupted && this.instance.scope.state._tag !== "Closed"
+    return this.stopMillis < Infinity && !this.hasBodyEnded
   }
 
   /** Whether an instance is that of an activity. The copies that races make share the scope of their original. */
@@ -122,7 +133,7 @@ export class Run {
     this.knownMillis = Math.max(this.knownMillis, millis)
     const arrivals = [...this.#entries].flatMap(([label, { at, value }]) => {
       if (label.startsWith("clock ")) return [{ label: `signal ${label.slice("clock ".length)}`, at: Number(value) }]
-      return label.startsWith("signal ") ? [{ label, at }] : []
+      return label.startsWith("signal ") || label.startsWith("step ") ? [{ label, at }] : []
     })
     this.order.know(arrivals)
   }
@@ -150,8 +161,7 @@ export class Run {
   /** Ends the run if the journal is full. Compensations may go on, so that `interrupt` can still end the execution. */
   get checkRoom(): Effect.Effect<void> {
     const max = this.shared.maxJournalEntries
-    if (this.#entries.size < max || this.interrupt !== undefined || this.instance.scope.state._tag === "Closed")
-      return Effect.void
+    if (this.#entries.size < max || this.stopMillis < Infinity || this.hasBodyEnded) return Effect.void
     const message = `${this.label} has too many steps, sleeps, signals and children (maxJournalEntries is ${max}). It has stopped, and keeps what it has done. Raise maxJournalEntries and resume it, or interrupt it. Let a long loop go on in a new execution`
     return this.abandon(Cause.fail(new WorkflowFailed({ message })))
   }
@@ -176,7 +186,7 @@ export class Run {
     const { executions } = this.shared
     const checked = Effect.catchTag(this.job.check, "JobLost", (lost) => this.abandon(Cause.fail(lost)))
     const [, control] = yield* Effect.all([checked, executions.control(this.ref)], together)
-    this.interrupt = control.interrupt
+    this.control = control
     for (const name of this.#newClocks) {
       yield* executions.journal.set([...this.ref, "clock", name], this.entry("clock", name)!)
       yield* Tx.onCommit(Effect.sync(() => this.#newClocks.delete(name)))

@@ -1,5 +1,5 @@
 /**
- * Finds the failed steps that have stopped an execution with `SuspendOnFailure`, so that a resume can run them again.
+ * Finds the failed steps that have stopped an execution or a compensation, so that a resume can run them again.
  *
  * `Activity.retry` stores the failure of each attempt, so a plain replay would fail in the same way. But a failure that the
  * workflow has handled must stay. If the workflow has paid by invoice after the card was declined, a resume must not try
@@ -27,6 +27,11 @@ export class UnhandledFailures {
   /** Notes that the workflow asks for a step, a signal or a child. So it has gone on after all earlier failures. */
   asks(name: string): void {
     if (!ofSchedule.test(name)) this.#progress++
+  }
+
+  /** Notes that a compensation begins. The failures before it are not its own. */
+  clear(): void {
+    this.#failed.clear()
   }
 
   gets(name: string, attempt: number, exit: Exit.Exit<unknown, unknown>): void {

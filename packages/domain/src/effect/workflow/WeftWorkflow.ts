@@ -170,7 +170,7 @@ const make = Effect.fnUntraced(function* (options: Options) {
   const register = Effect.fnUntraced(
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
       yield* startChores
-      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher }
+      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
       const queue = executions.queue(workflow._tag)
       yield* Effect.forkScoped(
         forever(queue.worker((last, job) => handleJob(registered, last, job), { concurrency, grace }))

@@ -10,7 +10,7 @@ import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { quietTurns } from "./ArrivalOrder.ts"
-import { childSignal, type Entry, labelOf, now, type Outcome, type Ref } from "./Executions.ts"
+import { childSignal, type Entry, labelOf, now, type Outcome, type Ref, together } from "./Executions.ts"
 import { despiteOutages, type Schemas } from "./outcomes.ts"
 import type { Run } from "./Run.ts"
 import { decodeOrStall, suspended } from "./steps.ts"
@@ -28,14 +28,21 @@ const known = (run: Run, name: string): Entry | undefined => {
   const due = dueOf(run, name)
   const signal = run.entry("signal", name)
   if (signal !== undefined && !(run.refusesWork && signal.isLate === true)) return signal
-  const hasRung = due !== undefined && due <= (run.refusesWork ? run.interrupt!.at : run.knownMillis)
+  const hasRung = due !== undefined && due <= (run.refusesWork ? run.stopMillis : run.knownMillis)
   return hasRung ? { at: due, value: { value: null } } : undefined
 }
 
-/** Reads all signals again. If it read only one, that one could pass an earlier one. */
+/**
+ * Reads all signals again. If it read only one, that one could pass an earlier one. It reads the control, too. Otherwise
+ * the run could pass an interrupt, and make a step whose compensation no replay reaches.
+ */
 const readSignals = Effect.fnUntraced(function* (run: Run) {
   const millis = yield* now
-  run.learn(yield* run.shared.executions.journal.entries({ prefix: [...run.ref, "signal"] }), millis)
+  const { executions } = run.shared
+  const signals = executions.journal.entries({ prefix: [...run.ref, "signal"] })
+  const [stored, control] = yield* Tx.transact(Effect.all([signals, executions.control(run.ref)], together))
+  run.control = control
+  run.learn(stored, millis)
 })
 
 const hasSignal = (run: Run, name: string) => run.shared.executions.journal.has([...run.ref, "signal", name])

@@ -13,6 +13,7 @@ import { messageOf, shorten } from "../../collections/queue/leases/describeCause
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { dueOf } from "./arrivals.ts"
+import { afterBody } from "./compensations.ts"
 import type { Watcher } from "./DataWaits.ts"
 import { type Ending, type Halt, labelOf, now, type Suspension, together, WorkflowFailed } from "./Executions.ts"
 import { defects, encodeExit, jsonCodec, stalls } from "./outcomes.ts"
@@ -36,63 +37,41 @@ const durations = Metric.histogram("weft_workflow_millis", {
 })
 
 /** Reads the journal into the run. Only a run after a failure, an early signal or a wait for data also writes. */
-const load = Effect.fnUntraced(function* (run: Run, { watcher }: Suspension) {
+const load = Effect.fnUntraced(function* (run: Run, { wait }: Suspension) {
   const { dataWaits, executions } = run.shared
   const { journal } = executions
   const millis = yield* now
   const read = Effect.gen(function* () {
     // The first checkpoint finds the control in the read cache only if it was read by its key.
     const [stored, control] = yield* Effect.all(
-      [journal.entries({ prefix: run.ref }), executions.control(run.ref)],
+      [journal.entries({ prefix: run.ref }), executions.control(run.ref), wait ? dataWaits.forget(wait) : Effect.void],
       together
     )
-    run.interrupt = control.interrupt
-    if (watcher !== undefined) yield* dataWaits.forget(watcher, run.ref)
+    run.control = control
     // An early signal must not expire now. A `set` alone would leave its cell in the map's index of expiry times.
     for (const [key, { isEarly, ...entry }] of stored)
       if (isEarly === true) yield* Effect.andThen(journal.remove(key), journal.set(key, entry))
     const halt = stored.find(([key]) => key[2] === "halt")?.[1]
     if (halt === undefined) return stored
     // The cast is right, because the kind of an entry says what it has.
-    const { forget } = halt.value as Halt
+    const { forget, isInCompensation } = halt.value as Halt
     yield* run.job.check
     // An interrupted execution must take the same path as before, to collect the same compensations.
-    const keys = [["halt", ""] as const, ...(run.interrupt === undefined ? forget : [])]
+    const keys = [["halt", ""] as const, ...(isInCompensation || control.interrupt === undefined ? forget : [])]
     yield* journal.removeMany(keys.map(([kind, name]) => [...run.ref, kind, name] as const))
     return yield* journal.entries({ prefix: run.ref })
   })
   run.learn(yield* Tx.transact(read), millis)
 })
 
-/** Runs when the body has ended, before its compensations. */
-const afterBody = (run: Run, exit: Exit.Exit<unknown, unknown>): Effect.Effect<void> => {
-  const { instance } = run
-  const { annotations } = instance.workflow
-  const halts = Exit.isFailure(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
-  // Effect runs the compensations of a defect that it does not capture. Mended code would then go on as if they had not run.
-  const escapes = Exit.hasDies(exit) && !halts && !Context.get(annotations, Workflow.CaptureDefects)
-  // Someone who interrupts such an execution wants it to end.
-  if (Exit.isFailure(exit) && (stalls(exit.cause) || (escapes && run.interrupt === undefined)))
-    run.broken ??= exit.cause
-  // The loser of a plain race leaves this flag behind, and it would look like a compensation that waits.
-  if (!(Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))) instance.suspended = false
-  const stops = instance.suspended || halts || escapes || run.interrupt?.isUnsafe === true
-  if (run.interrupt === undefined || run.broken !== undefined || !stops) return Effect.void
-  instance.interrupted = true
-  instance.suspended = false
-  return Effect.withFiber((fiber) => Effect.interruptible(Fiber.interrupt(fiber)))
-}
-
-const defectsOf = (exit: Exit.Exit<unknown, unknown>) =>
-  Exit.isFailure(exit) ? exit.cause.reasons.filter(Cause.isDieReason) : []
-
 /** Runs the workflow until it ends or suspends. Fails if the run is broken. */
 const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: Run, payload: object) {
   const { instance } = run
-  let bodyDefects = 0
   const running = body(payload, run.ref[1]).pipe(
-    Effect.onExit((exit) => ((bodyDefects = defectsOf(exit).length), afterBody(run, exit))),
     (self) => run.preemption.trackRun(instance, self),
+    // A function that suspends interrupts its fiber, which could then end in no other way.
+    Effect.forkChild({ startImmediately: true }),
+    Effect.flatMap((fiber) => Effect.flatMap(Fiber.await(fiber), (exit) => afterBody(run, exit))),
     Workflow.intoResult,
     // The workflow gets the store of its own layer, which may be another than that of the engine.
     (self) =>
@@ -112,18 +91,14 @@ const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: R
   const outcome = Effect.gen(function* () {
     const exit = yield* Fiber.await((run.fiber = yield* Effect.forkChild(running)))
     if (run.broken !== undefined) return yield* Effect.failCause(run.broken)
+    const [failed] = run.failedCompensations
+    if (failed !== undefined) return new Workflow.Suspended({ failed: true, cause: failed.cause })
     // A compensation that suspends ends the fiber. With `SuspendOnFailure`, so does one whose step has failed.
     if (run.isCompensationWaiting) return new Workflow.Suspended({ failed: instance.failed, cause: instance.cause })
-    if (Exit.isFailure(exit) && !instance.interrupted) return yield* Effect.die(Cause.squash(exit.cause))
-    const result = Exit.isSuccess(exit) ? exit.value : new Workflow.Complete({ exit })
-    if (result._tag === "Suspended" || Exit.isSuccess(result.exit)) return result
-    if (stalls(result.exit.cause)) return yield* Effect.failCause(result.exit.cause)
-    if (defectsOf(result.exit).length > bodyDefects)
-      yield* Effect.logError(
-        `${run.label} ends although a compensation has failed. Undo its step by hand`,
-        result.exit.cause
-      )
-    return result
+    if (Exit.isFailure(exit)) return yield* Effect.die(Cause.squash(exit.cause))
+    const result = exit.value
+    const isStall = result._tag === "Complete" && Exit.isFailure(result.exit) && stalls(result.exit.cause)
+    return isStall ? yield* Effect.as(result.exit, result) : result
   })
   return yield* Effect.ensuring(outcome, release)
 })
@@ -149,8 +124,13 @@ const end = Effect.fnUntraced(function* ({ workflow }: Registered, run: Run, exi
 
 const halt = Effect.fnUntraced(function* (run: Run, cause: Cause.Cause<unknown>) {
   const error = Cause.squash(cause)
-  const message = `${run.label} has failed, and waits to be resumed or interrupted. ${shorten(messageOf(cause), 1_000)}`
-  const value: Halt = { message, defect: yield* defects.encode(error), forget: run.failures.entries(error) }
+  const isInCompensation = run.isEnding
+  const forget = isInCompensation ? run.failedCompensations.flatMap((it) => it.forget) : run.failures.entries(error)
+  const advice = isInCompensation
+    ? "resumed. A compensation has failed, so something is not undone"
+    : "resumed or interrupted"
+  const message = `${run.label} has failed, and waits to be ${advice}. ${shorten(messageOf(cause), 1_000)}`
+  const value: Halt = { message, defect: yield* defects.encode(error), forget, isInCompensation }
   yield* Tx.transact(
     Effect.andThen(run.fence, run.shared.executions.journal.set([...run.ref, "halt", ""], { at: yield* now, value }))
   )
@@ -165,7 +145,8 @@ const suspend = Effect.fnUntraced(function* ({ watch }: Registered, run: Run) {
   const { job, probes, ref, shared } = run
   const names = [...run.missed].flatMap(([name, isAwaited]) => (isAwaited() ? [name] : []))
   const dueMillis = names.reduce((first, name) => Math.min(first, dueOf(run, name) ?? first), Infinity)
-  const waitsFor = [...probes.keys(), ...names.map((name) => labelOf("signal", name))].slice(0, maxWaitsFor)
+  const steps = Array.from(probes.keys(), (key) => labelOf("step", key))
+  const waitsFor = [...steps, ...names.map((name) => labelOf("signal", name))].slice(0, maxWaitsFor)
   const replaceJob = Effect.fnUntraced(function* (value: Suspension) {
     const queue = shared.executions.queue(ref[0])
     const signals = shared.executions.journal.getMany(names.map((name) => [...ref, "signal", name] as const))
@@ -177,7 +158,7 @@ const suspend = Effect.fnUntraced(function* ({ watch }: Registered, run: Run) {
     yield* queue.add(value, { id: job.id, onDuplicate: "replace", ...time })
   })
   if (probes.size === 0) yield* Tx.transact(replaceJob({ waitsFor }))
-  else yield* watch(ref, probes.values(), (watcher) => replaceJob({ waitsFor, watcher }))
+  else yield* watch(ref, [...probes.values()], (wait) => replaceJob({ waitsFor, wait }))
 })
 
 export const handleJob = Effect.fnUntraced(function* (registered: Registered, last: Suspension, job: Run["job"]) {

@@ -38,12 +38,15 @@ const encodeDefect = (defect: unknown) => Effect.map(Effect.orDie(defects.encode
 
 /** An error that does not fit its Schema is stored as a defect. Dies if a value does not fit. */
 export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>): Effect.Effect<Outcome> => {
+  // `Schema.Any` passes `undefined` through, which is no JSON. Effect's engines store `null`, too.
   if (Exit.isSuccess(exit))
-    return Effect.map(Effect.orDie(jsonCodec(schemas.successSchema).encode(exit.value)), (value) => ({ value }))
+    return Effect.map(Effect.orDie(jsonCodec(schemas.successSchema).encode(exit.value)), (it) => ({
+      value: it ?? null
+    }))
   const reasons = Effect.forEach(exit.cause.reasons, (reason): Effect.Effect<{}> => {
     if (reason._tag !== "Fail") return reason._tag === "Die" ? encodeDefect(reason.defect) : Effect.succeed({})
     return Effect.matchEffect(jsonCodec(schemas.errorSchema).encode(reason.error), {
-      onSuccess: (error) => Effect.succeed({ error }),
+      onSuccess: (error) => Effect.succeed({ error: error ?? null }),
       onFailure: () => encodeDefect(reason.error)
     })
   })

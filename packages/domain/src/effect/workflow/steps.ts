@@ -38,7 +38,7 @@ const IsTransactional = Context.Reference<boolean>("@weft/domain/WeftWorkflow/Is
 export const suspended: Workflow.Suspended = new Workflow.Suspended({})
 
 /** Decodes an entry for a run. Effect would turn an entry that new code can't read into a defect, and compensate. */
-export const decodeOrStall = (run: Run, what: string, schemas: Schemas, { value }: Entry) =>
+export const decodeOrStall = (run: Run, what: string, schemas: Schemas, { value }: Pick<Entry, "value">) =>
   Effect.catch(decodeExit(schemas, value), ({ message }) => {
     const text = `${run.label} has stalled, because this code can't read the stored outcome of ${what}. Nothing is lost. Deploy code whose Schema reads it. ${message}`
     return run.abandon(Cause.fail(new Error(text)))
@@ -81,15 +81,16 @@ const runTransactional = Effect.fnUntraced(function* (
   const transact = <A>(body: Effect.Effect<A, unknown, any>) =>
     // The cast is right: the context of an activity has the services of its transaction, or that dies.
     Effect.provideContext(transactor(body) as Effect.Effect<A, unknown, any>, inside) as Effect.Effect<A, unknown>
-  // A probe waits as the step does. It always fails, so that the writes of the step are dropped.
-  const probe = (guard: Effect.Effect<unknown, unknown, any>) =>
-    Effect.exit(transact(Effect.all([guard, Effect.scoped(activity.execute), Effect.fail("ready")])))
+  const step = Effect.scoped(succeed(activity))
+  // This waits as the step does. It always fails, so that the writes of the step are dropped.
+  const untilReady = Effect.exit(transact(Effect.andThen(step, Effect.fail("ready"))))
   const began = yield* Effect.provideService(now, Store, store)
   while (true) {
     const result = yield* run.asStepInFlight(transact(commitStep(run, activity, key, began)))
     if (typeof result === "object") return result
-    if (result === "waits" && !isNested && (yield* run.whileStepsRun(probe(Effect.void)))) continue
-    if (result === "waits") run.probes.set(labelOf("step", key), probe)
+    if (result === "waits" && !isNested && (yield* run.whileStepsRun(untilReady))) continue
+    if (result === "waits")
+      run.probes.set(key, { key, transact, step: Effect.flatMap(step, (it) => entryOf(it, began)) })
     return yield* Workflow.suspend(yield* WorkflowInstance)
   }
 })
@@ -156,10 +157,10 @@ export const runStep = Effect.fnUntraced(function* (run: Run, activity: Step, at
   const key = `${name}/${attempt}`
   yield* run.noteName("step", key, name)
   run.failures.asks(name)
+  const label = labelOf("step", key)
   let entry = run.entry("step", key)
   if (entry === undefined) {
     // Nobody knows when the data of a waiting step has changed. So a time limit that has ended comes first.
-    const label = labelOf("step", key)
     if (run.order.isExpected(label)) yield* run.order.turn(label, run.knownMillis + 1)
     if (run.broken !== undefined) return yield* Effect.interrupt
     if (run.refusesWork || run.isCompensationWaiting) return suspended
@@ -170,6 +171,7 @@ export const runStep = Effect.fnUntraced(function* (run: Run, activity: Step, at
   }
   // The first run decodes, too, so that it sees what each replay will.
   const exit = yield* decodeOrStall(run, `the step "${name}"`, activity, entry)
+  run.order.markDelivered(label)
   run.failures.gets(name, attempt, exit)
   return new Workflow.Complete({ exit })
 })

@@ -172,6 +172,168 @@ describe("an execution that has failed", () => {
   })
 })
 
+describe("compensations", () => {
+  const undo = <R>(self: Effect.Effect<unknown, unknown, R>) =>
+    Workflow.withCompensation(Effect.void, () => Effect.asVoid(Effect.orDie(self)))
+  const tries = (log: Array<string>, name: string, works: () => boolean) =>
+    step(
+      name,
+      Effect.suspend(() => (log.push(name), works() ? Effect.void : Effect.fail(`no ${name}`)))
+    )
+
+  const cases = [
+    ["a failure", {}, step("check", Effect.fail("refused"))],
+    ["a failure, if defects are not captured", { escapes: true }, step("check", Effect.fail("refused"))],
+    ["an interrupt", {}, signal("never")],
+    ["an interrupt, with SuspendOnFailure", { halts: true }, signal("never")]
+  ] as const
+  for (const [what, options, last] of cases)
+    law(`one that fails after ${what} stops the execution, and a resume repeats only that one`, function* () {
+      const log: Array<string> = []
+      let isRepaired = false
+      const refund = tries(log, "refund", () => isRepaired)
+      const card = Activity.retry(
+        tries(log, "card", () => isRepaired),
+        { times: 0 }
+      )
+      const body = Effect.all([
+        undo(logged(log, "release")),
+        undo(Effect.mapError(Activity.retry(refund, { times: 1 }), (text) => `wrapped: ${text}`)),
+        undo(Effect.catch(card, () => logged(log, "voucher"))),
+        last
+      ])
+      const it = yield* scenario(() => body, options)
+      yield* Effect.all([it.work, it.start])
+      if (what.startsWith("an interrupt")) yield* Effect.all([it.reaches("suspended"), it.interrupt])
+      yield* it.reaches("failed")
+      assert.match((yield* it.job)!.failure!, /A compensation has failed.* no refund/)
+      assert.deepStrictEqual(log.splice(0), ["card", "voucher", "refund", "refund", "release"])
+      isRepaired = true
+      const exit = yield* Effect.andThen(it.resume, Effect.exit(it.result))
+      assert.deepStrictEqual(log, ["refund"])
+      assert.isTrue(what.startsWith("an interrupt") ? Exit.hasInterrupts(exit) : Exit.hasFails(exit))
+      assert.isFalse(Exit.hasDies(exit))
+    })
+
+  law("one that throws does not make a resume repeat the step that has failed before it", function* () {
+    const log: Array<string> = []
+    const left = [Effect.die("a bug")]
+    const throws = undo(Effect.suspend(() => left.shift() ?? Effect.void))
+    const pay = tries(log, "pay", () => false)
+    const it = yield* scenario(() => Effect.andThen(throws, pay))
+    yield* Effect.all([it.work, it.start, it.reaches("failed"), it.resume])
+    assert.strictEqual(yield* Effect.flip(it.result), "no pay")
+    assert.deepStrictEqual(log, ["pay"])
+  })
+
+  for (const mended of ["goes on", "returns"])
+    law(`once they have begun, the execution fails although mended code ${mended}`, function* () {
+      const log: Array<string> = []
+      let rest: Effect.Effect<unknown, unknown, any> = Effect.die("a bug")
+      const it = yield* scenario(() =>
+        Effect.all([undo(Effect.andThen(signal("back"), logged(log, "release"))), undo(logged(log, "refund")), rest])
+      )
+      yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+      rest = mended === "returns" ? Effect.void : logged(log, "ship")
+      const exit = yield* Effect.andThen(it.send("back"), Effect.exit(it.result))
+      assert.deepStrictEqual([Exit.hasDies(exit), log], [true, ["refund", "release"]])
+    })
+
+  law("none runs if the function interrupts itself, because it is tried again", function* () {
+    const log: Array<string> = []
+    const left = [Effect.interrupt]
+    const it = yield* scenario(() =>
+      Effect.andThen(undo(logged(log, "refund")), left.shift() ?? Effect.succeed("sent"))
+    )
+    yield* it.work
+    assert.deepStrictEqual([yield* asTimePasses(it.result), log], ["sent", []])
+  })
+
+  law("an interrupt during a short sleep lets no step follow that a replay would not undo", function* () {
+    const log: Array<string> = []
+    const refund = () => Effect.orDie(Effect.andThen(signal("back"), logged(log, "refund")))
+    const charge = Workflow.withCompensation(logged(log, "charge"), refund)
+    const it = yield* scenario(() => Effect.all([counter.add(1), sleep("nap", 500), charge, signal("never")]))
+    yield* Effect.all([it.work, it.start, Tx.transact(whenPositive), TestClock.adjust(100), it.interrupt])
+    yield* Effect.all([it.send("back"), asTimePasses(Effect.exit(it.result))])
+    assert.deepStrictEqual(log, [])
+  })
+})
+
+describe("steps that wait for data", () => {
+  const takes = transactional("take", Effect.tap(whenPositive, counter.add(-1)))
+  const isTaken = Effect.map(counter.get, (left) => left === 0)
+
+  law("one item wakes one of many executions", function* () {
+    let runs = 0
+    const it = yield* scenario(() => (runs++, takes), { concurrency: 4 })
+    const has = (delayed: number) =>
+      waitUntil(
+        `${delayed} wait`,
+        Effect.map(executions.queue("Law").counts, (all) => all.delayed === delayed && all.waiting + all.active === 0)
+      )
+    yield* it.work
+    for (let i = 0; i < 20; i++) yield* it.call(it.workflow.execute({ key: `${i}` }, { discard: true }))
+    yield* Effect.all([has(20), counter.add(1), has(19), counter.add(2), has(17)])
+    assert.deepStrictEqual([runs, yield* counter.get], [23, 0])
+  })
+
+  law("no more than `concurrency` of them are tried at a time", function* () {
+    let [trying, most] = [0, 0]
+    const slow = Effect.acquireUseRelease(
+      Effect.sync(() => (most = Math.max(most, ++trying))),
+      () => Effect.replicateEffect(Effect.yieldNow, 10),
+      () => Effect.sync(() => trying--)
+    )
+    const it = yield* scenario(() => transactional("slow", Effect.tap(whenPositive, slow)), { concurrency: 2 })
+    const all = (discard: boolean) =>
+      Effect.forEach("abcdefgh", (key) => it.call(it.workflow.execute({ key }, { discard })))
+    const allWait = Effect.map(executions.queue("Law").counts, ({ delayed }) => delayed === 8)
+    yield* Effect.all([it.work, all(true), waitUntil("all wait", allWait), counter.add(1), all(false)])
+    assert.strictEqual(most, 2)
+  })
+
+  law("one that has committed in time wins, although the next run comes after the limit", function* () {
+    const other = Deferred.makeUnsafe<void>()
+    const limit = Effect.as(sleep("limit", 1_200), "limit")
+    const it = yield* scenario((key) => (key === "a" ? race(limit, takes) : Deferred.await(other)), { concurrency: 1 })
+    const isBusy = Effect.map(executions.queue("Law").counts, ({ active }) => active === 1)
+    yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+    yield* Effect.all([it.call(it.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
+    yield* Effect.all([counter.add(1), waitUntil("it is taken", isTaken), TestClock.adjust(1_300)])
+    yield* Deferred.succeed(other, undefined)
+    assert.strictEqual(yield* it.result, "paid")
+  })
+
+  for (const first of ["signal", "interrupt", "limit", "pause"] as const)
+    law(`one writes nothing after a ${first}, although no worker has run since`, function* () {
+      const other = Deferred.makeUnsafe<void>()
+      let tries = 0
+      const counted = transactional("take", Effect.all([whenPositive, counter.add(-1), Effect.sync(() => tries++)]))
+      const sides = race(counted, signal("go"), sleep("limit", 1_200))
+      const it = yield* scenario((key) => (key === "a" ? sides : Deferred.await(other)), { concurrency: 1 })
+      const queue = executions.queue("Law")
+      const isBusy = Effect.map(queue.counts, ({ active }) => active === 1)
+      yield* Effect.all([it.work, it.start, it.reaches("suspended")])
+      yield* Effect.all([it.call(it.workflow.execute({ key: "b" }, { discard: true })), waitUntil("b runs", isBusy)])
+      yield* { signal: it.send("go"), interrupt: it.interrupt, limit: TestClock.adjust(1_200), pause: queue.pause }[
+        first
+      ]
+      const hasTried = Effect.map(it.job, (job) => tries > 0 && job?.state === "waiting")
+      yield* Effect.all([counter.add(1), waitUntil("it has tried", hasTried), Deferred.succeed(other, undefined)])
+      if (first !== "pause") yield* Effect.exit(it.result)
+      assert.strictEqual(yield* counter.get, 1)
+    })
+
+  law("one that fails when its data has changed fails the execution", function* () {
+    const it = yield* scenario(() =>
+      transactional("pay", Effect.all([whenPositive, counter.add(5), Effect.fail("no")]))
+    )
+    yield* Effect.all([it.work, it.start, it.reaches("suspended"), counter.add(1)])
+    assert.deepStrictEqual([yield* asTimePasses(Effect.flip(it.result)), yield* counter.get], ["no", 1])
+  })
+})
+
 describe("races", () => {
   const endless = step("endless", Effect.never)
 
@@ -309,20 +471,6 @@ describe("steps", () => {
     const it = yield* scenario(() => (runs++, Effect.andThen(sleep("short", 1_000), sleep("long", 1_200))))
     yield* Effect.all([it.work, asTimePasses(it.result)])
     assert.deepStrictEqual([runs, (yield* Effect.clockWith((clock) => clock.currentTimeMillis)) >= 2_200], [2, true])
-  })
-
-  law("a compensation that fails is reported, and the next one runs", function* () {
-    const log: Array<string> = []
-    const logs = Logger.layer([Logger.make(({ message }) => void log.push(String(message)))])
-    const it = yield* scenario(() =>
-      Effect.all([
-        Workflow.withCompensation(Effect.void, () => logged(log, "release")),
-        Workflow.withCompensation(Effect.void, () => Effect.orDie(step("refund", Effect.fail("no bank")))),
-        Effect.fail("refused")
-      ])
-    )
-    yield* Effect.all([Effect.provide(it.work, logs), Effect.exit(it.result)])
-    assert.match(log.join("; "), /^release; Execution .* a compensation has failed/)
   })
 
   law("a transactional step whose run has lost its job commits nothing", function* () {

@@ -61,7 +61,9 @@ it("finds whether a commit since then has overwritten a range, in every history"
         const [first] = pending.writes
         const cell = { value, version }
         const taken =
-          first!._tag === "Take" && random.chance(0.95) ? { taken: [[{ key: first!.from + random.below(9), cell }]] } : {}
+          first!._tag === "Take" && random.chance(0.95)
+            ? { taken: [[{ key: first!.from + random.below(9), cell }]] }
+            : {}
         if (isCommitted) pending.resolve({ _tag: "Committed", version: ++version, ...taken })
         else pending.resolve({ _tag: "Stale", stale: { keys: [], ranges: [], local: true } })
         if (isCommitted) reads.committed(pending, version)
