@@ -161,6 +161,10 @@ export class Registration {
     this.open = this.#open("use")
   }
 
+  get kind(): string {
+    return this.description.kind
+  }
+
   #open(purpose: Purpose): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const parts = purpose === "use" ? (this.#options.parts ?? []) : []
@@ -206,7 +210,7 @@ export class Registration {
    * `mustMigrateFirst` is set.
    */
   openingTo(purpose: Exclude<Purpose, "use">): Opening<any> {
-    return { name: this.name, open: this.#open(purpose), fenceIn: this.fenceIn, openedIn: undefined }
+    return { name: this.name, kind: this.kind, open: this.#open(purpose), fenceIn: this.fenceIn, openedIn: undefined }
   }
 
   /**

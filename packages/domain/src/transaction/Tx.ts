@@ -1,6 +1,6 @@
 /**
  * Transactions. `transact`, `transactWith` and `fn` run one. Inside, use `retry`, `check`, `orElse`, `onCommit` and
- * `attempt`. `live` streams the results of one that only reads.
+ * `attempt`. `live` streams the results of one that only reads. `explain` says what one would do.
  *
  * Each operation of a collection is a transaction of its own, unless it runs inside another one. Then it joins that
  * one.
@@ -16,6 +16,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import type { Attempt } from "./run/Attempt.ts"
 import { branch } from "./run/branch.ts"
+import { explain as explainOn } from "./run/explain.ts"
 import { liveQuery } from "./run/liveQuery.ts"
 import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./run/withVersion.ts"
@@ -23,6 +24,7 @@ import { TransactionEnded } from "./run/defects.ts"
 import { retryExit } from "./engine/signals.ts"
 import type { StoreKey } from "./engine/StoreKey.ts"
 import type { Version } from "../core/commits/Version.ts"
+import type { Explanation } from "./Explanation.ts"
 import type { Needs } from "./Needs.ts"
 import type { Policy } from "./RetryPolicy.ts"
 import { Store } from "./Store.ts"
@@ -31,6 +33,7 @@ import { Transaction } from "./Transaction.ts"
 import type { RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 import type { NoPromise } from "./run/promises.ts"
 
+export type { Explanation } from "./Explanation.ts"
 export type { NamespaceMismatch, Needs } from "./Needs.ts"
 export type { NoPromise } from "./run/promises.ts"
 export { RetriesExhausted, TransactionTimeout } from "./TxError.ts"
@@ -180,6 +183,41 @@ export const versioned = <A, E, R, const O extends Options = {}>(
     >,
     ({ value, version }) => ({ value, version })
   )
+
+/**
+ * Runs an effect as one transaction without committing it, and returns what it reads and writes, its round trips, and what
+ * conflicts with it. `String(explanation)` is a text for people.
+ *
+ * The round trips are those to a remote store if nothing is in the cache. So a test in memory finds the same ones as
+ * production. The body runs at least twice, and its `onCommit` effects never. What it does outside the store, such as your
+ * own SQL or a call of a server's function, is not undone. Can't run inside another transaction.
+ *
+ * - Errors: those of the effect, and `StoreError`.
+ * - Conflicts: those of a transaction that only reads.
+ * - Cost: opens the collections as a new process does, and reads all that the effect reads twice, past the cache.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DMap, Store, Tx } from "@weft/domain"
+ *
+ * const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* prices.setMany(Object.entries({ rum: 12, tea: 3 }))
+ *   const oneByOne = yield* Tx.explain(Effect.all([prices.get("rum"), prices.get("tea")]))
+ *   console.log(oneByOne.roundTrips) // => [ [ 'prices: rum' ], [ 'prices: tea' ] ]
+ *   const together = yield* Tx.explain(prices.getMany(["rum", "tea"]))
+ *   console.log(together.roundTrips) // => [ [ 'prices: rum', 'prices: tea' ] ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const explain = <A, E, R, Id = Store>(
+  self: Effect.Effect<A, E, R> & NoPromise<A>,
+  options: { readonly store?: StoreKey<Id> | undefined } = {}
+): Effect.Effect<Explanation<A>, E | StoreError, Id | Needs<R, Id>> => explainOn(self, options.store ?? Store)
 
 /** How a live query runs. */
 export interface LiveOptions<A, Id = Store> {

@@ -7,7 +7,7 @@ import * as Times from "@weft/domain/core/reports/Times"
 import type { InspectHistory } from "@weft/domain/internal"
 import { maxRows } from "../protocol/AdminAnswers.ts"
 import type * as Answers from "../protocol/ReportAnswers.ts"
-import { keyInWords } from "./keyNames.ts"
+import { keyInWords } from "@weft/domain/core/keyNames"
 
 type History = InspectHistory.History
 

@@ -184,6 +184,7 @@ export class Collection<A> {
         ? this.registration
         : {
             name,
+            kind,
             open: Effect.flatMap(this.registration.open, indexes.open),
             fenceIn: this.registration.fenceIn,
             openedIn: undefined

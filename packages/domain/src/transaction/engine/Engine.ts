@@ -47,6 +47,8 @@ export class Engine extends StoreClient {
   readonly absentKeys: Set<Key> | undefined = undefined
   /** `undefined` if reports are switched off. */
   reporter: Reporter | undefined = undefined
+  /** Only in the engine of `Tx.explain`: the kind of each collection that it has opened. */
+  explainedKinds: Map<string, string> | undefined = undefined
   private isWatching = false
 
   constructor(...store: ConstructorParameters<typeof StoreClient>) {
@@ -95,10 +97,12 @@ export class Engine extends StoreClient {
    * Records that a collection was opened, so that its next operation does not open it again. This is forgotten when the
    * store has a new epoch, because it may have lost commits then.
    */
-  markOpened(opening: { openedIn: object | undefined }): void {
+  markOpened(opening: { readonly name: string; readonly kind: string; openedIn: object | undefined }): void {
     if (this.sync !== undefined) this.noticeEpoch(this.sync.version)
     this.opened.add(opening)
-    opening.openedIn = this.opened
+    // The engine of `Tx.explain` ends soon. It must not take the fast path away from the program's own.
+    if (this.explainedKinds === undefined) opening.openedIn = this.opened
+    else this.explainedKinds.set(opening.name, opening.kind)
   }
 
   /**

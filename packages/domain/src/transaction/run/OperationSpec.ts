@@ -13,6 +13,8 @@ import type { TxView } from "./TxView.ts"
 export interface Opening<Id> {
   /** Name of the collection, for messages and spans. */
   readonly name: string
+  /** Its kind, as the store records it. */
+  readonly kind: string
   readonly open: Effect.Effect<void, StoreError, Id>
   /** Returns what the commit of a write must check, in a store in which the collection is open. */
   readonly fenceIn: (store: object) => WriteFence

@@ -1,11 +1,16 @@
-/** Names stored keys as their users would: `mails: job 42` instead of `("mails", true, "42")`. Pure. */
+/**
+ * Names stored keys as their users would: `mails: job 42` instead of `("mails", true, "42")`. Also says what helps if
+ * transactions keep conflicting on a key.
+ */
 import * as Result from "effect/Result"
-import { decodePart, formatPart } from "@weft/domain/core/keys/KeyDecode"
+import { decodePart, formatPart } from "./keys/KeyDecode.ts"
 
 /** The parts of a key that `format` has written. The end of a range is no tuple, but it begins with whole parts. */
 const partsOf = (formatted: string): ReadonlyArray<string> => {
   if (!formatted.startsWith("0x")) return formatted.match(/"(?:[^"\\]|\\.)*"?|[^\s,()]+/g) ?? []
-  const key = Buffer.from(formatted.slice(2), "hex").toString("latin1")
+  const key = (formatted.slice(2).match(/[\da-f]{2}/g) ?? [])
+    .map((byte) => String.fromCharCode(parseInt(byte, 16)))
+    .join("")
   const parts: Array<string> = []
   for (let at = 0; at < key.length;) {
     const decoded = Result.try(() => decodePart(key, at))
@@ -45,11 +50,21 @@ const inJobs = ([section, first, second]: ReadonlyArray<string>): string => {
   return first === "slot" && second !== undefined ? `group ${second}` : "its workers"
 }
 
+const ofQueues = new Map([
+  ["delayed", "delayed items"],
+  ["inFlight", "items in progress"],
+  ["dead", "dead letters"]
+])
+
+const inSequence = (section: string | undefined, first = ""): string =>
+  section === "null" ? "its size" : ((section === "false" ? ofQueues.get(first) : undefined) ?? "items")
+
 const inOthers = (kind: string, [section, ...rest]: ReadonlyArray<string>): string => {
   const [first, second] = rest
   if (["DCounter", "DRef", "DBytes"].includes(kind)) return "its value"
   if (kind === "DTopic") return second !== undefined && section !== "true" ? `subscriber ${second}` : "messages"
-  if (!["DMap", "DSet", "DStruct", "DDoc"].includes(kind)) return kind === "TupleSpace" ? "tuples" : "items"
+  if (!["DMap", "DSet", "DStruct", "DDoc"].includes(kind))
+    return kind === "TupleSpace" ? "tuples" : inSequence(section, first)
   if (section === "true") return first === undefined ? "a range of keys" : rest.join(", ")
   if (section === "false") return "expiry times"
   if (second !== undefined && ["by", "todo", "flaw", "build"].includes(first!)) return `index ${second}`
@@ -66,4 +81,44 @@ export const keyInWords = (formatted: string, kinds: ReadonlyMap<string, string>
   const kind = kinds.get(name)
   if (kind === undefined || rest.length === 0) return name
   return `${name}: ${kind === "DJobs" ? inJobs(rest) : inOthers(kind, rest)}`
+}
+
+const counter =
+  "If it holds a sum or a count, keep that in a DCounter or in a total of the map, because additions don't conflict."
+
+const server =
+  "Make the transactions that change it functions of one server (ServerFunction). There they take turns in memory, and share their commits."
+
+const outside = "Read it outside of the transaction that writes, if a value that is a moment old will do."
+
+const narrower =
+  "Read a narrower range: give it a prefix, bounds or a limit, or use an index. Any write in a range conflicts with its readers."
+
+const curesInJobs = ([section, first]: ReadonlyArray<string>): ReadonlyArray<string> => {
+  if (section === "true" && first !== undefined)
+    return ["Several transactions add or change the job with this id. Give their jobs ids of their own.", server]
+  const adding =
+    "Adding a job reads no list and no count. `list`, `counts` and `oldestAgeMillis` do, and workers change these all the time."
+  return [`${adding} ${outside}`]
+}
+
+/** Returns what helps against conflicts on a key, the simplest first. `isRange`: the key is where a range begins. */
+export const curesOf = (
+  formatted: string,
+  kinds: ReadonlyMap<string, string>,
+  isRange = false
+): ReadonlyArray<string> => {
+  const [name = "", ...rest] = partsOf(formatted).map(plain)
+  const [section, first] = rest
+  const kind = kinds.get(name) ?? ""
+  if (kind === "DJobs") return curesInJobs(rest)
+  if (kind === "DCounter") return [`\`add\` never conflicts, but \`get\` and \`addAndGet\` do. ${outside}`, server]
+  if (kind === "DRef" || kind === "DStruct" || kind === "DDoc") return [counter, server]
+  if (kind.includes("Queue"))
+    return ["Takers compete for the first item. Use `process`, or take many items at a time.", server]
+  if (kind !== "DMap" && kind !== "DSet") return [server]
+  if (section === "null" && (first === "size" || first?.startsWith("total") === true))
+    return [`Writers add to it without conflicts, but each of them conflicts with its readers. ${outside}`, server]
+  if (isRange || section !== "true" || first === undefined) return [narrower, server]
+  return kind === "DMap" ? [counter, server] : [server]
 }
