@@ -18,6 +18,7 @@ const tones: Readonly<Record<string, Tone>> = {
   stalled: "bad",
   failed: "bad",
   failure: "bad",
+  defect: "bad",
   interrupted: "warn"
 }
 
@@ -108,7 +109,7 @@ const Row = ({ event, scale, workflow }: { event: ExecutionEvent; scale: Scale; 
         <span class={tone} style={bar} />
       </span>
       <time title={time(new Date(startMillis))}>{textOfTime(event, scale)}</time>
-      {(value ?? null) !== null && <code class={outcome === "failure" ? "bad" : "muted"}>{text(value)}</code>}
+      {(value ?? null) !== null && <code class={tones[outcome] === "bad" ? "bad" : "muted"}>{text(value)}</code>}
     </li>
   )
 }
@@ -173,7 +174,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
       {workflow.queue.mayWrite && state !== "ended" && <Buttons execution={execution} queue={workflow.queue.name} />}
       <Timeline execution={execution} workflow={workflow} />
       <Json title="Payload" value={execution.payload} />
-      <Json title={outcome === "failure" ? "Error" : "Result"} value={execution.result} />
+      <Json title={outcome === "success" ? "Result" : "Error"} value={execution.result} />
       <Failures title="Failed runs" failures={execution.failures} />
     </>
   )

@@ -132,6 +132,12 @@ const checkWorkflow = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryO
       detail: Workflows.whyFailed(worstStall)
     })
   }
+  const defects = yield* Workflows.recentDefects(found)
+  if (defects !== undefined) {
+    const message = `${some(defects.count, "execution")} of the last ${defects.among} ended with a defect`
+    const detail = `${defects.last} in execution ${defects.id}. The log of its worker has the stack`
+    problems.push({ kind: "workflowDefects", level: "warning", collection, message, detail })
+  }
   return { queue, workflow: { name: found.name, tag: found.tag, queue, counts }, problems } satisfies Findings
 })
 

@@ -25,6 +25,7 @@ export const Problem = Struct({
     "inbox",
     "pausedQueue",
     "stalledExecutions",
+    "workflowDefects",
     "failedExecutions",
     "deadLetters",
     "lateSubscription",
@@ -211,7 +212,7 @@ export type QueueAction = typeof QueueAction.Type
 /** `race`: the winner of `DurableDeferred.raceAll`. `data`: a step that waits with `Tx.retry`. */
 const EventKind = Literals(["step", "sleep", "signal", "child", "race", "data", "interrupt"])
 
-const Ending = Literals(["success", "failure", "interrupted"])
+const Ending = Literals(["success", "failure", "defect", "interrupted"])
 
 /** `workflow` is the tag of a workflow with the same engine. */
 const ExecutionRef = Struct({ workflow: Text, id: Text })

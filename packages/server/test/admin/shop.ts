@@ -1,8 +1,9 @@
 /** A shop whose workflows can be in every state, for the tests of the tools that show them. */
-import { Effect, Layer, Option, Schedule, Schema } from "effect"
+import { Clock, Effect, Exit, Layer, Option, Schedule, Schema, Scope } from "effect"
 import { ClusterSchema } from "effect/cluster"
+import { TestClock } from "effect/testing"
 import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
-import { DCounter, DMap, Tx } from "@weft/domain"
+import { type Backend, DCounter, DMap, Sessions, Store, Tx } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { StoreError, Unavailable } from "@weft/domain/StoreError"
@@ -10,7 +11,7 @@ import { StoreError, Unavailable } from "@weft/domain/StoreError"
 export const stock = DCounter.make("stock")
 
 /** How often each step of each order has committed. */
-export const done = DMap.make("done", { key: Schema.Tuple([Schema.String, Schema.String]), value: Schema.Int })
+const done = DMap.make("done", { key: Schema.Tuple([Schema.String, Schema.String]), value: Schema.Int })
 
 /** The beginning of `order` says where it gets stuck. */
 export const Order = Workflow.make("Order", {
@@ -19,6 +20,12 @@ export const Order = Workflow.make("Order", {
   success: Schema.String,
   error: Schema.String
 }).annotate(Workflow.SuspendOnFailure, true)
+
+/** It has a bug, and its compensation needs the bank. */
+export const Return = Workflow.make("Return", {
+  payload: { order: Schema.String },
+  idempotencyKey: ({ order }) => order
+})
 
 const Shipment = Workflow.make("Shipment", { payload: { order: Schema.String }, idempotencyKey: ({ order }) => order })
 
@@ -38,7 +45,7 @@ export const approve = Effect.fnUntraced(function* (order: string) {
   yield* DurableDeferred.succeed(Approval, { token, value: "Ada" })
 })
 
-export interface Bank {
+interface Bank {
   isMended: boolean
   /** How many charges run now, and the most that ever did. */
   active: number
@@ -57,8 +64,8 @@ const charge = (bank: Bank, order: string) =>
 
 const limit = Effect.as(DurableClock.sleep({ name: "limit", duration: "3 days" }), "nobody")
 
-export const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
-  Layer.merge(
+const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
+  Layer.mergeAll(
     Order.toLayer(
       Effect.fnUntraced(function* ({ order }) {
         const inStock = order.startsWith("rare") ? Effect.flatMap(stock.get, (left) => Tx.check(left > 0)) : undefined
@@ -75,16 +82,50 @@ export const workers = (bank: Bank, options?: WeftWorkflow.Options) =>
         return receipt
       })
     ),
-    Shipment.toLayer(({ order }) => counted("ship", order))
+    Shipment.toLayer(({ order }) => counted("ship", order)),
+    Return.toLayer(() => {
+      const execute = Effect.suspend(() => (bank.isMended ? Effect.void : Effect.die("The bank is closed")))
+      const refund = Activity.make({ name: "refund", execute })
+      return Effect.andThen(
+        Workflow.withCompensation(Effect.void, () => refund),
+        Effect.die("no label")
+      )
+    })
   ).pipe(Layer.provideMerge(WeftWorkflow.layer({ grace: 0, ...options })))
 
-const [found] = Workflows.among(["workflow/journal", "workflow/runs/Order"])
-
 /** Waits until an order is in a state, and waits for no shipment. */
-export const reaches = Effect.fnUntraced(function* (order: string, state: Workflows.State) {
-  const look = Workflows.show(found!, yield* Order.executionId({ order }))
+export const reaches = Effect.fnUntraced(function* (
+  order: string,
+  state: Workflows.State,
+  workflow: Workflow.Any = Order
+) {
+  const [found] = Workflows.among(["workflow/journal", `workflow/runs/${workflow._tag}`])
+  const look = Workflows.show(found!, yield* workflow.executionId({ order }))
   const isThere = (it: Effect.Success<typeof look>) =>
     it?.state === state && !it.timeline.some(({ kind, outcome }) => kind === "child" && outcome === "waiting")
   const isBegun = (it: Effect.Success<typeof look>) => state !== "running" || it!.timeline.length > 0
   yield* Effect.repeat(look, { until: (it) => isThere(it) && isBegun(it), schedule: Schedule.spaced(10) })
+})
+
+/** Starts workers and orders. The clock of the workers stands still, so they retry nothing by themselves. */
+export const openShop = Effect.fnUntraced(function* (
+  backend: Layer.Layer<Backend, unknown>,
+  orders: Readonly<Record<string, Workflows.State>>,
+  { isMended = false, ...options }: WeftWorkflow.Options & { readonly isMended?: boolean } = {}
+) {
+  const bank: Bank = { isMended, active: 0, peak: 0 }
+  const [clock, scope] = [yield* TestClock.make(), yield* Scope.fork(yield* Effect.scope)]
+  // Others must not think that its backoffs have ended, however slow the test is.
+  yield* clock.setTime((yield* Clock.currentTimeMillis) + 100_000)
+  const context = yield* Layer.buildWithScope(
+    Layer.provideMerge(workers(bank, options), Store.layer(backend)),
+    scope
+  ).pipe(Effect.provideService(Clock.Clock, clock), Effect.provideService(Sessions.Lease, "1 day"))
+  const call = Effect.provideContext(context)
+  for (const order of Object.keys(orders))
+    yield* Effect.provideService(call(Order.execute({ order }, { discard: true })), Clock.Clock, clock)
+  for (const [order, state] of Object.entries(orders)) yield* call(reaches(order, state))
+  const steps = (order: string) =>
+    Effect.map(call(done.entries({ prefix: [order] })), (all) => all.map(([[, step], count]) => `${step} ${count}`))
+  return { bank, call, steps, clock, stop: Scope.close(scope, Exit.void) }
 })

@@ -1,12 +1,9 @@
 /** What the command line, the web page and the metrics say about workflows, and what they can do to them. */
 import * as path from "node:path"
-import { Clock, Effect, Exit, Layer, Metric, Redacted, Scope } from "effect"
-import { TestClock } from "effect/testing"
+import { Clock, Effect, Layer, Metric, Redacted } from "effect"
 import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { Backend, Sessions, Store } from "@weft/domain"
-import type * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
-import type * as Workflows from "@weft/domain/internal/Workflows"
+import { Backend } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { rights } from "../../src/auth/Rights.ts"
 import { jobGauges } from "../../src/monitoring/jobGauges.ts"
@@ -14,7 +11,7 @@ import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
 import { directory } from "../support/serveProcess.ts"
 import { loggedIn, served } from "./servedPage.ts"
-import { approve, type Bank, done, Order, reaches, stock, workers } from "./shop.ts"
+import { approve, openShop, Order, reaches, Return, stock } from "./shop.ts"
 
 const queue = "workflow/runs/Order"
 const token = Redacted.make("root")
@@ -27,29 +24,6 @@ const stuck = {
   declined: "failed",
   outage: "stalled"
 } as const
-
-/** Starts workers and orders. The clock of the workers stands still, so they retry nothing by themselves. */
-const openShop = Effect.fnUntraced(function* (
-  backend: Layer.Layer<Backend, unknown>,
-  orders: Readonly<Record<string, Workflows.State>>,
-  { isMended = false, ...options }: WeftWorkflow.Options & { readonly isMended?: boolean } = {}
-) {
-  const bank: Bank = { isMended, active: 0, peak: 0 }
-  const [clock, scope] = [yield* TestClock.make(), yield* Scope.fork(yield* Effect.scope)]
-  // Others must not think that its backoffs have ended, however slow the test is.
-  yield* clock.setTime((yield* Clock.currentTimeMillis) + 100_000)
-  const context = yield* Layer.buildWithScope(
-    Layer.provideMerge(workers(bank, options), Store.layer(backend)),
-    scope
-  ).pipe(Effect.provideService(Clock.Clock, clock), Effect.provideService(Sessions.Lease, "1 day"))
-  const call = Effect.provideContext(context)
-  for (const order of Object.keys(orders))
-    yield* Effect.provideService(call(Order.execute({ order }, { discard: true })), Clock.Clock, clock)
-  for (const [order, state] of Object.entries(orders)) yield* call(reaches(order, state))
-  const steps = (order: string) =>
-    Effect.map(call(done.entries({ prefix: [order] })), (all) => all.map(([[, step], count]) => `${step} ${count}`))
-  return { bank, call, steps, clock, stop: Scope.close(scope, Exit.void) }
-})
 
 const weftAt = (environment: Readonly<Record<string, string>>) => {
   const text = (line: string) => Effect.promise(() => runWeft(environment)(...line.split(" ")))
@@ -79,7 +53,7 @@ it("the command line lists executions by state, and shows their steps and why th
         { name: "Shipment", ready: 0, running: 0, suspended: 0, stalled: 0, failed: 0 }
       ])
       const [declined, outage] = [
-        "The card of declined was declined",
+        'The step "charge" has failed, caused by The card of declined was declined',
         expect.stringContaining("The ledger does not answer")
       ]
       expect(yield* json("workflow list Order")).toMatchObject([
@@ -186,6 +160,24 @@ it("through a server, a user with the right interrupts, and resumes all failed e
         ["reserve", "charge", "limit"]
       ])
       expect(yield* json("workflow list Order")).toEqual([0])
+    })
+  ))
+
+it("a refund that fails is a problem until it is resumed, and then the defect that has caused it is one", () =>
+  run(
+    Effect.gen(function* () {
+      const { backend, json } = yield* onFile
+      const { bank, call } = yield* openShop(backend, {})
+      yield* call(Effect.andThen(Return.execute({ order: "A17" }, { discard: true }), reaches("A17", "failed", Return)))
+      const detail = 'A compensation is not done. The step "refund" has failed, caused by The bank is closed'
+      expect(yield* json("problems")).toMatchObject([3, { kind: "failedExecutions", level: "error", detail }])
+      bank.isMended = true
+      expect(yield* json("workflow resume Return --failed")).toEqual([0, 1])
+      yield* call(reaches("A17", "ended", Return))
+      expect(yield* json("workflow list Return --state ended")).toMatchObject([0, { outcome: "defect" }])
+      expect((yield* json("problems")).slice(1)).toMatchObject([
+        { message: "1 execution of the last 1 ended with a defect", detail: expect.stringContaining("no label") }
+      ])
     })
   ))
 

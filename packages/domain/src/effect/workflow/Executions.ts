@@ -50,7 +50,6 @@ export type Control = {
 
 /** Why an execution has failed and stopped, and the steps and clocks that a resume forgets. */
 export type Halt = {
-  readonly message: string
   readonly defect: Schema.Json
   readonly forget: ReadonlyArray<readonly [Kind, string]>
   readonly isInCompensation: boolean
@@ -61,7 +60,7 @@ export type Outcome =
   | { readonly value: Schema.Json }
   | { readonly cause: ReadonlyArray<{ readonly error?: Schema.Json; readonly defect?: Schema.Json }> }
 
-export const Ending = Schema.Literals(["success", "failure", "interrupted"])
+export const Ending = Schema.Literals(["success", "failure", "defect", "interrupted"])
 export type Ending = typeof Ending.Type
 
 /** Names one wait for data, and who watches it (`DataWaits.ts`). */
@@ -85,7 +84,8 @@ export const childSignal = ([workflow, id]: Ref): string => `child/${workflow}/$
 
 /** Makes the job of an execution dead, so that the execution waits for `resume`. After any other error it is retried. */
 export class WorkflowFailed extends Schema.TaggedError<WorkflowFailed>()("WorkflowFailed", {
-  message: Schema.String
+  message: Schema.String,
+  cause: Schema.optionalKey(Schema.Defect())
 }) {}
 
 /** The longest backoff of a stalled execution, in milliseconds. */

@@ -60,6 +60,8 @@ export class Run {
   readonly preemption = WorkflowEngine.makeDeferredState()
   readonly order: ArrivalOrder
   readonly failures = new UnhandledFailures()
+  /** The step whose failure has stopped a workflow with `SuspendOnFailure`. Such a failure has no entry. */
+  haltedStep: string | undefined
   readonly failedCompensations: Array<{ readonly cause: Cause.Cause<never>; readonly forget: Halt["forget"] }> = []
   /** The names of the signals that a branch has asked for in vain. Each tells whether a branch still waits for it. */
   readonly missed = new Map<string, () => boolean>()

@@ -9,15 +9,15 @@ import * as Option from "effect/Option"
 import * as Scope from "effect/Scope"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
-import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { dueOf } from "./arrivals.ts"
 import { afterBody } from "./compensations.ts"
 import type { Watcher } from "./DataWaits.ts"
-import { type Ending, type Halt, labelOf, now, type Suspension, together, WorkflowFailed } from "./Executions.ts"
+import { type Halt, labelOf, now, type Suspension, together, WorkflowFailed } from "./Executions.ts"
 import { defects, encodeExit, jsonCodec, stalls } from "./outcomes.ts"
 import { CurrentRun, Run, type Shared } from "./Run.ts"
+import { awaited, resultOf } from "./timeline.ts"
 
 /** A workflow that this process runs. */
 export interface Registered {
@@ -111,12 +111,11 @@ const end = Effect.fnUntraced(function* ({ workflow }: Registered, run: Run, exi
       )
     )
   )
-  const ending: Ending = Exit.isSuccess(exit)
-    ? "success"
-    : Cause.hasInterruptsOnly(exit.cause)
-      ? "interrupted"
-      : "failure"
+  const ending = resultOf(outcome).outcome
   yield* Tx.transact(Effect.all([run.fence, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
+  // Often no caller waits for the result. A bug could then undo one order after the other, and nobody would know.
+  if (Exit.isFailure(exit) && ending === "defect")
+    yield* Effect.logError(`${run.label} has ended with a defect`, exit.cause)
   const metric = Metric.withAttributes(durations, { workflow: workflow._tag, ending })
   yield* Metric.update(metric, Math.max(0, (yield* now) - run.entry("start")!.at))
   return ending
@@ -126,15 +125,16 @@ const halt = Effect.fnUntraced(function* (run: Run, cause: Cause.Cause<unknown>)
   const error = Cause.squash(cause)
   const isInCompensation = run.isEnding
   const forget = isInCompensation ? run.failedCompensations.flatMap((it) => it.forget) : run.failures.entries(error)
-  const advice = isInCompensation
-    ? "resumed. A compensation has failed, so something is not undone"
-    : "resumed or interrupted"
-  const message = `${run.label} has failed, and waits to be ${advice}. ${shorten(messageOf(cause), 1_000)}`
-  const value: Halt = { message, defect: yield* defects.encode(error), forget, isInCompensation }
+  const value: Halt = { defect: yield* defects.encode(error), forget, isInCompensation }
+  const step = run.haltedStep ?? (forget[0] && awaited(labelOf(...forget[0])).name)
+  const what = step === undefined ? "Its code has failed" : `The step ${JSON.stringify(step)} has failed`
+  const message = isInCompensation
+    ? `${run.label} has failed, and waits to be resumed. A compensation is not done. ${what}`
+    : `${run.label} has failed, and waits to be resumed or interrupted. ${what}`
   yield* Tx.transact(
     Effect.andThen(run.fence, run.shared.executions.journal.set([...run.ref, "halt", ""], { at: yield* now, value }))
   )
-  return yield* new WorkflowFailed({ message })
+  return yield* new WorkflowFailed({ message, cause: error })
 })
 
 /**

@@ -1,6 +1,7 @@
 /** Shows workflows and their executions to tools for operators, which have no code and no Schema of a workflow. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { shorten } from "../../collections/queue/leases/describeCause.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { Executions, maxBackoffMillis, now, type Ref, type Suspension, together } from "./Executions.ts"
@@ -89,6 +90,20 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
   }
   const [firstFailed] = counts.failed === 0 ? [] : yield* queue.list(filters.failed, { limit: 1 })
   return { counts, firstFailed, worstStall: stalled.sort((a, b) => b.attempts - a.attempts).at(0) }
+})
+
+/** How many of the latest executions are searched for defects, and for how many milliseconds after their end. */
+const [maxLatest, defectMillis] = [200, 3_600_000]
+
+/** Counts the defects among the executions that have just ended, and describes the latest. `undefined` if there is none. */
+export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: Found) {
+  const range = { from: [tag, (yield* now) - defectMillis, ""], until: [tag, Number.MAX_VALUE, ""] } as const
+  const latest = yield* executions.ended.entries({ ...range, reverse: true, limit: maxLatest })
+  const ids = latest.flatMap(([[, , id], ending]) => (ending === "defect" ? [id] : []))
+  const result = ids[0] === undefined ? Option.none() : yield* executions.results.get([tag, ids[0]])
+  if (Option.isNone(result)) return undefined
+  const last = shorten(JSON.stringify(resultOf(result.value.value).value), 300)
+  return { count: ids.length, among: latest.length, id: ids[0]!, last }
 })
 
 const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>

@@ -131,10 +131,15 @@ const runNew = Effect.fnUntraced(function* (run: Run, activity: Step, key: strin
       const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
       return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
     }),
+    // The journal keeps no stack.
+    Effect.tapCauseIf(Cause.hasDies, (cause) =>
+      Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, cause)
+    ),
     Workflow.intoResult,
     Effect.provideService(WorkflowInstance, instance)
   )
   const stored = Effect.flatMap(ran, (result): Effect.Effect<Entry | Workflow.Suspended> => {
+    if (instance.failed) run.haltedStep ??= activity.name
     if (result._tag === "Suspended") return Effect.succeed(result)
     const { exit } = result
     if (Exit.isSuccess(exit) && "at" in exit.value) return Effect.succeed(exit.value)

@@ -1,6 +1,15 @@
 /** Turns the journal of an execution into what people want to see: its steps and waits, in the order of time. Pure. */
 import type * as Schema from "effect/Schema"
-import { childSignal, type Control, type Entry, type Kind, labelOf, type Outcome, type Ref } from "./Executions.ts"
+import {
+  childSignal,
+  type Control,
+  type Ending,
+  type Entry,
+  type Kind,
+  labelOf,
+  type Outcome,
+  type Ref
+} from "./Executions.ts"
 
 /** Something that an execution has done, has got, or waits for. Times are in milliseconds since 1970. */
 export interface Event {
@@ -8,7 +17,7 @@ export interface Event {
   readonly kind: "step" | "sleep" | "signal" | "child" | "race" | "data" | "interrupt"
   readonly name: string
   /** `none`: it has no result, and nothing waits for one. Such is a sleep, or a child that is not awaited. */
-  readonly outcome: "success" | "failure" | "interrupted" | "waiting" | "none"
+  readonly outcome: Ending | "waiting" | "none"
   readonly startMillis: number
   /** Only a sleep may end in the future. */
   readonly endMillis?: number | undefined
@@ -26,15 +35,14 @@ export type Journal = ReadonlyArray<readonly [Kind, name: string, Entry]>
 const [ofClock, ofRetry, ofRace, ofChild] = ["DurableClock/", "Activity.retry/", "raceAll/", "child/"]
 
 /** Returns the value of an outcome, or its errors and defects. */
-export const resultOf = (
-  json: Schema.Json
-): Pick<Event, "value"> & { outcome: "success" | "failure" | "interrupted" } => {
+export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: Ending } => {
   // The cast is right, because the entries of steps, signals and results have an outcome.
   const outcome = json as Outcome
   if ("value" in outcome) return { outcome: "success", value: outcome.value ?? undefined }
   const errors = outcome.cause.flatMap((reason) => Object.values(reason))
   if (errors.length === 0) return { outcome: "interrupted" }
-  return { outcome: "failure", value: errors.length === 1 ? errors[0]! : errors }
+  const isDefect = outcome.cause.some((reason) => "defect" in reason)
+  return { outcome: isDefect ? "defect" : "failure", value: errors.length === 1 ? errors[0]! : errors }
 }
 
 const splitLast = (name: string) =>

@@ -1,6 +1,6 @@
 /** The rules of `WeftWorkflow` that are the same on every store. `workflowLaws.ts` has the others. */
 import { assert, describe, it as test } from "@effect/vitest"
-import { Deferred, Effect, Exit, Layer, Logger, Metric, Option, Schedule, Schema, type Scope } from "effect"
+import { Cause, Deferred, Effect, Exit, Layer, Logger, Metric, Option, Schedule, Schema, type Scope } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { SqlError } from "effect/sql"
 import { TestClock } from "effect/testing"
@@ -121,7 +121,10 @@ describe("an execution that has failed", () => {
     })
     yield* Effect.all([it.work, it.start, it.reaches("failed"), it.send("a signal resumes nothing")])
     assert.strictEqual(yield* it.state, "failed")
-    assert.match((yield* it.job)!.failure!, /waits to be resumed or interrupted. declined/)
+    assert.match(
+      (yield* it.job)!.failure!,
+      /waits to be resumed or interrupted. The step "invoice" has failed.*declined/
+    )
     isRepaired = true
     yield* it.resume
     assert.deepStrictEqual([yield* it.result, log], ["invoice", ["card", "card", "invoice", "invoice", "invoice"]])
@@ -206,7 +209,7 @@ describe("compensations", () => {
       yield* Effect.all([it.work, it.start])
       if (what.startsWith("an interrupt")) yield* Effect.all([it.reaches("suspended"), it.interrupt])
       yield* it.reaches("failed")
-      assert.match((yield* it.job)!.failure!, /A compensation has failed.* no refund/)
+      assert.match((yield* it.job)!.failure!, /A compensation is not done. The step "refund" .* no refund/)
       assert.deepStrictEqual(log.splice(0), ["card", "voucher", "refund", "refund", "release"])
       isRepaired = true
       const exit = yield* Effect.andThen(it.resume, Effect.exit(it.result))
@@ -471,6 +474,33 @@ describe("steps", () => {
     const it = yield* scenario(() => (runs++, Effect.andThen(sleep("short", 1_000), sleep("long", 1_200))))
     yield* Effect.all([it.work, asTimePasses(it.result)])
     assert.deepStrictEqual([runs, (yield* Effect.clockWith((clock) => clock.currentTimeMillis)) >= 2_200], [2, true])
+  })
+
+  const buggy = step(
+    "buggy",
+    Effect.sync(function readsTheBasket() {
+      throw new TypeError("no basket")
+    })
+  )
+
+  law("a defect is logged with its step and its stack", function* () {
+    const lines: Array<string> = []
+    const logs = Logger.layer([
+      Logger.make(({ cause, message }) => void lines.push(`${String(message)} ${Cause.pretty(cause)}`))
+    ])
+    const it = yield* scenario(() => buggy)
+    yield* Effect.all([Effect.provide(it.work, logs), Effect.exit(it.result)])
+    yield* waitUntil(
+      "the end is logged",
+      Effect.sync(() => lines.length === 2)
+    )
+    assert.match(lines.join("\n"), /in the step "buggy".*readsTheBasket.*has ended with a defect.*no basket/s)
+  })
+
+  law("a defect that stops an execution is stored with its step and its stack", function* () {
+    const it = yield* scenario(() => buggy, { halts: true })
+    yield* Effect.all([it.work, it.start, it.reaches("failed")])
+    assert.match(JSON.stringify(yield* executions.queue("Law").failures(it.id)), /step \\"buggy.*readsTheBasket/)
   })
 
   law("a transactional step whose run has lost its job commits nothing", function* () {

@@ -1,0 +1,80 @@
+/** The person on call finds out on the web page why executions have stopped, and ends or resumes them, in Chromium. */
+import { execFileSync } from "node:child_process"
+import { Context, Effect, Layer, Redacted } from "effect"
+import { HttpServer } from "effect/http/HttpServer"
+import { chromium } from "playwright-core"
+import { expect, it, onTestFinished } from "vitest"
+import { Backend } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
+import { missing } from "../../packages/backends/test/services/kit.ts"
+import { served } from "../../packages/server/test/admin/servedPage.ts"
+import { openShop } from "../../packages/server/test/admin/shop.ts"
+
+const orders = { declined: "failed", "declined-2": "failed", outage: "stalled", large: "suspended" } as const
+
+const onCall = async (url: string, mend: () => void) => {
+  const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
+  const browser = await chromium.launch({ executablePath })
+  onTestFinished(() => browser.close())
+  const tab = await browser.newPage()
+  tab.setDefaultTimeout(120_000)
+  const errors: Array<unknown> = []
+  tab.on("pageerror", (error) => errors.push(error))
+  const panel = tab.getByRole("dialog")
+  const see = (text: string | RegExp) => tab.getByText(text).filter({ visible: true }).first().waitFor()
+  const follow = (name: string | RegExp) => tab.getByRole("link", { name }).first().click()
+  const press = (name: string) => tab.getByRole("button", { name, exact: true }).click()
+  const hasEvent = (text: RegExp) => panel.getByRole("listitem").filter({ hasText: text }).first().waitFor()
+  const leave = () => tab.keyboard.press("Escape").then(() => panel.waitFor({ state: "detached" }))
+
+  await tab.goto(url)
+  await tab.getByLabel("token").fill("on call")
+  await tab.keyboard.press("Enter")
+  await see("1 stalled execution")
+  await follow(/2 failed executions/)
+  await follow(/declined-2/)
+  await hasEvent(/step charge attempt 2 failure.*The card of declined-2 was declined/)
+  await leave()
+  mend()
+  await press("Resume all failed")
+  await press("Yes")
+  await see("No execution is failed.")
+
+  await follow(/^stalled/i)
+  await follow(/outage/)
+  await panel.getByText("The ledger does not answer").first().waitFor()
+  await press("Run now")
+  await hasEvent(/child Shipment/)
+  await panel.getByRole("link", { name: "Shipment" }).click()
+  await tab.getByRole("dialog", { name: "Execution of Shipment" }).getByRole("link", { name: "Order" }).click()
+  await hasEvent(/step charge/)
+  await leave()
+
+  await tab.getByLabel("Idempotency key or id").fill("large")
+  await press("Find")
+  await hasEvent(/signal approval waiting/)
+  await press("Interrupt")
+  await press("Yes")
+  await hasEvent(/step release/)
+  await panel.getByText("interrupted", { exact: true }).waitFor()
+  expect(errors).toEqual([])
+}
+
+describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the view of workflows", () => {
+  it("shows causes and time lines, and resumes and interrupts", { timeout: 600_000 }, () =>
+    Effect.runPromise(
+      Effect.scoped(
+        Effect.gen(function* () {
+          const backend = Layer.succeed(Backend, MemoryBackend.make())
+          const { bank, steps } = yield* openShop(backend, orders)
+          const page = yield* Layer.build(served({ token: Redacted.make("on call") }, backend))
+          const { address } = Context.get(page, HttpServer)
+          const url = `http://127.0.0.1:${"port" in address ? address.port : 0}/`
+          yield* Effect.promise(() => onCall(url, () => void (bank.isMended = true)))
+          expect(yield* steps("large")).toEqual(["release 1", "reserve 1"])
+        })
+      )
+    )
+  )
+})
