@@ -83,7 +83,7 @@ export class BackendRegistry {
     const name = colon < 0 ? text : text.slice(0, colon)
     const plugin = this.plugins.get(name)
     // Without `://`, the text before the colon may be a user or a token.
-    if (plugin === undefined) return Effect.fail(this.unknown(/^\w+:\/\/|^[^@?]*$/.test(text) ? name : "***"))
+    if (plugin === undefined) return Effect.fail(this.unknown(/^[\w+]+:\/\/|^[^@?]*$/.test(text) ? name : undefined))
     if (colon < 0) return this.open(name, {})
     // A misspelled setting must not be ignored: without `path`, the data of a Raft node would be in memory only, and
     // without `namespace`, two applications would share one store.
@@ -104,9 +104,13 @@ export class BackendRegistry {
     )
   }
 
-  private unknown(name: string): StoreError {
+  private unknown(name: string | undefined): StoreError {
+    const what =
+      name === undefined || name === ""
+        ? "The address does not begin with the name of a store. Check that it is set, and has no quotes around it"
+        : `There is no store called "${name}"`
     return invalidInput(
-      `There is no store called "${name}". Use one of ${this.names.join(", ")}, or add a plugin. A file needs \`file:\` before its path.`
+      `${what}. Use one of ${this.names.join(", ")}, or add a plugin. A file needs \`file:\` before its path.`
     )
   }
 }

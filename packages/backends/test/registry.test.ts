@@ -69,6 +69,17 @@ describe("Backends", () => {
     })
   )
 
+  it.effect("an address without a known name says what is wrong with it, and shows no secret", () =>
+    Effect.gen(function* () {
+      assert.include(yield* refusal(Backends.layer("prisma+postgres://host/?key=secret")), `called "prisma+postgres"`)
+      for (const address of [`"postgres://ada:secret@host/shop"`, "secret@host:7411", ""]) {
+        const error = yield* refusal(Backends.layer(address))
+        assert.include(error, "does not begin with the name of a store")
+        assert.notInclude(error, "secret")
+      }
+    })
+  )
+
   it.effect("invalid settings fail with an error that names them", () =>
     Effect.gen(function* () {
       assert.match(yield* refusal(Backends.layer("file")), /^InvalidInput: The settings of the store "file".*path/s)

@@ -158,3 +158,8 @@ it("stored JSON keeps its meaning when a union gains a member", () => {
   expect(throughJson(JsonCodec.stored(before), 7n, JsonCodec.stored(after))).toBe(7n)
   expect(() => throughJson(JsonCodec.stored(Text), "7", JsonCodec.stored(Big))).toThrow()
 })
+
+it("a string in the place of a number is refused for being no number", () => {
+  const decode = Schema.decodeUnknownSync(JsonCodec.of(Struct({ id: Schema.Int })))
+  expect(() => decode({ id: "17" })).toThrow(/^Expected a number\s+at \["id"\]$/)
+})

@@ -82,7 +82,9 @@ const parse = (row: Value): unknown => {
   return JSON.parse(text, /\d{16}/.test(text) ? refuseRounding : undefined)
 }
 
-const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+/** On one line, because tables show it. A `SchemaError` has its path on a second one. */
+const messageOf = (error: unknown): string =>
+  (error instanceof Error ? error.message : String(error)).replace(/\n\s*/g, " ")
 
 /** Returns the options as JSON. Throws `StoreError` (`InvalidInput`) for a bad one. */
 const optionsToJson = (options: AddOptions) => {

@@ -307,7 +307,8 @@ const withExactZone = <A extends AST>(ast: A): A =>
   idOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson(ast) } }) : ast
 
 const SpecialNumber = Schema.Literals(["NaN", "Infinity", "-Infinity", "-0"])
-const NumberJson = Schema.Union([Schema.Finite, SpecialNumber])
+/** Without the message, the error for any other string would ask for one of these four. */
+const NumberJson = Schema.Union([Schema.Finite, SpecialNumber.annotate({ message: "Expected a number" })])
 const isJsonNumber = (n: number): boolean => Number.isFinite(n) && !Object.is(n, -0)
 const isOrdinary = Schema.makeFilter(isJsonNumber, { expected: "a finite number" })
 const isSpecial = Schema.makeFilter((n: number) => !isJsonNumber(n), { expected: "NaN, an infinity or -0" })
