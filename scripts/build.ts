@@ -101,7 +101,7 @@ const stage = (name: string): void => {
   writeJson(join(to, "package.json"), {
     ...manifest,
     engines: { node: "^22.19 || >=24" },
-    files: ["src", "testing", "dist", "docs", "deploy", "CHANGELOG.md", "README.md", "LICENSE"],
+    files: ["src", "testing", "dist", "docs", "deploy", "AGENTS.md", "CHANGELOG.md", "README.md", "LICENSE"],
     exports: mapValues(publishedExports(name), shippedExport),
     ...(bin === undefined ? {} : { bin: mapValues(bin, (source) => joinedPath(compiled(source))) }),
     ...(browser === undefined ? {} : { browser: mapKeys(browser as Json, compiled) })

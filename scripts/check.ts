@@ -1,7 +1,7 @@
 /**
  * `npm run check`: runs all checks. Each is also a script (`npm run check:types`). Writes only to
  * temporary folders. Continues after a failure, and ends with one line per check. The exit code is 1 if any failed.
- * `--fast` skips the checks that build packages.
+ * `--fast` skips the checks that build the packages and the site.
  */
 import { spawn } from "node:child_process"
 import { once } from "node:events"
@@ -23,10 +23,11 @@ const checks: ReadonlyArray<Check> = [
   { name: "conventions", hint: "paths of one machine, casts without a reason, tests that change globals" },
   { name: "api", hint: "the public names equal the report in api/; npm run api renews it" },
   { name: "unused", hint: "knip: unused exports, files and dependencies" },
+  { name: "site", hint: "the documentation site builds, and each of its links finds its page and section" },
   { name: "publish", hint: "build, publint and attw over the packages as published to npm" }
 ]
 
-const slow = new Set(["publish"])
+const slow = new Set(["site", "publish"])
 
 /** Prints the output of a check at its end, so that it does not mix with that of another. */
 const run = async (check: Check): Promise<readonly [boolean, number]> => {

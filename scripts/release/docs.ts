@@ -1,10 +1,8 @@
 /** Copies the documentation into a package, so that the links in its README and its errors lead somewhere. */
 import { cpSync, existsSync, globSync, mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs"
 import { join, posix } from "node:path"
+import { link, withMovedLinks } from "../docs/links.ts"
 import { root } from "../files.ts"
-
-/** A link or an image in Markdown: its text, its path, and its anchor. The first choice skips code. */
-const link = /```.*?```|`[^`\n]*`|!?\[((?:[^[\]]|\[[^\]]*\])*)\]\((?![a-z]+:)([^)#\s]*)(#[^)\s]*)?\)/gs
 
 const pathsOf = (patterns: Array<string>, cwd: string): Array<string> =>
   globSync(patterns, { cwd }).map((path) => path.replaceAll("\\", "/"))
@@ -12,6 +10,7 @@ const pathsOf = (patterns: Array<string>, cwd: string): Array<string> =>
 /** Returns where a file of the repository is in the package `name`. The package may lack it. */
 const placeIn = (name: string, path: string): string => {
   if (path.startsWith(`packages/${name}/`)) return path.slice(`packages/${name}/`.length)
+  if (path === "docs/AGENTS.md") return "AGENTS.md"
   if (path === "README.md") return "docs/README.md"
   if (path.startsWith("apps/billing")) return path.replace("apps", "docs")
   return path.replace(/^packages\/(\w+)\/README\.md$/, "docs/packages/$1.md")
@@ -27,17 +26,10 @@ export const stageDocs = (name: string, to: string): void => {
     mkdirSync(join(to, posix.dirname(placeIn(name, path))), { recursive: true })
     cpSync(join(root, path), join(to, placeIn(name, path)))
   }
+  const copyOf = (path: string) => (existsSync(join(to, placeIn(name, path))) ? placeIn(name, path) : undefined)
   for (const path of files.filter((each) => each.endsWith(".md"))) {
-    const place = placeIn(name, path)
-    const moved = (whole: string, text: string, target?: string): string => {
-      if (!target) return whole
-      const source = posix.join(posix.dirname(path), target)
-      // `brokenLinks` reports a link that is wrong in the repository, too.
-      if (!existsSync(join(root, source))) return whole
-      if (!existsSync(join(to, placeIn(name, source)))) return text
-      return whole.replace(`](${target}`, `](${posix.relative(posix.dirname(place), placeIn(name, source))}`)
-    }
-    writeFileSync(join(to, place), readFileSync(join(root, path), "utf8").replace(link, moved))
+    const text = readFileSync(join(root, path), "utf8")
+    writeFileSync(join(to, placeIn(name, path)), withMovedLinks({ path, text }, copyOf))
   }
 }
 

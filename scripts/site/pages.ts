@@ -1,0 +1,41 @@
+/** Chooses the files of the repository that are pages of the site, and makes their links lead to each other. */
+import { globSync, readFileSync } from "node:fs"
+import { join } from "node:path"
+import { withMovedLinks } from "../docs/links.ts"
+import { root, type Source } from "../files.ts"
+
+const documents = ["{README,CHANGELOG}.md", "docs/**/*.md", "{packages/*,apps/billing,bench,bench/results}/README.md"]
+
+/** Files that the guide shows only in part, and that a reader needs whole. */
+const listings = ["apps/billing/{src,test,web}/*", "deploy/*"]
+
+/** Returns the path of a file's page. A name such as `main.ts.html` would be taken for a download. */
+const placeOf = (path: string): string =>
+  /\.(md|png|jpg)$/.test(path)
+    ? path.replace(/^docs\//, "").replace(/README\.md$/, "index.md")
+    : `${path.replaceAll(".", "-")}.md`
+
+const languages: Readonly<Record<string, string>> = { Dockerfile: "docker", service: "ini" }
+
+const listing = (path: string, code: string): string => {
+  const ending = path.split(/[./]/).at(-1)!
+  return `---\nsearch: false\n---\n\n# ${path}\n\n\`\`\`\`${languages[ending] ?? ending}\n${code}\`\`\`\`\n`
+}
+
+const pathsOf = (patterns: Array<string>): Array<string> =>
+  globSync(patterns, { cwd: root })
+    .map((path) => path.replaceAll("\\", "/"))
+    .toSorted()
+
+export const pagesOfRepository = (): ReadonlyArray<Source> => {
+  const paths = pathsOf([...documents, ...listings])
+  const shown = new Set([...paths, ...pathsOf(["docs/images/*"])])
+  return paths.map((path) => {
+    const text = readFileSync(join(root, path), "utf8")
+    if (!path.endsWith(".md")) return { path: placeOf(path), text: listing(path, text) }
+    const moved = withMovedLinks({ path, text }, (each) => (shown.has(each) ? placeOf(each) : undefined))
+    // VitePress takes an image without a leading dot for a package.
+    const plain = moved.replace(/(?<=!\[[^\]]*\]\()(?=\w+\/)/g, "./")
+    return { path: placeOf(path), text: plain }
+  })
+}

@@ -1,0 +1,44 @@
+/** Makes the pages of the API reference from the docstrings, with TypeDoc. */
+import { globSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs"
+import { join, relative } from "node:path"
+import { modulesOf } from "../api/report.ts"
+import { root, type Source } from "../files.ts"
+import { runTool, tools } from "./runTool.ts"
+
+const slashed = (path: string): string => path.replaceAll("\\", "/")
+
+/** Writes a file that gives TypeDoc the import path of a module as its name, and its first comment as its text. */
+const entryPoint = (work: string, name: string, source: string): string => {
+  const header = /^\/\*\*([^]*?)\*\//.exec(readFileSync(source, "utf8"))?.[1] ?? ""
+  const file = join(work, `${name.replaceAll(/\W/g, "_")}.ts`)
+  writeFileSync(file, `/**${header}\n * @module ${name}\n */\nexport * from "${slashed(relative(work, source))}"\n`)
+  return slashed(file)
+}
+
+/** A result of the search is one section. So the parts of an operation must not be sections of their own. */
+const withWholeOperations = (page: string): string =>
+  page.replace(/^#{4,} (Parameters|Returns|Examples?|Type Parameters|Call Signature|Inherited from)$/gm, "**$1**")
+
+/** Returns a page for each public module, and their index. Writes to the folder `work`. */
+export const referencePages = (work: string): ReadonlyArray<Source> => {
+  mkdirSync(work, { recursive: true })
+  const entryPoints = readdirSync(join(root, "packages"))
+    .flatMap((name) => modulesOf(join(root, "packages", name)))
+    // Main entries get no page, because they repeat the modules. Only that of `@weft/raft` has names of its own.
+    .filter(({ isMain, path }) => !isMain || path === "@weft/raft")
+    .map(({ file, path }) => entryPoint(work, path, file))
+  const [options, out] = [join(work, "typedoc.json"), join(work, "out")]
+  const base = slashed(relative(work, join(root, "tsconfig.base.json")))
+  writeFileSync(join(work, "tsconfig.json"), JSON.stringify({ extends: base, include: ["*.ts"] }))
+  writeFileSync(
+    options,
+    JSON.stringify({ extends: join(tools, "typedoc.json"), entryPoints, tsconfig: "tsconfig.json", out })
+  )
+  runTool("typedoc/bin/typedoc", ["--options", options])
+  return globSync("**/*.md", { cwd: out })
+    .toSorted()
+    .map((path) => ({
+      path: `reference/${slashed(path)}`,
+      text: withWholeOperations(readFileSync(join(out, path), "utf8"))
+    }))
+}
