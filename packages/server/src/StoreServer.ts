@@ -210,12 +210,13 @@ const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<strin
     Layer.provide(Layer.mergeAll(layerRawHandlers, layerRawStoreGuard, typed), Layer.effect(Store, storeOf(undefined)))
   )
   const server = yield* accept(options, options)
-  const serving = serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
+  yield* serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
+    // The handlers are those of the two groups.
+    handlers: handlers as Context.Context<unknown>,
     disableTracing: options.traces !== true,
     around: (connection) => Effect.scoped(Effect.provideServiceEffect(connection, Store, Effect.flatMap(User, storeOf)))
   })
-  // The handlers are those of the two groups.
-  return yield* Effect.as(Effect.provideContext(serving, handlers as Context.Context<unknown>), server)
+  return server
 })
 
 const openStore = (backend: Backend["Service"]) =>

@@ -31,10 +31,10 @@ export class Backoff {
     this.#page = page
   }
 
-  /** Called when a connection has lasted. */
-  reset(): void {
+  /** Called when a connection has lasted. Returns whether anything has hurried since the last time. */
+  reset(): boolean {
     this.#attempts = this.#waitedMillis = 0
-    this.#isWanted.closeUnsafe()
+    return this.#isWanted.closeUnsafe()
   }
 
   /** Cuts the present or the next wait down to the usual backoff. */

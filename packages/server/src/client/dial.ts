@@ -17,6 +17,7 @@ import type { ServerState } from "../protocol/introduction.ts"
 export interface Link {
   readonly destroyed: boolean
   readonly bytesRead: number
+  readonly bytesWritten: number
   /** Above 0 while the client has not read all that has arrived. */
   readonly readableLength: number
   readonly writable: boolean

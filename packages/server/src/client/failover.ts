@@ -36,6 +36,12 @@ const protocolOptions = {
 /** A client with one address waits so many times as long, because it can only connect to the same address again. */
 const patienceWhenAlone = 5
 
+/**
+ * A page with one address that has sent nothing pings only at this silent check: 10 seconds. With a ping after
+ * each silent check, 1,000 idle pages took 30 ms of each second of their server.
+ */
+const restingChecksOfPage = 8
+
 /** How often the patience with silence doubles at most. */
 const maxDoublings = 4
 
@@ -126,16 +132,20 @@ class Failover<L extends Link> {
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
     let silentChecks = isLate === true ? maxSilentChecks() : 0
     let heardChecks = 0
-    let received = socket.bytesRead
+    let [received, sent] = [socket.bytesRead, socket.bytesWritten]
+    const maxRest = this.#transport.page !== undefined && this.#servers.length === 1 ? restingChecksOfPage : 0
+    let rest = maxRest
     // Bytes count, not messages, because a long message may take minutes. Unread bytes are the client's own delay.
     const hasHeard = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
     const isSilent = () => silentChecks >= maxSilentChecks() && !hasHeard()
     const check = Effect.sync(() => {
-      this.backoff.reset()
-      silentChecks = hasHeard() ? 0 : silentChecks + 1
+      const isWanted = this.backoff.reset() || socket.bytesWritten > sent
+      rest = isWanted ? 0 : hasHeard() ? maxRest : Math.max(0, rest - 1)
+      silentChecks = hasHeard() || rest > 0 ? 0 : silentChecks + 1
       received = socket.bytesRead
       if (silentChecks === 0 && ++heardChecks >= checksPerSilence) this.#departures = 0
       if (silentChecks > 0 && socket.writable && socket.writableLength === 0) socket.write(ping)
+      sent = socket.bytesWritten
       this.#lateChecks = Math.max(0, this.#lateChecks - 1)
       if (silentChecks >= maxSilentChecks()) this.#shouldLeave.openUnsafe()
     })

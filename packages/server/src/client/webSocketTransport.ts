@@ -28,6 +28,7 @@ const encoder = new TextEncoder()
 
 export class WebSocketLink implements Link {
   bytesRead = 0
+  bytesWritten = 0
   readonly #webSocket: AnyWebSocket
   #received: Array<Uint8Array> = []
   #error: Error | undefined
@@ -69,8 +70,9 @@ export class WebSocketLink implements Link {
 
   write(message: Uint8Array | string): void {
     if (!this.writable) return
-    for (const chunk of chunksOf(typeof message === "string" ? encoder.encode(message) : message.slice()))
-      this.#webSocket.send(chunk)
+    const bytes = typeof message === "string" ? encoder.encode(message) : message.slice()
+    this.bytesWritten += bytes.length
+    for (const chunk of chunksOf(bytes)) this.#webSocket.send(chunk)
   }
 
   /** Ends the link at once. A browser would wait for a silent server before it reports the end. */

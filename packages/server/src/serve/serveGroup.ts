@@ -1,4 +1,5 @@
 /** Serves an RPC group to the clients of one port: in the binary format over TCP, and as JSON over WebSockets. */
+import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -19,6 +20,8 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   group: RpcGroup.RpcGroup<R>,
   server: SocketServer["Service"],
   options: {
+    /** `effect/rpc` copies the context of a connection for each kind of call, and keeps the copy. So they are not in there. */
+    readonly handlers: Context.Context<Rpc.ToHandler<R> | Rpc.Middleware<R> | Rpc.ServicesServer<R>>
     readonly disableTracing: boolean
     readonly around: <A, E>(connection: Effect.Effect<A, E>) => Effect.Effect<A, unknown>
   }
@@ -34,7 +37,7 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       serialization,
       Layer.succeed(SocketServer, part)
     ])
-    yield* Layer.build(Layer.fresh(Layer.provide(RpcServer.layer(group, options), protocol)))
+    yield* Layer.build(Layer.fresh(Layer.provide(RpcServer.layer(group, options), [protocol, Layer.succeedContext(options.handlers)])))
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
   })

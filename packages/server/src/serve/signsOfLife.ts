@@ -11,6 +11,14 @@ import { layerSerialization } from "../protocol/StoreRpcs.ts"
 import { layerJsonLines } from "../protocol/webSocketFrames.ts"
 import type { MessageStream } from "./webSockets.ts"
 
+/** A connection, and its bytes at the last look. */
+interface Counted {
+  readonly socket: net.Socket
+  readonly stream: Duplex
+  read: number
+  written: number
+}
+
 /**
  * Returns a function for each connection. While the store is late, the connection answers no pings. If it sends other
  * things, such as results from memory, it adds a ping of its own, which tells the client not to count them.
@@ -22,11 +30,15 @@ export const signsOfLife = Effect.fnUntraced(function* (state: () => ServerState
   const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
   const jsonPong = yield* frameOf(constPong, layerJsonLines)
   const pings = [yield* frameOf(constPing, layerSerialization), yield* frameOf(constPing, layerJsonLines)] as const
-  const counted = new Map<net.Socket, { read: number; written: number; readonly stream: Duplex }>()
+  const all = new Set<Counted>()
+  /** All but the WebSockets on which nothing has arrived. A look at 1,000 idle pages would take 10 ms of each second. */
+  const watched = new Set<Counted>()
   const acknowledge = Effect.sync(() => {
     const isLate = state().isLate === true
-    for (const [socket, before] of counted) {
-      const { stream } = before
+    if (isLate) for (const counted of all) watched.add(counted)
+    for (const before of watched) {
+      const { socket, stream } = before
+      if (stream !== socket && !isLate) watched.delete(before)
       const hasWritten = socket.bytesWritten > before.written
       if (stream.writable && isLate && hasWritten) stream.write(pings[stream === socket ? 0 : 1])
       if (stream.writable && !isLate && !hasWritten && socket.bytesRead > before.read)
@@ -39,14 +51,22 @@ export const signsOfLife = Effect.fnUntraced(function* (state: () => ServerState
   const isWithheld = (chunk: unknown) =>
     (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&
     state().isLate === true
-  // Each idle page pings about once a second. With many pages, the way through `effect/rpc` would be most of the work.
+  // Each idle page pings. With many pages, the way through `effect/rpc` would be most of the work.
   const [jsonPing, response] = [Buffer.from(pings[1]), String(jsonPong)]
   const respondAtOnce = (message: Buffer) =>
     jsonPing.equals(message) && state().isLate !== true ? response : undefined
   return (connection: Socket.Socket, socket: net.Socket, stream: MessageStream): Socket.Socket => {
-    if (stream !== socket) stream.respondAtOnce = respondAtOnce
-    if (!socket.closed) counted.set(socket, { read: socket.bytesRead, written: socket.bytesWritten, stream })
-    socket.once("close", () => counted.delete(socket))
+    const counted = { socket, stream, read: socket.bytesRead, written: socket.bytesWritten }
+    for (const set of socket.closed ? [] : [all, watched]) set.add(counted)
+    socket.once("close", () => (all.delete(counted), watched.delete(counted)))
+    if (stream !== socket) {
+      stream.respondAtOnce = respondAtOnce
+      socket.prependListener("data", () => {
+        if (watched.has(counted) || !all.has(counted)) return
+        counted.written = socket.bytesWritten
+        watched.add(counted)
+      })
+    }
     return Socket.make({
       reader: connection.reader,
       writer: Effect.map(connection.writer, ({ write, writeAll }) => ({

@@ -90,17 +90,18 @@ export const portOf = (context: Context.Context<SocketServer>): number =>
 export interface Page extends LoginOptions {
   /** Called for each WebSocket, as a browser looks at its cookies. */
   readonly headers?: () => Record<string, string>
+  readonly page?: EventTarget
 }
 
 /** Connects as a page would. Returns what runs a call on that connection, and the WebSockets that it has opened. */
-export const visit = Effect.fnUntraced(function* (port: number, { credentials, headers }: Page = {}) {
+export const visit = Effect.fnUntraced(function* (port: number, { credentials, headers, page }: Page = {}) {
   const sockets: Array<WebSocket> = []
   const open = (url: string) => {
     sockets.push(new WebSocket(url, { headers: headers?.() ?? {} }))
     return sockets.at(-1)!
   }
   const transport = webSocketTransport({ credentials, isSecure: false, open, token: undefined })
-  const connection = layerProtocol([{ host: "127.0.0.1", port, path: "/weft" }], transport)
+  const connection = layerProtocol([{ host: "127.0.0.1", port, path: "/weft" }], { ...transport, page })
   const context = yield* Layer.build(Layer.provide(Collections.layerRemote(app), connection))
   return { on: Effect.provideContext(context), sockets }
 })
