@@ -37,7 +37,9 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       serialization,
       Layer.succeed(SocketServer, part)
     ])
-    yield* Layer.build(Layer.fresh(Layer.provide(RpcServer.layer(group, options), [protocol, Layer.succeedContext(options.handlers)])))
+    yield* Layer.build(
+      Layer.fresh(Layer.provide(RpcServer.layer(group, options), [protocol, Layer.succeedContext(options.handlers)]))
+    )
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
   })
