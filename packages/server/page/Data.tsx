@@ -1,15 +1,32 @@
 /** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
+import * as Effect from "effect/Effect"
 import { useEffect, useRef } from "preact/hooks"
 import type { By, Collection, Section, Row, Rows, Status } from "../src/protocol/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, duration, isTime, text } from "./format.ts"
+import { Named } from "./Named.tsx"
 import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Pages, Table, Tabs } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
 
-export const Collections = ({ collections }: Pick<Status, "collections">) => (
+/** Of many collections, the status has only the names. This asks for the rest of those that are shown. */
+const useDetails = (collections: ReadonlyArray<Collection>): ReadonlyArray<Collection> => {
+  const names = collections.filter(({ isOnlyName }) => isOnlyName === true).map(({ name }) => name)
+  const { value } = usePoll(names, (admin) =>
+    names.length === 0 ? Effect.succeed([]) : admin["Admin.collections"]({ names })
+  )
+  return collections.map((each) => value?.find(({ name }) => name === each.name) ?? each)
+}
+
+export const Collections = ({ collections, params }: Pick<Status, "collections"> & { readonly params?: Params }) => (
+  <Named all={collections} view="data" params={params}>
+    {(shown) => <CollectionTable collections={shown} />}
+  </Named>
+)
+
+const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
   <Table
-    rows={collections}
+    rows={useDetails(collections)}
     columns={[
       { title: "collection", cell: ({ name }) => name },
       {
@@ -31,19 +48,20 @@ export const Collections = ({ collections }: Pick<Status, "collections">) => (
 
 export const Data = ({ params, status: { collections } }: { readonly status: Status; readonly params: Params }) => {
   const chosen = collections.find(({ name }) => name === params.name)
-  if (chosen !== undefined) return <OneCollection key={chosen.name} collection={chosen} params={params} />
+  if (chosen !== undefined) return <OneCollection key={chosen.name} listed={chosen} params={params} />
   if (params.name !== undefined) return <Empty>There is no collection “{params.name}” that you may read.</Empty>
   return (
     <>
       <Heading title="Data" />
       <Card>
-        <Collections collections={collections} />
+        <Collections collections={collections} params={params} />
       </Card>
     </>
   )
 }
 
-const OneCollection = ({ collection, params }: { readonly collection: Collection; readonly params: Params }) => {
+const OneCollection = ({ listed, params }: { readonly listed: Collection; readonly params: Params }) => {
+  const collection = useDetails([listed])[0]!
   const { kind, name, parts, problem } = collection
   const part = parts.find((each) => each.name === params.part) ?? parts[0]
   const here = { ...params, entry: undefined }
@@ -60,7 +78,11 @@ const OneCollection = ({ collection, params }: { readonly collection: Collection
       {kind === "DTopic" && part !== undefined && <Subscriptions collection={name} />}
       <Card {...(kind === "DTopic" && { title: "Newest messages" })}>
         {parts.length > 1 && <Tabs tabs={tabs} />}
-        {part === undefined ? <Empty>{problem}</Empty> : <Contents collection={collection} part={part} here={here} />}
+        {part === undefined ? (
+          <Empty>{problem ?? "Loading…"}</Empty>
+        ) : (
+          <Contents collection={collection} part={part} here={here} />
+        )}
       </Card>
       {params.entry !== undefined && part !== undefined && (
         <EntryPanel key={params.entry} collection={name} part={part} id={params.entry} back={link("data", here)} />

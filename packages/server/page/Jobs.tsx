@@ -7,6 +7,7 @@ import { count, duration, summary, time } from "./format.ts"
 import { figureColumns, RunsPlot, useFigures } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
 import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
+import { Named } from "./Named.tsx"
 import { Action, Badge, Card, type Column, Empty, Heading, Loaded, Table, Tabs, When } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
 
@@ -15,7 +16,21 @@ export const Controls = ({ queue: { heldUntilMillis = 0, isPaused } }: { readonl
     <Badge tone="warn">{isPaused ? "paused" : `on hold until ${time(new Date(heldUntilMillis))}`}</Badge>
   ) : null
 
-export const Queues = ({ figures, queues }: { queues: ReadonlyArray<Queue>; figures: Figures | undefined }) => {
+export const troubleOf = ({ counts, failing }: Queue): number => counts.dead + failing
+
+/** Among many queues, those with failures must be on the first page. Each half stays in the order of its names. */
+export const worstFirst = (queues: ReadonlyArray<Queue>): ReadonlyArray<Queue> =>
+  queues.toSorted((a, b) => Math.sign(troubleOf(b)) - Math.sign(troubleOf(a)))
+
+export const Queues = ({
+  figures,
+  params,
+  queues
+}: {
+  queues: ReadonlyArray<Queue>
+  figures: Figures | undefined
+  params?: Params
+}) => {
   const counted = (state: JobList, more = ""): Column<Queue> => ({
     title: state,
     class: `number ${more}`,
@@ -54,13 +69,17 @@ export const Queues = ({ figures, queues }: { queues: ReadonlyArray<Queue>; figu
     reported.p99
   ]
   return (
-    <Table
-      rows={queues}
-      columns={columns}
-      keyOf={({ name }) => name}
-      linkOf={({ name }) => link("jobs", { queue: name })}
-      empty="There is no job queue. Each is here from its first job on."
-    />
+    <Named all={worstFirst(queues)} view="jobs" params={params}>
+      {(rows) => (
+        <Table
+          rows={rows}
+          columns={columns}
+          keyOf={({ name }) => name}
+          linkOf={({ name }) => link("jobs", { queue: name })}
+          empty="There is no job queue. Each is here from its first job on."
+        />
+      )}
+    </Named>
   )
 }
 
@@ -70,7 +89,7 @@ const AllQueues = ({ params, queues }: Pick<Status, "queues"> & { readonly param
     <>
       <Heading title="Jobs" />
       <Card>
-        <Queues queues={queues} figures={figures} />
+        <Queues queues={queues} figures={figures} params={params} />
       </Card>
       <RunsPlot view="jobs" params={params} figures={figures} />
     </>

@@ -3,9 +3,10 @@ import * as Effect from "effect/Effect"
 import { type ComponentChildren, render } from "preact"
 import type { Status } from "../src/protocol/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
+import { Conflicts } from "./Conflicts.tsx"
 import { Data } from "./Data.tsx"
 import { setStoreTime, shortNumber } from "./format.ts"
-import { Jobs } from "./Jobs.tsx"
+import { Jobs, troubleOf, worstFirst } from "./Jobs.tsx"
 import { Load } from "./Load.tsx"
 import { Overview } from "./Overview.tsx"
 import { Alert, Badge, Empty, Notice } from "./parts.tsx"
@@ -21,7 +22,7 @@ interface Props {
 }
 
 /** Queues, and collections, that the navigation names. Their views list all. */
-const maxListed = 12
+const maxListed = 8
 
 const Navigation = ({ params, status, view }: Props) => {
   const { collections, hasSpaces, problems, queues, user, workflows } = status
@@ -45,11 +46,12 @@ const Navigation = ({ params, status, view }: Props) => {
     <nav aria-label="Views">
       {item("overview", "Overview", problems.length > 0 && <Badge tone={tone}>{problems.length}</Badge>)}
       {item("jobs", "Jobs")}
-      {queues
+      {worstFirst(queues)
         .slice(0, maxListed)
-        .map(({ counts: { dead }, name }) =>
-          child(link("jobs", { queue: name }), name, dead > 0 && <Badge tone="bad">{shortNumber(dead)}</Badge>)
-        )}
+        .map((queue) => {
+          const badge = troubleOf(queue) > 0 && <Badge tone="bad">{shortNumber(troubleOf(queue))}</Badge>
+          return child(link("jobs", { queue: queue.name }), queue.name, badge)
+        })}
       {workflows.length > 0 && item("workflows", "Workflows")}
       {workflows.slice(0, maxListed).map(({ counts: { failed, stalled }, name, queue }) => {
         const badge = failed + stalled > 0 && <Badge tone="bad">{shortNumber(failed + stalled)}</Badge>
@@ -61,6 +63,7 @@ const Navigation = ({ params, status, view }: Props) => {
       {hasSpaces && item("tuples", "Tuples")}
       {item("clients", "Clients")}
       {user === undefined && item("transactions", "Transactions")}
+      {user === undefined && item("conflicts", "Hot keys")}
       {user === undefined && item("load", "Load")}
     </nav>
   )
@@ -82,6 +85,8 @@ const Content = ({ params, status, view }: Props) => {
       return <Clients status={status} />
     case "transactions":
       return <Transactions params={params} />
+    case "conflicts":
+      return <Conflicts params={params} />
     case "load":
       return <Load />
     default:

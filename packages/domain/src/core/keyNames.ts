@@ -3,11 +3,17 @@
  * transactions keep conflicting on a key.
  */
 import * as Result from "effect/Result"
+import type { Key } from "./keys/Key.ts"
 import { decodePart, formatPart } from "./keys/KeyDecode.ts"
+
+/** Marks a key as the beginning of a range, so that it is not named like that one key. No part begins with this byte. */
+export const asRange = (start: Key): Key => `${start}\xfe`
+
+const isRange = (formatted: string): boolean => formatted.startsWith("0x")
 
 /** The parts of a key that `format` has written. The end of a range is no tuple, but it begins with whole parts. */
 const partsOf = (formatted: string): ReadonlyArray<string> => {
-  if (!formatted.startsWith("0x")) return formatted.match(/"(?:[^"\\]|\\.)*"?|[^\s,()]+/g) ?? []
+  if (!isRange(formatted)) return formatted.match(/"(?:[^"\\]|\\.)*"?|[^\s,()]+/g) ?? []
   const key = (formatted.slice(2).match(/[\da-f]{2}/g) ?? [])
     .map((byte) => String.fromCharCode(parseInt(byte, 16)))
     .join("")
@@ -80,14 +86,16 @@ export const keyInWords = (formatted: string, kinds: ReadonlyMap<string, string>
   if (parts[0]?.startsWith('"') !== true) return formatted === "other" ? "other keys" : "a range of keys"
   const kind = kinds.get(name)
   if (kind === undefined || rest.length === 0) return name
+  if (isRange(formatted) && rest[0] === "true" && (kind === "DMap" || kind === "DSet"))
+    return `${name}: a range of keys`
   return `${name}: ${kind === "DJobs" ? inJobs(rest) : inOthers(kind, rest)}`
 }
 
 const counter =
-  "If it holds a sum or a count, keep that in a DCounter or in a total of the map, because additions don't conflict."
+  "If it holds a sum or a count, keep that in a `DCounter` or in a total of the map, because additions don't conflict."
 
 const server =
-  "Make the transactions that change it functions of one server (ServerFunction). There they take turns in memory, and share their commits."
+  "Make the transactions that change it functions of one server (`ServerFunction`). There they take turns in memory, and share their commits."
 
 const outside = "Read it outside of the transaction that writes, if a value that is a moment old will do."
 
@@ -102,12 +110,8 @@ const curesInJobs = ([section, first]: ReadonlyArray<string>): ReadonlyArray<str
   return [`${adding} ${outside}`]
 }
 
-/** Returns what helps against conflicts on a key, the simplest first. `isRange`: the key is where a range begins. */
-export const curesOf = (
-  formatted: string,
-  kinds: ReadonlyMap<string, string>,
-  isRange = false
-): ReadonlyArray<string> => {
+/** Returns what helps against conflicts on a key, the simplest first. */
+export const curesOf = (formatted: string, kinds: ReadonlyMap<string, string>): ReadonlyArray<string> => {
   const [name = "", ...rest] = partsOf(formatted).map(plain)
   const [section, first] = rest
   const kind = kinds.get(name) ?? ""
@@ -119,6 +123,6 @@ export const curesOf = (
   if (kind !== "DMap" && kind !== "DSet") return [server]
   if (section === "null" && (first === "size" || first?.startsWith("total") === true))
     return [`Writers add to it without conflicts, but each of them conflicts with its readers. ${outside}`, server]
-  if (isRange || section !== "true" || first === undefined) return [narrower, server]
+  if (isRange(formatted) || section !== "true" || first === undefined) return [narrower, server]
   return kind === "DMap" ? [counter, server] : [server]
 }

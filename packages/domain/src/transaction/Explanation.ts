@@ -3,7 +3,7 @@ import type * as Option from "effect/Option"
 import type { Range, Write } from "../core/commits/Commit.ts"
 import { generationsKey } from "../core/commits/Generations.ts"
 import type { RangeRead } from "../core/commits/Journal.ts"
-import { curesOf, keyInWords } from "../core/keyNames.ts"
+import { asRange, curesOf, keyInWords } from "../core/keyNames.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encode } from "../core/keys/KeyCodec.ts"
 import { format } from "../core/keys/KeyDecode.ts"
@@ -98,16 +98,19 @@ export const explanationOf = <A>(trace: Trace<A>, kinds: Kinds): Explanation<A> 
   const isBookkeeping = bookkeepingOf(kinds)
   const words = (key: Key) => keyInWords(format(key), kinds)
   const readSet = [
-    ...trace.keys.map((key) => ({ key, text: words(key), isRange: false })),
+    ...trace.keys.filter((key) => !isBookkeeping(key)).map((key) => ({ key, text: words(key) })),
     ...Array.from(
-      Map.groupBy(trace.ranges, (range) => rangeInWords(range, kinds)),
+      Map.groupBy(
+        trace.ranges.filter(({ start }) => !isBookkeeping(start)),
+        (range) => rangeInWords(range, kinds)
+      ),
       ([text, same]) => {
         const count = new Set(same.flatMap(({ entries }) => entries.map(({ key }) => key))).size
-        return { key: same[0]!.start, text: `${text} (${count} read)`, isRange: true }
+        return { key: asRange(same[0]!.start), text: `${text} (${count} read)` }
       }
     )
-  ].filter(({ key }) => !isBookkeeping(key))
-  const byCures = Map.groupBy(readSet, ({ isRange, key }) => curesOf(format(key), kinds, isRange).join("\n"))
+  ]
+  const byCures = Map.groupBy(readSet, ({ key }) => curesOf(format(key), kinds).join("\n"))
   const fetches = trace.fetches.map(({ keys, ranges }) => {
     const own = [
       ...keys.filter((key) => !isBookkeeping(key)).map(words),

@@ -16,19 +16,20 @@ import type { Identity } from "../auth/Authenticator.ts"
 import { noRights } from "../auth/needs.ts"
 import { rights } from "../auth/Rights.ts"
 import { healthOf } from "../monitoring/health.ts"
-import { AdminRpcs, maxRows } from "../protocol/AdminRpcs.ts"
+import { AdminRpcs, maxRows, pageRows } from "../protocol/AdminRpcs.ts"
 import { partsOf } from "./contents.ts"
 import { diskProblems } from "./disk.ts"
 import { jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { filterOf } from "./jobSearch.ts"
 import { loadOf } from "./load.ts"
 import { watchWorkers } from "./lostWorkers.ts"
+import { openAll, splitByNeed } from "./manyCollections.ts"
 import { editEntry, entryOf } from "./maps.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
 import { figuresOf, hotKeysOf } from "./reports.ts"
-import { makeInsight, statusOf, subscriptionsOf } from "./status.ts"
-import { mayRead, mayWrite, ofKind, open, type Read, type Viewer, withoutPatterns } from "./Viewer.ts"
+import { check, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
+import { mayRead, mayWrite, ofKind, open, type Read, type Viewer } from "./Viewer.ts"
 import { executionDetail, pageOf, shortened } from "./workflows.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
@@ -52,14 +53,23 @@ type Shared = Effect.Success<ReturnType<typeof makeShared>>
 const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const { asServer, lostWorkers, storeName, storeProblems } = shared
   const problems = yield* storeProblems
-  const names = (yield* asServer(Catalog.names)).filter((name) => mayRead(viewer, name))
-  const entries = yield* withoutPatterns(Effect.forEach(names, Catalog.get, { concurrency: 16 }))
+  const kinds = [...(yield* asServer(InspectCollections.kinds))].filter(([name]) => mayRead(viewer, name))
+  const { opened, others } = splitByNeed(kinds)
   // These messages name nodes and files.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
+  const found = yield* statusOf(viewer, yield* openAll(opened), shown, lostWorkers, shared)
   return {
-    ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown, lostWorkers, shared)),
+    ...found,
+    mayWrite: found.mayWrite || others.some(({ name }) => mayWrite(viewer, name)),
+    collections: [...found.collections, ...others],
     store: storeName
   }
+})
+
+const collectionsOf = Effect.fnUntraced(function* (viewer: Viewer, names: ReadonlyArray<string>) {
+  const entries = yield* openAll(names.slice(0, pageRows).filter((name) => mayRead(viewer, name)))
+  const findings = yield* Effect.forEach(entries, (entry) => check(viewer, entry, undefined), { concurrency: 16 })
+  return findings.flatMap(({ collection }) => collection ?? [])
 })
 
 const hiddenProblem = "The store has a problem. An administrator can see what it is"
@@ -147,6 +157,7 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
     "Admin.changeJobs": ({ action, queue, ...which }) =>
       Effect.flatMap(jobs(queue, "write"), (found) => found.handle[`${action}All`](filterOf(found, which))),
     ...workflowHandlers(shared, workflow),
+    "Admin.collections": ({ names }) => Effect.flatMap(viewer, (v) => collectionsOf(v, names)),
     "Admin.rows": Effect.fnUntraced(function* ({ collection, part, ...query }) {
       return yield* (yield* partOf(yield* any(collection), part)).rows(query)
     }),

@@ -7,7 +7,7 @@ import * as Times from "@weft/domain/core/reports/Times"
 import type { InspectHistory } from "@weft/domain/internal"
 import { maxRows } from "../protocol/AdminAnswers.ts"
 import type * as Answers from "../protocol/ReportAnswers.ts"
-import { keyInWords } from "@weft/domain/core/keyNames"
+import { curesOf, keyInWords } from "@weft/domain/core/keyNames"
 
 type History = InspectHistory.History
 
@@ -125,7 +125,7 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       return {
         key,
         collection: [...kinds.keys()].find((name) => same[0]!.stored.startsWith(encodePart(name))),
-        formatted: format(same[0]!.stored),
+        cures: curesOf(format(same[0]!.stored), kinds),
         lost,
         lostByStep: history.steps.map((_, step) => lostIn(steps.get(step) ?? [])),
         losers: losers.sort((a, b) => b.lost - a.lost).slice(0, maxRows)

@@ -178,7 +178,7 @@ const validate = Schema.decodeUnknownEffect(
   Schema.Struct({ problems: Schema.Array(Problem), queue: Schema.optional(Queue) })
 )
 
-const check = (
+export const check = (
   viewer: Viewer,
   entry: Catalog.Entry | Catalog.Unreadable,
   workflow: Workflows.Found | undefined

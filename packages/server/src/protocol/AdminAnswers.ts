@@ -93,7 +93,14 @@ export const Section = Struct({
 })
 export type Section = typeof Section.Type
 
-export const Collection = Struct({ name: Text, kind: Text, parts: List(Section), problem: optional(Text) })
+export const Collection = Struct({
+  name: Text,
+  kind: Text,
+  parts: List(Section),
+  problem: optional(Text),
+  /** Whether it was not read, so that it lacks its parts. `Admin.collections` has them. */
+  isOnlyName: optional(Flag)
+})
 export type Collection = typeof Collection.Type
 
 export const Status = Struct({

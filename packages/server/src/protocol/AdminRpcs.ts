@@ -118,6 +118,8 @@ export class AdminRpcs extends RpcGroup.make(
   /** Returns the number of executions that were resumed. */
   call("Admin.resumeFailed", { queue }, Schema.Number),
 
+  /** The sizes and parts of at most `pageRows` collections. Leaves out those that the caller may not read. */
+  call("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Answers.Collection)),
   /** A page of a part. `search` is the beginning of a map's key, or of an index key. `by` names where to look. */
   call(
     "Admin.rows",

@@ -49,8 +49,8 @@ export const HotKey = Struct({
   /** In the user's words, such as `stock: apples`. */
   key: Text,
   collection: optional(Text),
-  /** The stored key, as `format` writes it. */
-  formatted: Text,
+  /** What helps, the simplest first. Code is between backticks. */
+  cures: List(Text),
   lost: Num,
   lostByStep: List(Num),
   /** The transactions, most lost first. `share` is the part of their attempts that has lost here, from 0 to 1. */

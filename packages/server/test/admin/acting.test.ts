@@ -168,3 +168,24 @@ it.live("the page and the command line read every kind of collection", () =>
     assert.deepStrictEqual(rows[0]!.fields, { value: 42 })
   }).pipe(Effect.scoped, Effect.provide(served()))
 )
+
+it.live("the status opens only a page of plain collections, but misses no queue and no name", () =>
+  Effect.gen(function* () {
+    const admin = yield* client
+    const names = Array.makeBy(process.env["WEFT_SCALE"] === "full" ? 1_000 : 70, (i) => `counter ${1_000 + i}`)
+    yield* Effect.forEach(names, (name) => DCounter.make(name).add(1))
+    yield* DSet.make("tags", { value: Schema.String }).add("red")
+    yield* refunds.add({ order: 1, shop: "north" })
+    const { collections, queues } = yield* admin["Admin.status"]()
+    assert.deepStrictEqual(
+      [...collections, ...queues].map(({ name }) => name),
+      [...names, "tags", "refunds"]
+    )
+    assert.lengthOf(
+      collections.filter(({ isOnlyName }) => isOnlyName !== true),
+      50
+    )
+    const [tags] = yield* admin["Admin.collections"]({ names: ["tags", "missing"] })
+    assert.strictEqual(tags!.parts[0]!.count, 1)
+  }).pipe(Effect.scoped, Effect.provide(served()))
+)

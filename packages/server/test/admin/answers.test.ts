@@ -14,7 +14,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { RpcClientError } from "effect/rpc/RpcClientError"
 import { TestClock } from "effect/testing"
 import { diskProblem } from "../../src/admin/disk.ts"
-import { keyInWords } from "@weft/domain/core/keyNames"
+import { asRange, keyInWords } from "@weft/domain/core/keyNames"
 import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
@@ -249,6 +249,8 @@ it("keys are named in the user's terms", () => {
     [encode(["people", null, "by", "email", 1, "x"]), "people: index email"],
     [encode(["news", false, "subscription", "archive"]), "news: subscriber archive"],
     [encode([null, "session", true, "abc"]), "Weft: sessions of processes"],
+    [asRange(encode(["people", true, "ada"])), "people: a range of keys"],
+    [asRange(encode(["mails", false, "dead"])), "mails: dead jobs"],
     ["\xff", "a range of keys"]
   ] as const
   for (const [key, words] of named) assert.strictEqual(keyInWords(format(key), kinds), words)

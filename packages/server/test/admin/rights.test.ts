@@ -65,7 +65,8 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
         admin["Admin.status"](),
         admin["Admin.figures"]({ span: "hour", kind: "queue" }),
         admin["Admin.locks"](),
-        admin["Admin.clients"]()
+        admin["Admin.clients"](),
+        admin["Admin.collections"]({ names: ["notes", "secret items"] })
       ])
     for (const answer of yield* everything(root)) assert.include(JSON.stringify(answer), "secret")
     const seen = yield* everything(ada)

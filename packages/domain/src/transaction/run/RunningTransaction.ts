@@ -24,6 +24,7 @@ import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
 import type { Tally } from "../reports/Tally.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
+import { asRange } from "../../core/keyNames.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import type { InterruptedCommit } from "./eventually.ts"
 
@@ -246,7 +247,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     if (reporter === undefined) return
     const changed = [
       ...keys.slice(0, maxCountedKeys).map(({ key }) => key),
-      ...ranges.slice(0, 1).map(({ start }) => start)
+      ...ranges.slice(0, 1).map(({ start }) => asRange(start))
     ]
     const lost = changed.filter((key) => !isSystemKey(key))
     if (lost.length > 0) this.tally ??= reporter.tally("unnamed", this.label ?? "(no name)")

@@ -1,0 +1,89 @@
+/** The view "Hot keys" of the web page: the keys on which attempts lose, who loses there, and what helps. */
+import type { HotKey } from "../src/protocol/ReportAnswers.ts"
+import { usePoll } from "./client.ts"
+import { count } from "./format.ts"
+import { Spans, spanOf } from "./History.tsx"
+import { Card, Empty, Heading, Loaded, Table } from "./parts.tsx"
+import { Sparkline } from "./Plot.tsx"
+import { link, type Params } from "./route.ts"
+
+const withCode = (text: string) => text.split("`").map((part, i) => (i % 2 === 0 ? part : <code key={i}>{part}</code>))
+
+const OneKey = ({ hot: { cures, key, losers }, params }: { readonly hot: HotKey; readonly params: Params }) => (
+  <div class="columns">
+    <Card title={`Who loses on “${key}”`}>
+      <Table
+        rows={losers}
+        columns={[
+          { title: "transaction", class: "wide", cell: ({ name }) => name },
+          { title: "lost", class: "number", cell: ({ lost }) => count(lost) },
+          {
+            title: "of its attempts",
+            class: "number",
+            cell: ({ share }) => <span class={share > 0.5 ? "bad" : undefined}>{Math.round(100 * share)} %</span>
+          }
+        ]}
+        keyOf={({ name }) => name}
+        linkOf={({ name }) => link("transactions", { name, span: params.span })}
+        empty=""
+      />
+    </Card>
+    <Card title="What helps">
+      <ul class="cures">
+        {cures.map((cure) => (
+          <li key={cure}>{withCode(cure)}</li>
+        ))}
+        <li class="muted">{withCode("`Tx.explain` shows all that a transaction reads.")}</li>
+      </ul>
+    </Card>
+  </div>
+)
+
+export const Conflicts = ({ params }: { readonly params: Params }) => {
+  const question = { span: spanOf(params) }
+  const views = (keys: ReadonlyArray<HotKey>) => {
+    const chosen = params.key === undefined ? keys[0] : keys.find(({ key }) => key === params.key)
+    return (
+      <>
+        {chosen !== undefined ? (
+          <OneKey hot={chosen} params={params} />
+        ) : (
+          params.key !== undefined && <Empty>“{params.key}” is not among the hottest keys of this time.</Empty>
+        )}
+        <Card title="Keys with most conflicts">
+          <Table
+            rows={keys}
+            columns={[
+              { title: "key", class: "wide", cell: ({ key }) => key },
+              {
+                title: "who loses",
+                class: "wide extra",
+                cell: ({ losers }) => losers.map(({ name }) => name).join(", ")
+              },
+              {
+                title: "lost attempts",
+                class: "number",
+                cell: ({ lost, lostByStep }) => (
+                  <>
+                    <Sparkline values={lostByStep} /> {count(lost)}
+                  </>
+                )
+              }
+            ]}
+            keyOf={({ key }) => key}
+            linkOf={({ key }) => link("conflicts", { ...params, key })}
+            empty="No process has reported a conflict in this time."
+          />
+        </Card>
+      </>
+    )
+  }
+  return (
+    <>
+      <Heading title="Hot keys" note="in all processes">
+        <Spans view="conflicts" params={params} />
+      </Heading>
+      <Loaded answer={usePoll(question, (admin) => admin["Admin.hotKeys"](question))}>{views}</Loaded>
+    </>
+  )
+}

@@ -1,0 +1,26 @@
+/**
+ * Keeps the status of a store with many collections cheap. Opening one takes about a millisecond of CPU time and four
+ * reads. Those that only hold data have no late or dead work, so the status opens just a page of them.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Catalog from "@weft/domain/Catalog"
+import { type Collection, pageRows } from "../protocol/AdminAnswers.ts"
+import { withoutPatterns } from "./Viewer.ts"
+
+const plainKinds = new Set(["DBytes", "DCounter", "DDoc", "DList", "DMap", "DRef", "DSet", "DStruct"])
+
+/** Returns the names to open, and the other collections. A workflow is recognized by its journal. */
+export const splitByNeed = (kinds: ReadonlyArray<readonly [name: string, kind: string]>) => {
+  const others = kinds.filter(([name, kind]) => plainKinds.has(kind) && !name.endsWith("/journal")).slice(pageRows)
+  const skipped = new Set(others.map(([name]) => name))
+  return {
+    opened: kinds.map(([name]) => name).filter((name) => !skipped.has(name)),
+    others: others.map(([name, kind]): Collection => ({ name, kind, parts: [], isOnlyName: true }))
+  }
+}
+
+export const openAll = (names: ReadonlyArray<string>) =>
+  withoutPatterns(Effect.forEach(names, Catalog.get, { concurrency: 16 })).pipe(
+    Effect.map((found) => found.flatMap(Option.toArray))
+  )
