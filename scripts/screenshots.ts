@@ -113,6 +113,7 @@ const views = {
   topic: "data?name=payments",
   locks: "locks",
   clients: "clients",
+  conflicts: "conflicts?span=minutes",
   load: "load"
 }
 

@@ -11,7 +11,7 @@ import { HttpServer } from "effect/http/HttpServer"
 import { chromium, type Page as Tab } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { Sessions, Store } from "@weft/domain"
+import { DCounter, Sessions, Store } from "@weft/domain"
 import * as Page from "@weft/server/Page"
 import { rights } from "@weft/server/Rights"
 import { customers, invoices, mails } from "../apps/billing/src/data.ts"
@@ -22,8 +22,8 @@ import { missing } from "../packages/backends/test/services/kit.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const sizes = isFull
-  ? { customers: 50_000, invoices: 50_000, deadMails: 200 }
-  : { customers: 120, invoices: 60, deadMails: 3 }
+  ? { customers: 50_000, invoices: 50_000, deadMails: 200, counters: 999 }
+  : { customers: 120, invoices: 60, deadMails: 3, counters: 69 }
 const maxClicks = 4
 const markup = "<img src=x onerror=alert(1)>"
 
@@ -48,6 +48,7 @@ const start = async () => {
   const service = ManagedRuntime.make(Layer.mergeAll(Store.layer(file()), http, ...settings))
   onTestFinished(() => service.dispose().then(() => rmSync(directory, { recursive: true })))
   await service.runPromise(Effect.andThen(seed(sizes), rights.set("colleague", { read: ["mails", "customers"] })))
+  for (let i = 1; i <= sizes.counters; i++) await service.runPromise(DCounter.make(`visits of ${i}`).add(42))
   service.runFork(leader.lead(() => Effect.never))
   const { address } = await service.runPromise(HttpServer)
   return { service, url: `http://127.0.0.1:${"port" in address ? address.port : 0}/weft` }
@@ -92,8 +93,23 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
       await see("in billing on web-1")
     })
     const sharedLink = tab.url()
-    await task("retries all", async () => {
+    await task("finds a job by its value, and retries only that", async () => {
       await follow(problem)
+      await tab.getByLabel("Value").fill("to=customer2@example.com")
+      await tab.keyboard.press("Enter")
+      await see("1 matching job")
+      await press("Retry all")
+      await press("Yes")
+      await see("No dead job matches")
+    })
+    await task("finds a counter among many collections", async () => {
+      await tab.getByRole("link", { name: /^All \d/ }).click()
+      await tab.getByLabel("Find by name").fill(`visits of ${sizes.counters}`)
+      await tab.getByRole("row", { name: `visits of ${sizes.counters} DCounter 42` }).click()
+      await tab.getByRole("cell", { name: "42", exact: true }).waitFor()
+    })
+    await task("retries all", async () => {
+      await follow(`mails: ${sizes.deadMails - 1} dead jobs`)
       await press("Retry all")
       await press("Yes")
       await see("No job is dead.")

@@ -38,7 +38,11 @@ const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
           </span>
         )
       },
-      { title: "size", class: "number", cell: ({ parts: [first] }) => first?.count !== undefined && count(first.count) }
+      {
+        title: "size or value",
+        class: "number",
+        cell: ({ parts: [first] }) => first?.count !== undefined && count(first.count)
+      }
     ]}
     keyOf={({ name }) => name}
     linkOf={({ name }) => link("data", { name })}
@@ -71,7 +75,8 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
     isCurrent: each === part,
     count: each.count === undefined ? undefined : count(each.count)
   }))
-  const size = parts.length === 1 && part?.count !== undefined ? ` · ${count(part.count)} ${part.name}` : ""
+  const size =
+    parts.length === 1 && kind !== "DCounter" && part?.count !== undefined ? ` · ${count(part.count)} ${part.name}` : ""
   return (
     <>
       <Heading title={name} note={kind + size} />

@@ -41,11 +41,13 @@ export const timesOf = (figures: Figures | undefined): ReadonlyArray<number> =>
 
 /** Says since when the name with most errors has had them. */
 const Began = ({ figures }: Pick<Props, "figures">) => {
-  const { errorsSinceMillis: since, name } = figures?.rows[0] ?? {}
-  if (since === undefined) return null
+  const { callsByStep = [], errorsSinceMillis: since, name } = figures?.rows[0] ?? {}
+  if (figures === undefined || since === undefined) return null
+  // Jobs that keep failing run seldom. Only a call that has succeeded shows that the failures did not begin earlier.
+  const isKnown = callsByStep.slice(0, (since - figures.startMillis) / figures.stepMillis).some((calls) => calls > 0)
   return (
     <p class="began">
-      Failures of {name} began {since === figures?.startMillis ? "before" : "at"} {time(new Date(since)).slice(0, 16)} (
+      Failures of {name} began {isKnown ? "at" : "at or before"} {time(new Date(since)).slice(0, 16)} (
       <When millis={since} />)
     </p>
   )

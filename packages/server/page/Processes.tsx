@@ -21,7 +21,7 @@ const CutOffNotice = ({ shown, total }: { readonly shown: number; readonly total
 
 /** Only administrators get the column. */
 const actionColumn = <A,>({ mayWrite, user }: Status, cell: Column<A>["cell"]): ReadonlyArray<Column<A>> =>
-  mayWrite && user === undefined ? [{ title: "", class: "number actions", cell }] : []
+  mayWrite && user === undefined ? [{ title: "", class: "number actions below", cell }] : []
 
 const EndSession = ({ name, session, stamp }: { name: string; session: string; stamp?: number }) => (
   <Action

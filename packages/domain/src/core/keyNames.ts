@@ -107,7 +107,9 @@ const curesInJobs = ([section, first]: ReadonlyArray<string>): ReadonlyArray<str
     return ["Several transactions add or change the job with this id. Give their jobs ids of their own.", server]
   const adding =
     "Adding a job reads no list and no count. `list`, `counts` and `oldestAgeMillis` do, and workers change these all the time."
-  return [`${adding} ${outside}`]
+  const workers =
+    "The queue's own operations lose here if workers compete. Fewer processes with more `concurrency` compete less."
+  return [`${adding} Call them outside of transactions that write.`, workers]
 }
 
 /** Returns what helps against conflicts on a key, the simplest first. */

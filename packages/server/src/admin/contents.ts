@@ -80,6 +80,7 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
     case "DTopic":
       return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }]
     case "DCounter":
+      return single(Effect.map(wholeValue(entry), fields)).map((part) => ({ ...part, count: entry.handle.get }))
     case "DDoc":
     case "DRef":
     case "DStruct":
