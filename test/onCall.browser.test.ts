@@ -127,6 +127,7 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
     await tab.goto(url)
     await tab.getByLabel("token").fill("on call")
     await tab.keyboard.press("Enter")
+    await tab.getByRole("navigation", { name: "Views" }).waitFor()
 
     await task("finds the hot key, and the transactions that lose on it", async () => {
       await follow("Hot keys")

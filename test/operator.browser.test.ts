@@ -155,7 +155,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
     await tab.context().clearCookies()
     await logIn(tab, sharedLink, "colleague")
     await see(/MailRejected[^]*seed\.ts:\d+/)
-    expect(await tab.locator("button").allInnerTexts()).toEqual(["Log out", "Find"])
+    expect(await tab.locator("button").allInnerTexts()).toEqual(["Log out"])
     await tab.goto(`${url}/#data?name=customers&search=new&entry=117`)
     await see("You may only read it")
     await tab.getByRole("cell", { name: markup, includeHidden: true }).waitFor()
