@@ -116,49 +116,34 @@ tests:
             exp_annotations:
               summary: "a could not use new tokens or certificates, and keeps the old ones. Read its log."
   - input_series:
-      - { series: 'weft_jobs{instance="a",queue="mails",state="dead"}', values: 0 0 7x20 }
-      - { series: 'weft_jobs{instance="b",queue="mails",state="dead"}', values: 0 0 7x20 }
-      - { series: 'weft_jobs{instance="a",queue="other",state="waiting"}', values: 9x22 }
+      - { series: 'weft_problems{instance="a",kind="failingJobs",level="error",collection="refunds"}', values: _ _ 1x20 }
+      - { series: 'weft_problems{instance="b",kind="failingJobs",level="error",collection="refunds"}', values: _ _ 1x20 }
+      - { series: 'weft_problems{instance="a",kind="longLock",level="warning"}', values: 2x22 }
+      - { series: 'weft_problems{instance="a",kind="pausedQueue",level="warning",collection="mails"}', values: 1x22 }
     interval: 1m
     alert_rule_test:
-      - { alertname: WeftDeadJobs, eval_time: 1m }
-      - alertname: WeftDeadJobs
+      - { alertname: WeftProblem, eval_time: 4m }
+      - { alertname: WeftWarning, eval_time: 10m }
+      - alertname: WeftProblem
         eval_time: 20m
         exp_alerts:
-          - exp_labels: { queue: mails, severity: warning }
+          - exp_labels: { kind: failingJobs, collection: refunds, severity: critical }
             exp_annotations:
-              summary: "Jobs of the queue mails have used up their attempts. Read their failures on the web page, then retry them."
-  - input_series:
-      - { series: 'weft_job_oldest_age_millis{instance="a",queue="mails"}', values: 0+60000x22 }
-    interval: 1m
-    alert_rule_test:
-      - { alertname: WeftLateJobs, eval_time: 1m }
-      - alertname: WeftLateJobs
+              summary: "failingJobs in refunds. Open the web page, or run weft problems."
+      - alertname: WeftWarning
         eval_time: 20m
         exp_alerts:
-          - exp_labels: { queue: mails, severity: warning }
+          - exp_labels: { kind: longLock, severity: warning }
             exp_annotations:
-              summary: "A job of the queue mails has waited for more than 5 minutes. Its workers are gone or too few."
+              summary: "longLock. Open the web page, or run weft problems."
   - input_series:
-      - { series: 'weft_workflows{instance="a",workflow="Order",state="stalled"}', values: 0 0 3x20 }
-      - { series: 'weft_workflows{instance="a",workflow="Trial",state="suspended"}', values: 9x22 }
+      - { series: 'weft_problems_measured{job="weft",instance="a"}', values: 1 1 0x20 }
     interval: 1m
     alert_rule_test:
-      - { alertname: WeftStalledWorkflows, eval_time: 4m }
-      - alertname: WeftStalledWorkflows
-        eval_time: 20m
-        exp_alerts:
-          - exp_labels: { workflow: Order, severity: warning }
-            exp_annotations:
-              summary: "Executions of the workflow Order can't go on. Run weft problems for the cause, which is often a bad deploy or a database that is down."
-  - input_series:
-      - { series: 'weft_jobs_measured{job="weft",instance="a"}', values: 1 1 0x20 }
-    interval: 1m
-    alert_rule_test:
-      - { alertname: WeftJobsNotMeasured, eval_time: 1m }
-      - alertname: WeftJobsNotMeasured
+      - { alertname: WeftProblemsNotMeasured, eval_time: 1m }
+      - alertname: WeftProblemsNotMeasured
         eval_time: 20m
         exp_alerts:
           - exp_labels: { job: weft, severity: warning }
             exp_annotations:
-              summary: "No server can read all job queues, so the alerts on jobs may miss something. Read the log of a server."
+              summary: "No server can check the store in time, so the alerts on its problems are blind. Run weft problems."

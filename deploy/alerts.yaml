@@ -60,27 +60,22 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} could not use new tokens or certificates, and keeps the old ones. Read its log."
-      - alert: WeftDeadJobs
-        expr: max by (job, queue) (weft_jobs{state="dead"}) > 0
+      # These have all that the web page and `weft problems` list: failing, dead and late jobs, stuck locks, hot keys and more.
+      - alert: WeftProblem
+        expr: max by (job, kind, collection) (weft_problems{level="error"}) > 0
         for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.kind }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
+      - alert: WeftWarning
+        expr: max by (job, kind, collection) (weft_problems{level="warning", kind!="pausedQueue"}) > 0
+        for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Jobs of the queue {{ $labels.queue }} have used up their attempts. Read their failures on the web page, then retry them."
-      - alert: WeftLateJobs
-        expr: max by (job, queue) (weft_job_oldest_age_millis) > 300000
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: "A job of the queue {{ $labels.queue }} has waited for more than 5 minutes. Its workers are gone or too few."
-      - alert: WeftStalledWorkflows
-        expr: max by (job, workflow) (weft_workflows{state="stalled"}) > 0
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: "Executions of the workflow {{ $labels.workflow }} can't go on. Run weft problems for the cause, which is often a bad deploy or a database that is down."
-      - alert: WeftJobsNotMeasured
-        expr: max by (job) (weft_jobs_measured) == 0
+          summary: "{{ $labels.kind }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
+      - alert: WeftProblemsNotMeasured
+        expr: max by (job) (weft_problems_measured) == 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "No server can read all job queues, so the alerts on jobs may miss something. Read the log of a server."
+          summary: "No server can check the store in time, so the alerts on its problems are blind. Run weft problems."

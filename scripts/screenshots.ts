@@ -102,7 +102,7 @@ const looks = [
 ] as const
 
 const views = {
-  overview: "overview",
+  overview: "overview?span=minutes",
   queues: "jobs",
   dead: "jobs?queue=mails&state=dead",
   job: "jobs?queue=mails&state=dead",
@@ -114,6 +114,7 @@ const views = {
   locks: "locks",
   clients: "clients",
   conflicts: "conflicts?span=minutes",
+  transactions: "transactions?span=minutes",
   load: "load"
 }
 
@@ -125,7 +126,7 @@ const photograph = async (browser: Browser, url: string): Promise<ReadonlyArray<
   const page = await browser.newPage()
   page.on("pageerror", (error) => wrong.push(String(error)))
   page.setDefaultTimeout(180_000)
-  // The server counts jobs from the first look on.
+  // The plots need some reports.
   await page.goto(url)
   await sleep(70_000)
   for (const [view, address] of chosen) {

@@ -29,6 +29,8 @@ const linkOf = (problem: Problem, status: Status): string => {
   if (kind === "store" || kind === "refusals") return link(user === undefined ? "load" : "overview")
   if (kind === "inbox")
     return queues.some(({ name }) => name === collection) ? link("jobs", { queue: collection }) : link("overview")
+  if (status.collections.some((each) => each.name === collection && each.kind === "DJobs"))
+    return link("data", { name: collection })
   if (kind === "deadJobs") return link("jobs", { queue: collection, state: "dead" })
   if (kind === "failingJobs") return link("jobs", { queue: collection, state: "failing" })
   if (kind === "lostWorker" || kind === "longJob") return link("jobs", { queue: collection, state: "active" })

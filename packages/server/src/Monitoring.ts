@@ -9,7 +9,7 @@
  * | --- | --- |
  * | `/readyz` | 200 if the store answers, else 503 |
  * | `/healthz` | the same, but also 503 if the store refuses commits, or a node of a Raft cluster has a problem |
- * | `/metrics` | all metrics of this process, and the depth and age of each job queue, for Prometheus |
+ * | `/metrics` | all metrics of this process, the problems of the web page, and the depth and age of each job queue, for Prometheus |
  * | `/traces` | the latest spans, if the application has `layerTraces` |
  *
  * The responses have no stored keys or values, but names of nodes and of collections.
@@ -27,6 +27,7 @@ import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import { healthOf } from "./monitoring/health.ts"
 import { jobGauges } from "./monitoring/jobGauges.ts"
+import { problemGauges } from "./monitoring/problemGauges.ts"
 import { metricsWithoutKeys } from "./monitoring/withoutKeys.ts"
 import type { ConnectionLimits } from "./serve/connectionLimits.ts"
 import { limitedHttpServer } from "./serve/httpLimits.ts"
@@ -99,7 +100,7 @@ const routes = HttpRouter.use(
   Effect.fnUntraced(function* (router) {
     const health = yield* healthOf
     const spans = yield* Spans
-    const measureJobs = yield* jobGauges
+    const measure = Effect.all([yield* jobGauges, yield* problemGauges], { concurrency: 2, discard: true })
     const json = (body: unknown, isGood = true) => HttpServerResponse.jsonUnsafe(body, { status: isGood ? 200 : 503 })
     yield* router.add(
       "GET",
@@ -120,7 +121,7 @@ const routes = HttpRouter.use(
       "GET",
       "/metrics",
       // Asking for the health brings the metrics of the cluster up to date.
-      Effect.map(Effect.andThen(health, metricsWithoutKeys(measureJobs)), (text) =>
+      Effect.map(Effect.andThen(health, metricsWithoutKeys(measure)), (text) =>
         HttpServerResponse.text(text, { contentType: "text/plain; version=0.0.4; charset=utf-8" })
       )
     )

@@ -1,8 +1,9 @@
 /** A server that has reached `maxmemory`: it refuses new data, and can be drained. */
 import { assert, it } from "@effect/vitest"
-import { Clock, Deferred, Effect, Fiber, Option, Schema } from "effect"
+import { Clock, Deferred, Effect, Fiber, Option, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
-import { DJobs, DMap, DQueue, Store } from "@weft/domain"
+import { DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import { foldReports, InspectHistory } from "@weft/domain/internal"
 import { maxMoveBytes, reserveBytes } from "../../src/internal/redis/luaFull.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { value } from "../file/support.ts"
@@ -34,6 +35,36 @@ withRedis("a full Redis server", () => {
         }).pipe(Effect.provide(Store.layer(RedisBackend.layer({ url }))))
       })
     )
+
+  it.live("refuses reports, which would use up the reserve for sessions", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const inProcess = <A, E>(work: Effect.Effect<A, E, Store>) =>
+        Effect.provide(work, Store.layer(RedisBackend.layer({ url: server.url }), { reportMillis: 10 }))
+      // The store stays open until the report has its outcome, which is one more batch.
+      const report = Effect.fnUntraced(function* (label: string) {
+        const { groupCommit, stats } = (yield* Store).engine
+        yield* Tx.transactWith(Effect.void, { label })
+        const hasEnded = Effect.sync(() => stats.batches > 0 && groupCommit!.openCount === 0)
+        yield* Effect.repeat(hasEnded, { until: Boolean, schedule: Schedule.spaced(5) })
+      })
+      yield* inProcess(map.set("a", "text"))
+      yield* ask(server, "CONFIG", "SET", "maxmemory", 1)
+      yield* inProcess(report("while full"))
+      yield* ask(server, "CONFIG", "SET", "maxmemory", 0)
+      const { steps } = yield* inProcess(
+        Effect.gen(function* () {
+          yield* report("later")
+          yield* foldReports((yield* Store).engine)
+          return yield* InspectHistory.reader()("hour")
+        })
+      )
+      assert.deepStrictEqual(
+        steps.flat().map(({ name }) => name),
+        ["later"]
+      )
+    })
+  )
 
   it.live("lets a new process in a new epoch work off jobs and items, while it refuses producers", () =>
     Effect.gen(function* () {

@@ -20,19 +20,14 @@ import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 type Queue = EntryOf<"DJobs">
 
 /** Returns the counts and controls of a queue. */
-export const summaryOf = (viewer: Viewer, { handle, name }: Queue): Read<Answers.Queue> =>
-  Effect.map(
-    Effect.all([handle.counts, handle.oldestAgeMillis, handle.controls, InspectJobs.failing(name)], { concurrency: 4 }),
-    ([counts, oldestAgeMillis, { heldUntilMillis, isPaused }, failing]) => ({
-      name,
-      counts,
-      failing: failing.count,
-      oldestAgeMillis,
-      isPaused,
-      heldUntilMillis,
-      mayWrite: mayWrite(viewer, name)
-    })
-  )
+export const summaryOf = (viewer: Viewer, { name }: { readonly name: string }): Read<Answers.Queue> =>
+  Effect.map(InspectJobs.summary(name), ({ controls: { heldUntilMillis, isPaused }, ...rest }) => ({
+    name,
+    ...rest,
+    isPaused,
+    heldUntilMillis,
+    mayWrite: mayWrite(viewer, name)
+  }))
 
 const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Answers.Job => ({
   ...Struct.pick(job, ["id", "state", "attempts", "failure", "addedMillis", "readyMillis"]),

@@ -3,7 +3,6 @@
  * `weft problems` and the alerts. It costs a few reads for each collection.
  */
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import {
@@ -68,7 +67,7 @@ const keepsFailing = { failures: 3, jobs: 10 }
 /** After so many failures of one job, it is an error. */
 const manyFailures = 5
 
-const checkFailing = Effect.fnUntraced(function* ({ handle, name: collection }: EntryOf<"DJobs">) {
+const checkFailing = Effect.fnUntraced(function* (collection: string) {
   const { count, worst } = yield* InspectJobs.failing(collection)
   if (worst === undefined || (worst.failures < keepsFailing.failures && count < keepsFailing.jobs)) return undefined
   const times = `${count === 1 ? "" : "up to "}${some(worst.failures, "time")}`
@@ -77,20 +76,20 @@ const checkFailing = Effect.fnUntraced(function* ({ handle, name: collection }: 
     level: worst.failures >= manyFailures ? "error" : "warning",
     collection,
     message: `${some(count, "job")} ${count === 1 ? "keeps" : "keep"} failing, ${times} so far`,
-    detail: Option.getOrUndefined(yield* handle.get(worst.id))?.failure
+    detail: yield* InspectJobs.errorOf(collection, worst.id)
   } satisfies Problem
 })
 
-const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"DJobs">) {
+const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: { readonly name: string }) {
   const queue = yield* summaryOf(viewer, entry)
   const { counts, heldUntilMillis, isPaused, name: collection, oldestAgeMillis } = queue
   const problems: Array<Problem> = []
   if (counts.dead > 0) {
-    const [first] = yield* entry.handle.list("dead", { limit: 1 })
+    const detail = yield* InspectJobs.errorOfDead(collection)
     const message = some(counts.dead, "dead job")
-    problems.push({ kind: "deadJobs", level: "error", collection, message, detail: first?.failure })
+    problems.push({ kind: "deadJobs", level: "error", collection, message, detail })
   }
-  const failing = queue.failing > 0 ? yield* checkFailing(entry) : undefined
+  const failing = queue.failing > 0 ? yield* checkFailing(collection) : undefined
   if (failing !== undefined) problems.push(failing)
   if (isPaused || heldUntilMillis !== undefined) {
     const message = `${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, "job")} waiting`
@@ -190,15 +189,20 @@ export const check = (
       ? [{ kind: "unreadable", level: "error", collection: name, message: "can't be read", detail: problem }]
       : []
   })
-  // A Schema with a type of the application's own is no fault. But then nobody here sees its dead jobs.
-  if (entry.kind === "unreadable")
-    return Effect.succeed(unreadable(entry.storedKind, entry.reason, ["", "DJobs"].includes(entry.storedKind)))
+  // A Schema with a type of the application's own is no fault. The page can't show such jobs, but it can check them.
+  const checkUnreadable = ({ reason, storedKind }: Catalog.Unreadable): Read<Findings> => {
+    const findings = unreadable(storedKind, reason, storedKind === "")
+    if (storedKind !== "DJobs") return Effect.succeed(findings)
+    return Effect.map(checkJobs(viewer, entry), ({ problems }) => ({ ...findings, problems }))
+  }
   const checked: Read<Findings> =
-    entry.kind !== "DJobs"
-      ? checkData(viewer, entry)
-      : workflow
-        ? checkWorkflow(viewer, entry, workflow)
-        : checkJobs(viewer, entry)
+    entry.kind === "unreadable"
+      ? checkUnreadable(entry)
+      : entry.kind !== "DJobs"
+        ? checkData(viewer, entry)
+        : workflow
+          ? checkWorkflow(viewer, entry, workflow)
+          : checkJobs(viewer, entry)
   // What is wrong with one collection must not hide the others.
   return checked.pipe(
     Effect.tap(({ problems, queue }) => Effect.orDie(validate({ problems, queue }))),
@@ -274,13 +278,20 @@ export const makeInsight = Effect.gen(function* () {
 
 export type Insight = Effect.Success<typeof makeInsight>
 
-/** The command line with a user's token may not read these cells. Corrupted ones must not hide the other problems. */
-const orNone = (check: Read<ReadonlyArray<Problem>>): Read<ReadonlyArray<Problem>> =>
-  Effect.catchIf(
-    check,
-    (error) => !error.isOutage,
-    () => Effect.succeed([])
+/** Corrupted cells must not hide the other problems. The command line with a user's token may not read them at all. */
+const orUnreadable = ({ user }: Viewer, what: string, check: Read<ReadonlyArray<Problem>>) => {
+  const unreadable = (why: string): Read<ReadonlyArray<Problem>> => {
+    const detail = user === undefined ? why : undefined
+    return Effect.succeed([{ kind: "unreadable", level: "error", message: `The ${what} can't be read`, detail }])
+  }
+  return check.pipe(
+    Effect.catchIf(
+      (error) => !error.isOutage,
+      ({ reason }) => (reason._tag === "Denied" ? Effect.succeed([]) : unreadable(reason.message))
+    ),
+    Effect.catchDefect((defect) => unreadable(String(defect)))
   )
+}
 
 const failingKinds: ReadonlyArray<Problem["kind"]> = ["failingJobs", "stalledExecutions"]
 
@@ -297,7 +308,8 @@ const checkProcesses = Effect.fnUntraced(function* (
     )
   )
   const reported = asServer(reportedProblems(viewer, queues, history, nowMillis))
-  return (yield* Effect.forEach([reported, ofLocks], orNone, { concurrency: 2 })).flat()
+  const checks = [orUnreadable(viewer, "reports", reported), orUnreadable(viewer, "locks", ofLocks)]
+  return (yield* Effect.all(checks, { concurrency: 2 })).flat()
 })
 
 /**

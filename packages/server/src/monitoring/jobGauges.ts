@@ -1,4 +1,4 @@
-/** Measures the job queues and workflows of a server for `/metrics`. So dead jobs raise an alert, although no worker runs. */
+/** Measures the job queues and workflows of a server for `/metrics`. So a dashboard has them, although no worker runs. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Metric from "effect/Metric"
@@ -17,6 +17,16 @@ const answerMillis = 4_000
 /** How long a measurement serves, in milliseconds. The port needs no token, so anybody may ask at any rate. */
 const reuseMillis = 1_000
 
+/** Makes an effect that returns a recent measurement, or `undefined` if the store has failed or is too slow. */
+export const cachedMeasurement = <A, E>(read: Effect.Effect<A, E>): Effect.Effect<Effect.Effect<A | undefined>> =>
+  Effect.cachedWithTTL(
+    Effect.timeout(read, answerMillis).pipe(
+      Effect.sandbox,
+      Effect.orElseSucceed(() => undefined)
+    ),
+    reuseMillis
+  )
+
 /** Queues that are read at the same time. */
 const concurrency = 16
 
@@ -26,7 +36,7 @@ const executions = Metric.gauge("weft_workflows", { description: "Executions of 
 
 /** Gives an effect that sets the gauges, in the registry of whoever runs it. */
 export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Effect.gen(function* () {
-  const store = Store.layer(Layer.succeed(Backend, yield* Backend))
+  const store = Store.layer(Layer.succeed(Backend, yield* Backend), { reportMillis: 0 })
   const offered = yield* OfferedNames
   const ofQueue = ({ counts, name, oldestAgeMillis }: Effect.Success<typeof Catalog.jobQueues>[number]) =>
     Effect.map(Effect.all([counts, oldestAgeMillis]), ([known, age]) =>
@@ -53,10 +63,10 @@ export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Eff
       (measure: Effect.Effect<Effect.Effect<void>, StoreError, Store>) => Effect.option(measure),
       { concurrency }
     )
-  ).pipe(Effect.provide(store, { local: true }), Effect.timeout(answerMillis), Effect.option)
-  const cached = yield* Effect.cachedWithTTL(read, reuseMillis)
+  ).pipe(Effect.provide(store, { local: true }))
+  const cached = yield* cachedMeasurement(read)
   return Effect.gen(function* () {
-    const measurements = Option.getOrElse(yield* cached, () => [Option.none<Effect.Effect<void>>()])
+    const measurements = (yield* cached) ?? [Option.none<Effect.Effect<void>>()]
     for (const each of measurements) if (Option.isSome(each)) yield* each.value
     yield* Metric.update(isMeasured, measurements.every(Option.isSome) ? 1 : 0)
   })

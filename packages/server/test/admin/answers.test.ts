@@ -78,6 +78,17 @@ describe("what is wrong", () => {
     }).pipe(Effect.provide(Store.layerMemory))
   )
 
+  it.effect("is also a dead job that only its application can read", () =>
+    Effect.gen(function* () {
+      const value = Schema.declare(Schema.is(Schema.Int), { identifier: "Own", toCodecJson: () => undefined })
+      const visits = DJobs.make("visits", { value })
+      yield* visits.add(1, { maxAttempts: 1 })
+      yield* Effect.provide(Effect.ignore(visits.process(() => Effect.fail("gone"))), Logger.layer([]))
+      assert.deepInclude((yield* Catalog.list)[0], { kind: "unreadable" })
+      assert.deepStrictEqual(yield* problemsBy(awaitWorkers), ["error: 1 dead job"])
+    }).pipe(Effect.provide(Store.layerMemory))
+  )
+
   it.effect("is a job whose worker has died, but not one that takes long", () =>
     Effect.gen(function* () {
       // The worker has a store and a clock of its own. While that clock stands still, it sends no heartbeat.

@@ -77,15 +77,15 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
     const run = (handler: Effect.Effect<void, object>) =>
       Effect.replicateEffect(Effect.ignore(mails.process(() => handler)), 10)
     const add = mails.addMany(Array.makeBy(11, (value) => ({ value })))
-    yield* Effect.all([add, run(Effect.void), TestClock.adjust("3 hours")])
-    for (let hour = 0; hour < 3; hour++)
-      yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 hour"))
+    yield* Effect.all([add, run(Effect.void), TestClock.adjust("3 minutes")])
+    for (let minute = 0; minute < 3; minute++)
+      yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 minute"))
     yield* run(Effect.fail({ _tag: "Declined" }))
     assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
     yield* Effect.andThen(add, run(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
-    const [row] = figuresOf(yield* InspectHistory.reader()("day"), "queue", () => true).rows
-    assert.deepInclude(row, { name: "mails", calls: 60, errors: 40, errorsSinceMillis: 3 * 3_600_000 })
+    const [row] = figuresOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
+    assert.deepInclude(row, { name: "mails", calls: 60, errors: 40, errorsSinceMillis: 3 * 60_000 })
   }).pipe(Effect.provide(onMemory()))
 )
 

@@ -1,10 +1,12 @@
-/** Finds the jobs of a queue that are in trouble: those that keep failing, and the one that has run longest. */
-import type * as Effect from "effect/Effect"
+/** Finds the jobs of a queue that are in trouble. It reads no value, so it needs no Schema. */
+import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { toCounter } from "../../core/values/Value.ts"
+import { countsOf, oldestAge } from "../../jobs/operations/backlog.ts"
+import { controlsKey, controlsOf } from "../../jobs/stored/controls.ts"
 import { JobCells } from "../../jobs/stored/JobCells.ts"
 import { keysAfter } from "../../jobs/stored/JobKeys.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
@@ -44,6 +46,32 @@ export const listFailing = (
       .map(({ key }) => decode(key.slice(failing.length)))
       .map(([n, id]) => [Number(n), String(id)] as const)
   })
+
+/** Returns what a queue's `counts`, `oldestAgeMillis` and `controls` do, and the number of failing jobs. */
+export const summary = (queue: string) => {
+  const cells = new JobCells(queue)
+  return Effect.all(
+    {
+      counts: Operation.make(Store, "inspect.counts", (tx) => countsOf(tx, cells)),
+      oldestAgeMillis: Operation.make(Store, "inspect.oldestAge", (tx) => oldestAge(tx, cells)),
+      controls: Operation.make(Store, "inspect.controls", (tx) => controlsOf(tx, controlsKey(queue))),
+      failing: Effect.map(failing(queue), ({ count }) => count)
+    },
+    { concurrency: 4 }
+  )
+}
+
+/** Returns the last error of a job. */
+export const errorOf = (queue: string, id: string): Effect.Effect<string | undefined, StoreError, Store> =>
+  Operation.make(Store, "inspect.error", (tx) => new JobCells(queue).getJob(tx, id, false)?.record.failure)
+
+/** Returns the last error of the job that has been dead for longest. */
+export const errorOfDead = (queue: string): Effect.Effect<string | undefined, StoreError, Store> =>
+  Operation.make(
+    Store,
+    "inspect.dead",
+    (tx) => new JobCells(queue).listJobs(tx, "dead", { limit: 1 })[0]?.record.failure
+  )
 
 /** Returns the active job that has started first. Reads every active job. */
 export const longestRunning = (

@@ -1,0 +1,40 @@
+/** Counts the problems of the web page for `/metrics`. So whatever the page shows can raise an alert. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Metric from "effect/Metric"
+import { Backend } from "@weft/domain/Backend"
+import * as Catalog from "@weft/domain/Catalog"
+import { Store } from "@weft/domain/Store"
+import { watchWorkers } from "../admin/lostWorkers.ts"
+import { makeInsight, statusOf } from "../admin/status.ts"
+import { administrator, withoutPatterns } from "../admin/Viewer.ts"
+import { OfferedNames } from "../auth/rawStore.ts"
+import { cachedMeasurement } from "./jobGauges.ts"
+
+const problems = Metric.gauge("weft_problems", { description: "Problems of a kind that the web page lists" })
+
+const isMeasured = Metric.gauge("weft_problems_measured", { description: "1 if the store could be checked, else 0" })
+
+/**
+ * Gives an effect that sets the gauges, in the registry of whoever runs it. The store's own problems are left out. They
+ * have metrics that are there also if it does not answer.
+ */
+export const problemGauges = Effect.gen(function* () {
+  const layer = Store.layer(Layer.succeed(Backend, yield* Backend), { reportMillis: 0 })
+  const inStore = Effect.provideService(Store, Context.get(yield* Layer.build(layer), Store))
+  const [insight, lostWorkers, offered] = [yield* inStore(makeInsight), yield* watchWorkers, yield* OfferedNames]
+  const read = Effect.flatMap(withoutPatterns(Catalog.list), (entries) =>
+    statusOf(administrator, entries, [], lostWorkers, insight)
+  )
+  const cached = yield* cachedMeasurement(inStore(read))
+  return Effect.gen(function* () {
+    const status = yield* cached
+    // The port needs no token, and a message may quote stored data. So the labels say only where to look.
+    for (const { collection = "", kind, level } of status?.problems ?? []) {
+      const labels = { kind, level, collection: offered?.has(collection) === false ? "" : collection }
+      yield* Metric.modify(Metric.withAttributes(problems, labels), 1)
+    }
+    yield* Metric.update(isMeasured, status === undefined ? 0 : 1)
+  })
+})
