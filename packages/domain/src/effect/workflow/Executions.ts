@@ -230,8 +230,9 @@ export class Executions {
   /** Stores the result of an execution whose job this transaction has completed, and tells its parents. */
   readonly end = Effect.fnUntraced({ self: this }, function* (ref: Ref, outcome: Outcome, ending: Ending) {
     const at = yield* now
-    // A `resume` during the last run has added another job.
-    yield* this.queue(ref[0]).remove(ref[1])
+    const queue = this.queue(ref[0])
+    // A `resume` during the last run has added another job. Without one, `remove` would ask the store for the inbox.
+    if (Option.isSome(yield* queue.get(ref[1]))) yield* queue.remove(ref[1])
     yield* this.results.set(ref, { at, value: outcome })
     yield* this.ended.set([ref[0], at, ref[1]], ending)
     for (const parent of (yield* this.control(ref)).parents ?? []) yield* this.signal(parent, childSignal(ref), outcome)

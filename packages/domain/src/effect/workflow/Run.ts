@@ -132,6 +132,8 @@ export class Run {
   /** Takes entries of the journal that were read after the store's time `millis`. */
   learn(stored: Stored, millis: number): void {
     for (const [[, , kind, name], entry] of stored) this.#entries.set(labelOf(kind, name), entry)
+    // The cast is right, because the kind of an entry says what it has. A checkpoint may have read a newer one.
+    this.control = { ...(this.entry("control")?.value as Control | undefined), ...this.control }
     this.knownMillis = Math.max(this.knownMillis, millis)
     const arrivals = [...this.#entries].flatMap(([label, { at, value }]) => {
       if (label.startsWith("clock ")) return [{ label: `signal ${label.slice("clock ".length)}`, at: Number(value) }]

@@ -10,7 +10,7 @@ import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { quietTurns } from "./ArrivalOrder.ts"
-import { childSignal, type Entry, labelOf, now, type Outcome, type Ref, together } from "./Executions.ts"
+import { childSignal, type Entry, labelOf, now, type Outcome, type Ref } from "./Executions.ts"
 import { despiteOutages, type Schemas } from "./outcomes.ts"
 import type { Run } from "./Run.ts"
 import { decodeOrStall, suspended } from "./steps.ts"
@@ -38,11 +38,9 @@ const known = (run: Run, name: string): Entry | undefined => {
  */
 const readSignals = Effect.fnUntraced(function* (run: Run) {
   const millis = yield* now
-  const { executions } = run.shared
-  const signals = executions.journal.entries({ prefix: [...run.ref, "signal"] })
-  const [stored, control] = yield* Tx.transact(Effect.all([signals, executions.control(run.ref)], together))
-  run.control = control
-  run.learn(stored, millis)
+  // The kinds are in alphabetical order, so one range has both.
+  const range = { from: [...run.ref, "control", ""], until: [...run.ref, "start", ""] } as const
+  run.learn(yield* run.shared.executions.journal.entries(range), millis)
 })
 
 const hasSignal = (run: Run, name: string) => run.shared.executions.journal.has([...run.ref, "signal", name])

@@ -47,7 +47,6 @@ const load = Effect.fnUntraced(function* (run: Run, { wait }: Suspension) {
       [journal.entries({ prefix: run.ref }), executions.control(run.ref), wait ? dataWaits.forget(wait) : Effect.void],
       together
     )
-    run.control = control
     // An early signal must not expire now. A `set` alone would leave its cell in the map's index of expiry times.
     for (const [key, { isEarly, ...entry }] of stored)
       if (isEarly === true) yield* Effect.andThen(journal.remove(key), journal.set(key, entry))
