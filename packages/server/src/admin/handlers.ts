@@ -36,8 +36,8 @@ import { denied, invalidInput } from "@weft/domain/internal/errors"
 /** Makes what all users share. The context has the server's own store. `file` is where it keeps its data. */
 export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
   const store = yield* Store
-  return {
-    ...(yield* makeInsight),
+  // A spread would lose the name `Insight`, and the build can't name the types of its fields.
+  return Object.assign(yield* makeInsight, {
     storeName: (yield* Backend).capabilities.name,
     storeProblems: Effect.zipWith(yield* healthOf, diskProblems(file), ({ problems }, ofDisk) => [
       ...problems,
@@ -45,7 +45,7 @@ export const makeShared = Effect.fnUntraced(function* (file: string | undefined)
     ]),
     lostWorkers: Effect.provideService(yield* watchWorkers, Store, store),
     samples: yield* sampleEachSecond(yield* overviewOf(yield* loadOf))
-  }
+  })
 })
 
 type Shared = Effect.Success<ReturnType<typeof makeShared>>

@@ -15,6 +15,7 @@ import {
 } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Collection, Status, Subscription, Workflow } from "../protocol/AdminAnswers.ts"
 import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { partsOf } from "./contents.ts"
@@ -269,14 +270,18 @@ const checkInboxes = Effect.fnUntraced(function* (
 const lockRequestsMillis = 5_000
 
 /** Makes the means to read what only an administrator may, in the store of the context. They remember what they read. */
-export const makeInsight = Effect.gen(function* () {
+export const makeInsight: Effect.Effect<Insight, never, Store> = Effect.gen(function* () {
   const store = yield* Store
   const asServer = <A>(read: Read<A>) => Effect.provideService(read, Store, store)
   const lockRequests = yield* Effect.cachedWithTTL(asServer(InspectProcesses.lockRequests), lockRequestsMillis)
   return { asServer, history: InspectHistory.reader(), lockRequests }
 })
 
-export type Insight = Effect.Success<typeof makeInsight>
+export interface Insight {
+  readonly asServer: <A>(read: Read<A>) => Effect.Effect<A, StoreError>
+  readonly history: InspectHistory.ReadHistory
+  readonly lockRequests: Effect.Effect<ReadonlyArray<InspectProcesses.LockRequest>, StoreError>
+}
 
 /** Corrupted cells must not hide the other problems. The command line with a user's token may not read them at all. */
 const orUnreadable = ({ user }: Viewer, what: string, check: Read<ReadonlyArray<Problem>>) => {
