@@ -53,12 +53,21 @@ const Began = ({ figures }: Pick<Props, "figures">) => {
   )
 }
 
-export const CallsPlot = ({ lines, what, ...props }: Props & { what: string; lines: ReadonlyArray<Line> }) => (
-  <Plot title={`${what} per ${spans[spanOf(props.params)].step}`} unit="" times={timesOf(props.figures)} lines={lines}>
-    <Spans {...props} />
-    <Began {...props} />
-  </Plot>
-)
+export const CallsPlot = ({ lines, what, ...props }: Props & { what: string; lines: ReadonlyArray<Line> }) => {
+  // Before the first report of the present step, the plot would look as if all work had just stopped.
+  const end = props.figures?.calls.at(-1) === 0 ? -1 : undefined
+  return (
+    <Plot
+      title={`${what} per ${spans[spanOf(props.params)].step}`}
+      unit=""
+      times={timesOf(props.figures).slice(0, end)}
+      lines={lines.map((line) => ({ ...line, values: line.values.slice(0, end) }))}
+    >
+      <Spans {...props} />
+      <Began {...props} />
+    </Plot>
+  )
+}
 
 export const RunsPlot = (props: Props) => {
   const { calls = [], errors = [] } = props.figures ?? {}
