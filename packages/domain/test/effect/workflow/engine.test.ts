@@ -312,7 +312,10 @@ describe("steps that wait for data", () => {
     law(`one writes nothing after a ${first}, although no worker has run since`, function* () {
       const other = Deferred.makeUnsafe<void>()
       let tries = 0
-      const counted = transactional("take", Effect.all([whenPositive, counter.add(-1), Effect.sync(() => tries++)]))
+      const counted = transactional(
+        "take",
+        Effect.all([whenPositive, counter.add(-1), Effect.sync(() => tries++)], { discard: true })
+      )
       const sides = race(counted, signal("go"), sleep("limit", 1_200))
       const it = yield* scenario((key) => (key === "a" ? sides : Deferred.await(other)), { concurrency: 1 })
       const queue = executions.queue("Law")
