@@ -195,7 +195,8 @@ describe("the history", () => {
       for (let round = 1; round <= 30; round++) {
         for (const { run } of processes) yield* run(visit)
         yield* TestClock.adjust(2 * reportMillis)
-        if (round === 5) yield* inTime(Effect.forEach(processes, ({ engine }) => fold(engine), { concurrency: 4 }))
+        if (round === 5)
+          yield* inTime(Effect.forEach(processes, ({ engine }, i) => Effect.delay(fold(engine), i), { concurrency: 4 }))
       }
       for (const span of ["hour", "day", "week"] as const)
         assert.strictEqual((yield* reported(server, span)).get("visit")?.calls, 120)
