@@ -29,7 +29,12 @@ type Entry = Omit<Mutant, "edits" | "table"> & (Edit | { readonly edits: Readonl
 
 const sources = Fs.globSync("packages/*/src/**/*.ts", { cwd: root })
 const tests = Fs.globSync("{packages/*/test,test}/**/*.test.ts", { cwd: root })
-const named = (paths: ReadonlyArray<string>, name: string) => paths.filter((path) => path.endsWith(`/${name}`))
+
+/** `NAME.test.ts` also names `NAME.laws.test.ts` and the like, so that a test can move to a slow project. */
+const named = (paths: ReadonlyArray<string>, name: string) =>
+  paths.filter((path) =>
+    [path, path.replace(/\.(chaos|laws|simulation)\.test\.ts$/, ".test.ts")].some((each) => each.endsWith(`/${name}`))
+  )
 
 export const load = (): ReadonlyArray<Mutant> =>
   Fs.globSync(Path.join(root, "test/mutants/*.json"))

@@ -5,7 +5,7 @@ export const slowProjects = {
   browser: "the web page in Chromium",
   ceph: "the Ceph store",
   chaos: "killed processes, failing disks and servers",
-  laws: "the law suites on Redis, Raft and a server, and with other settings of the file store",
+  laws: "the law suites on a file, PostgreSQL, Redis, Raft and a server",
   processes: "programs and commands in processes of their own",
   simulation: "long simulations, model checks, random histories, large sizes"
 }

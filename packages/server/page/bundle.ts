@@ -9,7 +9,7 @@ import { rolldown } from "rolldown"
 
 const folder = new URL("./", import.meta.url)
 
-export const bundle = async (): Promise<{ readonly html: string; readonly script: string }> => {
+const bundleAnew = async (): Promise<{ readonly html: string; readonly script: string }> => {
   const build = await rolldown({
     input: fileURLToPath(new URL("main.tsx", folder)),
     platform: "browser",
@@ -24,3 +24,8 @@ export const bundle = async (): Promise<{ readonly html: string; readonly script
   // The browser paints as soon as it has the HTML file, and needs no other one for it.
   return { html: html!.replace("</head>", () => `<style>${texts.join("\n")}</style></head>`), script: output[0].code }
 }
+
+let bundled: ReturnType<typeof bundleAnew> | undefined
+
+/** Builds the page once in a process, because tests start many servers in one. */
+export const bundle = (): ReturnType<typeof bundleAnew> => (bundled ??= bundleAnew())

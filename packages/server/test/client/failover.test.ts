@@ -1,4 +1,4 @@
-/** The setting `failoverMillis`. `faults.test.ts` has the failovers. */
+/** The setting `failoverMillis`. `faults.chaos.test.ts` has the failovers. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import { expect, it } from "vitest"

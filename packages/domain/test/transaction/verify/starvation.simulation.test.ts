@@ -14,7 +14,7 @@ import { farStore } from "./support/farStore.ts"
 import * as Setups from "./support/storeSetups.ts"
 import { full, replay, scale, seedOf } from "./support/scale.ts"
 
-const file = "starvation.test.ts"
+const file = "starvation.simulation.test.ts"
 const cells = scale(200, 1_000)
 const writers = scale(16, 64)
 const maxAttempts = 5

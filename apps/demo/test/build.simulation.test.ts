@@ -1,7 +1,7 @@
 /**
  * Builds the concordance of small folders. It must be complete, and the same for any number of workers, for runs
  * interrupted at random, and for directories that move meanwhile. Replay a failure with `WEFT_SEED=<seed> npx vitest
- * run apps/demo/test/build.test.ts`.
+ * run apps/demo/test/build.simulation.test.ts`.
  */
 import * as Fs from "node:fs"
 import { tmpdir } from "node:os"
