@@ -179,10 +179,7 @@ export const upgradeTests = ({
             assert.isAtLeast(held.token, before)
             const reader = yield* requestLock(tree.request({ read: ["/a"] }, { owner: "bob" }))
             assert.isFalse(reader.hasLock())
-            assert.strictEqual(
-              Lock.render(yield* tree.status),
-              ["/", "  holds IX ada", "  waits IS bob", "  /a", "    holds X ada", "    waits S bob"].join("\n")
-            )
+            assert.strictEqual(Lock.render(yield* tree.status), "/a write: ada holds\n/a read: bob waits")
             yield* held.downgrade({ read: ["/a"] })
             yield* awaitLock(reader)
             const more = yield* Effect.flip(held.downgrade({ write: ["/b"] }))
