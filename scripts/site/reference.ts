@@ -15,9 +15,12 @@ const entryPoint = (work: string, name: string, source: string): string => {
   return slashed(file)
 }
 
-/** A result of the search is one section. So the parts of an operation must not be sections of their own. */
-const withWholeOperations = (page: string): string =>
-  page.replace(/^#{4,} (Parameters|Returns|Examples?|Type Parameters|Call Signature|Inherited from)$/gm, "**$1**")
+/** A heading is an entry in the outline, and a result of the search. So only a name gets one, and not its parts. */
+const withHeadingsForNames = (page: string): string =>
+  page.replace(/^#{4,} (.*)$/gm, (_, text: string) => (parts.test(text) ? `**${text}**` : `#### ${text}`))
+
+const parts =
+  /^((Type )?Parameters|Returns|Examples?|\w+ Signature|Type Declaration|Inherited from|Overrides|Extends|Extended by|Implements|Properties|Methods|Accessors|Constructors?|Throws|See)$/
 
 /** Returns a page for each public module, and their index. Writes to the folder `work`. */
 export const referencePages = (work: string): ReadonlyArray<Source> => {
@@ -39,6 +42,6 @@ export const referencePages = (work: string): ReadonlyArray<Source> => {
     .toSorted()
     .map((path) => ({
       path: `reference/${slashed(path)}`,
-      text: withWholeOperations(readFileSync(join(out, path), "utf8"))
+      text: withHeadingsForNames(readFileSync(join(out, path), "utf8"))
     }))
 }

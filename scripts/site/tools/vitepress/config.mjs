@@ -42,7 +42,7 @@ export default {
       { text: "Internals", link: "/internals/ARCHITECTURE", activeMatch: "^/internals/" }
     ],
     sidebar: JSON.parse(readFileSync(beside("sidebar.json"), "utf8")),
-    outline: [2, 3],
+    outline: [2, 4],
     search
   }
 }
