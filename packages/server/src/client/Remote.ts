@@ -154,13 +154,6 @@ const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | u
   return sessions.length === 0 ? undefined : untilCutOff(sessions)
 }
 
-/** An interrupted write waits for its outcome. If it has not left the client, it ends at once, and is never sent. */
-const finishedOnceSent = <A, E>(write: Effect.Effect<A, E>, wasSent: () => boolean): Effect.Effect<A, E> =>
-  Effect.acquireUseRelease(Effect.forkDetach(write, { startImmediately: true }), Fiber.join, (fiber) => {
-    if (!wasSent()) fiber.interruptUnsafe()
-    return Fiber.await(fiber)
-  })
-
 /** Returns the function that sends calls with an id, so that they take effect once. */
 const writer = (
   { ask, retry, timeoutMillis }: Client,
@@ -211,16 +204,16 @@ const writer = (
         ? unreadableResult(tag, loss)
         : unknownOutcome(tag, id, loss)
     }
+    const finishes = mode === "write" ? () => wasSent : undefined
     const send = (own: Headers) =>
       withSessionHeaders(fiber, connection, own, (headers) =>
-        ask(tag, payload, { headers, unknown: lost, onSend, cutOff: cutOffOf(fiber) })
+        ask(tag, payload, { headers, unknown: lost, onSend, wasSent: finishes, cutOff: cutOffOf(fiber) })
       )
     const route = routes.get(tag)
     // A take that is interrupted while it waits for the snapshot is requeued, too.
-    const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, (more) => {
-      const copies = dated(id, mode === "await", more ? (own) => send({ ...own, ...more }) : send, lost)
-      return mode === "write" ? finishedOnceSent(copies, () => wasSent) : copies
-    })
+    const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, (more) =>
+      dated(id, mode === "await", more ? (own) => send({ ...own, ...more }) : send, lost)
+    )
     const asked = Effect.onExitPrimitive(sent, (exit) => {
       const isUndelivered =
         Exit.hasInterrupts(exit) ||
@@ -244,9 +237,14 @@ export const isTooLong = (error: unknown): boolean =>
 const unreadableResult = (tag: string, why: string): StoreError =>
   undecodable(`${tag} has taken effect, but this client can't read its result. Do not repeat it. ${why}`, { key: tag })
 
-const unknownOutcome = (tag: string, id: CallId, loss: string): StoreError =>
-  commitUnknown(
-    `${tag} was sent and not answered: ${loss}. It has taken effect once or not at all; ` +
-      `look at what it should have changed before you do it again`,
+const unknownOutcome = (tag: string, id: CallId, loss: string): StoreError => {
+  const [name, operation] = tag.split(/\.(?=call(?:WithKey)?$)/)
+  const advice =
+    operation === "callWithKey"
+      ? "Repeat it with the same idempotency key to get its outcome"
+      : "Look at what it should have changed before you do it again"
+  return commitUnknown(
+    `${name} was sent and not answered: ${loss}. It has taken effect once or not at all. ${advice}`,
     shownId(id)
   )
+}

@@ -3,7 +3,8 @@
  * was sent before it. On a slow line, a burst of calls would cost the client its session.
  *
  * A response shows that its call has arrived. But calls may wait on the server. So when half of the window is in use, the
- * client sends a probe, which the server answers at once. The window grows while probes return in time.
+ * client sends a probe, which the server answers at once. The window grows while probes return in time. The smallest
+ * window is probed only when it is full, because most clients never need more.
  */
 
 /** The window of a new or quiet connection, in bytes. A line of 256 kbit/s carries it in 2 seconds. */
@@ -50,7 +51,8 @@ export class SendWindow {
   }
 
   get needsProbe(): boolean {
-    return this.#sent - Math.max(this.#probed, this.#arrived) >= this.#maxBytes / 2
+    const isInUse = this.#wasFull || this.#maxBytes > minBytes
+    return isInUse && this.#sent - Math.max(this.#probed, this.#arrived) >= this.#maxBytes / 2
   }
 
   /** Call this when a probe is sent. Call the result when the probe has ended. */

@@ -5,9 +5,12 @@
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import { memoize } from "effect/Function"
 import * as Schedule from "effect/Schedule"
 import * as Scheduler from "effect/Scheduler"
 import * as Stream from "effect/Stream"
@@ -54,6 +57,8 @@ export interface Call extends Retry.Retried {
   readonly line?: string | undefined
   /** A shorter time limit than that of the connection, in milliseconds. */
   readonly maxMillis?: number | undefined
+  /** Once this returns `true`, an interrupted caller waits for the outcome. Before that, the call is never sent. */
+  readonly wasSent?: (() => boolean) | undefined
 }
 
 /** The options of `RpcClient` for one copy of a call. */
@@ -143,8 +148,12 @@ export type Connected<R extends Rpc.Any> = Effect.Success<ReturnType<typeof conn
  * `RpcClient` installs its interruption handler one step before it forks the fiber that this handler interrupts. A caller
  * that yields in between and is interrupted there dies without running any finalizer. So a copy starts without a yield.
  */
-const withoutYields = <A, E>(copy: Effect.Effect<A, E>): Effect.Effect<A, E> =>
-  Effect.provideService(copy, Scheduler.PreventSchedulerYield, true)
+const withoutYields = <A, E>(copy: Effect.Effect<A, E>): Effect.Effect<A, E> => Effect.updateContext(copy, unyielding)
+
+/** A fiber looks up all its settings again in each new context, which would cost a tenth of a call. */
+const unyielding = memoize((context: Context.Context<never>) =>
+  Context.add(context, Scheduler.PreventSchedulerYield, true)
+)
 
 /** `effect/rpc` reports an unknown call, a wrong payload or an unreadable response as a defect. Callers get an error. */
 const withoutDefect = ({ explain, tag, unknown }: Call, cause: Cause.Cause<StoreError>): Cause.Cause<StoreError> => {
@@ -204,22 +213,30 @@ const asking = ({ clock, hurry, leave, outbox, protocol, retry, start, timeoutMi
   }
 
   return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
-    Effect.suspend(() => {
-      let place: Place | undefined
-      const asked = Effect.suspend(() => {
-        // The requests of HTTP, which has no acknowledgements, arrive in any order.
-        const own = (place = outbox.add(call.bytes, protocol.supportsAck ? call.line : undefined))
-        if (call.cutOff !== undefined || call.maxMillis !== undefined || !outbox.mayStart(own))
-          return retried(call, send, own)
-        // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
-        const sentMillis = steadyMillis(clock)
-        return Effect.catchCause(withoutYields(start(call, own, send)), (cause) =>
-          Retry.isFinal(cause)
-            ? Effect.failCause(withoutDefect(call, cause))
-            : retried(call, send, own, cause, steadyMillis(clock) - sentMillis)
+    Effect.uninterruptibleMask((restore) => {
+      const { wasSent } = call
+      // The requests of HTTP, which has no acknowledgements, arrive in any order.
+      const place = outbox.add(call.bytes, protocol.supportsAck ? call.line : undefined)
+      const removed = (asked: Effect.Effect<A, StoreError>) =>
+        Effect.onExitPrimitive(asked, (exit) => void outbox.remove(place, outcomeOf(exit)))
+      if (call.cutOff !== undefined || call.maxMillis !== undefined || !outbox.mayStart(place)) {
+        const asked = retried(call, send, place)
+        if (wasSent === undefined) return removed(restore(asked))
+        return Effect.flatMap(Effect.forkDetach(removed(asked), { startImmediately: true }), (fiber) =>
+          Effect.onInterrupt(restore(Fiber.join(fiber)), () => {
+            if (!wasSent()) fiber.interruptUnsafe()
+            return Fiber.await(fiber)
+          })
         )
-      })
-      return Effect.onExitPrimitive(asked, (exit) => void (place && outbox.remove(place, outcomeOf(exit))))
+      }
+      // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
+      const sentMillis = steadyMillis(clock)
+      const asked = Effect.catchCause(withoutYields(start(call, place, send)), (cause) =>
+        Retry.isFinal(cause)
+          ? Effect.failCause(withoutDefect(call, cause))
+          : retried(call, send, place, cause, steadyMillis(clock) - sentMillis)
+      )
+      return removed(wasSent === undefined ? restore(asked) : asked)
     })
 }
 

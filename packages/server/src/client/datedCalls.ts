@@ -39,7 +39,9 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
 
   return <A>(id: CallId, waits: boolean, send: Send<A>, lost: (loss: string) => StoreError) => {
     const position = ++lastPosition
-    const dated = () => send(toHeaders({ ...id, atMillis: Math.round(clock.currentTimeMillisUnsafe() + offsetMillis) }))
+    const { sequence, series } = id
+    const dated = () =>
+      send(toHeaders({ series, sequence, atMillis: Math.round(clock.currentTimeMillisUnsafe() + offsetMillis) }))
     const unknown = ({ reason }: StoreError) => Effect.fail(lost(reason.message))
     const first = Effect.suspend(() => {
       const sinceMillis = clock.currentTimeMillisUnsafe()
