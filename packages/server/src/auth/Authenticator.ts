@@ -84,7 +84,7 @@ export class Authenticator {
         "needs a token. Put it into the option `token`, the URL (weft://TOKEN@host), or WEFT_TOKEN for the command line"
       )
     const grant = [...this.#grants.values()].find(({ hash }) => knowsToken(hash))
-    if (grant === undefined) return denied("expects another token")
+    if (grant === undefined) return denied("does not know this token: it is wrong, or has been revoked")
     if (socket?.destroyed === false && !grant.sockets.has(socket)) {
       grant.sockets.add(socket)
       socket.once("close", () => grant.sockets.delete(socket))

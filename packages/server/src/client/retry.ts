@@ -32,7 +32,8 @@ export const whyUnanswered = (cause: Cause.Cause<unknown>): string => {
   const reason = cause.reasons[0]
   if (reason?._tag !== "Fail") return "the server stopped while it worked on the call"
   const error = notOpened(reason.error) ?? reason.error
-  return error instanceof Error ? error.message : String(error)
+  if (!Schema.is(RpcClientError)(error)) return error instanceof Error ? error.message : String(error)
+  return error.reason._tag.startsWith("Socket") ? "the connection broke" : error.reason.message
 }
 
 /** Why the connection could not be opened. This may be what the server has said (`handshake.ts`). */

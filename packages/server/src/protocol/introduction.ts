@@ -111,7 +111,9 @@ const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<str
     },
     catch: () =>
       new StoreError.Denied({
-        message: "A token needs Web Crypto, which this page lacks. Nothing was sent. Serve the page by HTTPS"
+        message: Redacted.isRedacted(token)
+          ? "A token needs Web Crypto, which this page lacks. Nothing was sent. Serve the page by HTTPS"
+          : "The token is not a Redacted. Nothing was sent. Pass Redacted.make(token)"
       })
   })
 

@@ -12,7 +12,7 @@ import * as Option from "effect/Option"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import { monotonicMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import { ifPermitted, type Permit } from "../auth/permitted.ts"
+import type { Permit } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
 import { type CallId, deduplicationMillis, late, maxAgeMillis, maxLeadMillis, untimely } from "../protocol/callId.ts"
 import { finalErrorOf, type Outcome } from "./outcomes.ts"
@@ -102,7 +102,7 @@ export class RecentCalls {
 
   /**
    * Requeues what a call has taken. If the call has not come yet, it will do nothing. Only recording that needs the
-   * right. Idempotent.
+   * right, and fails with `Denied` without it. Idempotent.
    */
   requeue(id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> {
     return Effect.withFiber((fiber) => {
@@ -110,10 +110,7 @@ export class RecentCalls {
       const last = this.#last.get(own.series)
       if (last === undefined) {
         const clock = fiber.getRef(Clock.Clock)
-        return ifPermitted(
-          permit,
-          Effect.sync(() => void (this.#begin(own, clock, undefined).state = "left"))
-        )
+        return permit(Effect.sync(() => void (this.#begin(own, clock, undefined).state = "left")))
       }
       if (last.sequence > id.sequence) return Effect.void
       const call = last.sequence === id.sequence ? last : this.#begin(own, fiber.getRef(Clock.Clock), undefined)

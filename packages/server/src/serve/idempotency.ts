@@ -100,7 +100,7 @@ const takenFrom = (member: string): string => `${JSON.stringify(member)} `
 
 /**
  * Requeues what a call has taken from a member. If the call has not arrived yet, it will do nothing. Recording that needs
- * the right. Idempotent.
+ * the right. Without it, this fails with `Denied`, because the call may still come when the right is back. Idempotent.
  */
 export const requeue = (
   { name, store }: { readonly name: string; readonly store: StoreKey<any> },
@@ -128,7 +128,7 @@ export const requeue = (
         yield* needsRight ? permit(undone) : undone
       }
       const stored = calls.replace(entry, last, { sequence, outcome: left, taken: "" }, yield* calls.now)
-      yield* last === undefined ? ifPermitted(permit, stored) : stored
+      yield* last === undefined ? permit(stored) : stored
     }).pipe(Tx.transactWith({ label: "calls.requeue", store }))
   })
 

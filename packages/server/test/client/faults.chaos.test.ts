@@ -498,7 +498,7 @@ describe.for(clients)("$name", ({ name, open }) => {
         const errors = yield* startWaits(yield* open([served], { token }))
         yield* Effect.sleep(300)
         yield* Queue.offer(updates, { token: Redacted.make("the new token") })
-        for (const error of yield* errors) expect(error).toContain("expects another token")
+        for (const error of yield* errors) expect(error).toContain("has been revoked")
       })
     ))
 

@@ -148,12 +148,14 @@ export class Network {
   }
 
   /** Does so only if one of them has lost a message, or still delays one. */
-  cutIfFaulty(host: Host): void {
+  cutIfFaulty(host: Host): boolean {
     const isFaulty = ({ isLosing, outgoing }: Endpoint) =>
       isLosing || outgoing.some(({ dueMillis }) => dueMillis > this.#world.sim.elapsedMillis + maxLatencyMillis)
-    for (const endpoint of this.#endpoints)
-      if (endpoint.host === host && !endpoint.destroyed && (isFaulty(endpoint) || isFaulty(endpoint.peer)))
-        this.#reset(endpoint)
+    const faulty = [...this.#endpoints].filter(
+      (endpoint) => endpoint.host === host && !endpoint.destroyed && (isFaulty(endpoint) || isFaulty(endpoint.peer))
+    )
+    for (const endpoint of faulty) this.#reset(endpoint)
+    return faulty.length > 0
   }
 
   /** Returns the server of a host's oldest connection. */

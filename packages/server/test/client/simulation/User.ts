@@ -97,9 +97,10 @@ export class User {
   }
 
   /** Starts a write that must succeed. */
-  probe(): void {
-    // A refusal stands until the client's next attempt to connect.
-    const write = Effect.delay(this.#write(), this.wasRefused ? 600 : 0)
+  probe(wasCut: boolean): void {
+    // A refusal stands until the client's next attempt to connect. A write on a connection that was just cut is lost.
+    const hasJustWoken = this.host.wokeMillis > this.#world.sim.elapsedMillis - 100
+    const write = Effect.delay(this.#write(), this.wasRefused || wasCut || hasJustWoken ? 600 : 0)
     const written = Effect.map(write, ({ op, outcome }) => {
       if (outcome !== "ok") this.#world.violate(`progress: ${op} has ended with ${outcome} after all faults had healed`)
     })
