@@ -16,7 +16,7 @@ export interface Given {
 }
 
 /** A result, or why there is none. */
-export type Answer = number | "dead" | "cancelled" | "gone"
+export type Answer = number | "dead" | "cancelled" | "gone" | "refused"
 type Ending = "completed" | "dead" | "cancelled" | "removed"
 
 interface Link {
