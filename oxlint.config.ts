@@ -229,7 +229,7 @@ export default defineConfig({
       }
     },
     { files: ["**/test/**", "**/testing/**", "bench/**", "scripts/**"], rules: { "max-lines-per-function": "off" } },
-    { files: ["*.config.ts"], rules: { "import/no-default-export": "off" } }
+    { files: ["*.config.ts", "scripts/site/tools/vitepress/**"], rules: { "import/no-default-export": "off" } }
   ],
   ignorePatterns: ["**/dist/**", "test/fixtures/**"]
 })

@@ -116,8 +116,14 @@ tests:
             exp_annotations:
               summary: "a could not use new tokens or certificates, and keeps the old ones. Read its log."
   - input_series:
-      - { series: 'weft_problems{instance="a",kind="failingJobs",level="error",collection="refunds"}', values: _ _ 1x20 }
-      - { series: 'weft_problems{instance="b",kind="failingJobs",level="error",collection="refunds"}', values: _ _ 1x20 }
+      - {
+          series: 'weft_problems{instance="a",kind="failingJobs",level="error",collection="refunds"}',
+          values: _ _ 1x20
+        }
+      - {
+          series: 'weft_problems{instance="b",kind="failingJobs",level="error",collection="refunds"}',
+          values: _ _ 1x20
+        }
       - { series: 'weft_problems{instance="a",kind="longLock",level="warning"}', values: 2x22 }
       - { series: 'weft_problems{instance="a",kind="pausedQueue",level="warning",collection="mails"}', values: 1x22 }
     interval: 1m
