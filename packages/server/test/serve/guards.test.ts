@@ -195,8 +195,10 @@ describe("a user of served collections", () => {
         const connect = yield* served({ token, users })
         const requeue = Effect.gen(function* () {
           const raw = yield* RpcClient.make(Collections.rpcs(collections))
-          yield* raw["notes.requeue"]({ series: "me", sequence: 1 })
-          yield* raw["tasks.requeue"]({ series: "me", sequence: 1 })
+          const denied = { reason: { _tag: "Denied" } }
+          // The server can't record that the take must do nothing, so it must not confirm that.
+          expect(yield* Effect.flip(raw["notes.requeue"]({ series: "me", sequence: 1 }))).toMatchObject(denied)
+          expect(yield* Effect.flip(raw["tasks.requeue"]({ series: "me", sequence: 1 }))).toMatchObject(denied)
           expect(yield* reasonOf(client.notes.set("a", "b"))).toBe("Denied")
         })
         yield* connect(Effect.scoped(requeue), users.ada)
