@@ -1,7 +1,9 @@
 /** `Tx.explain` changes nothing, and says what a real run of the same body does. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Option, Schema } from "effect"
+import { KeyValueStore } from "effect/persistence"
 import { Backend, DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { outsideTransactions } from "../../src/transaction/run/outsideTransactions.ts"
 
@@ -131,4 +133,17 @@ it.effect("a body that would wait returns at once, and one that fails gives its 
     assert.strictEqual(yield* Effect.flip(Tx.explain(Effect.andThen(visits.add(1), Effect.fail("no")))), "no")
     assert.strictEqual(yield* visits.get, 1)
   }).pipe(Effect.provide(inMemory))
+)
+
+it.effect("explains services that have kept the store, as they join a real transaction", () =>
+  Effect.gen(function* () {
+    const [store, values] = yield* Effect.all([Store, KeyValueStore.KeyValueStore, fill])
+    const body = Effect.andThen(Effect.provideService(transfer(30), Store, store), values.set("last", "ada"))
+    const { reads, writes } = yield* Tx.explain(body)
+    assert.includeMembers([...reads], ["accounts: ada", "accounts: bob"])
+    assert.match(writes.join(), /sets accounts: ada.*: last/)
+    assert.deepStrictEqual([yield* accounts.get("ada"), yield* values.get("last")], [Option.some(100), undefined])
+    const elsewhere = Effect.provide(transfer(30), Layer.fresh(Store.layerMemory))
+    assert.match(String(yield* Effect.exit(Tx.explain(elsewhere))), /NamespaceMismatch/)
+  }).pipe(Effect.provide(Layer.provideMerge(WeftKeyValueStore.layer(), inMemory)))
 )

@@ -49,6 +49,8 @@ export class Engine extends StoreClient {
   reporter: Reporter | undefined = undefined
   /** Only in the engine of `Tx.explain`: the kind of each collection that it has opened. */
   explainedKinds: Map<string, string> | undefined = undefined
+  /** Only there, too: the program's own engine, and the store that takes its place in the body. */
+  standsIn: { readonly own: Engine; readonly store: object } | undefined = undefined
   private isWatching = false
 
   constructor(...store: ConstructorParameters<typeof StoreClient>) {

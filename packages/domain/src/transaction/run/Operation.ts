@@ -11,10 +11,9 @@ import * as Exit from "effect/Exit"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../engine/Engine.ts"
-import { NamespaceMismatch } from "./defects.ts"
 import { labelOf, type Opening, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
 import { outsideTransactions } from "./outsideTransactions.ts"
-import { runAlone, attemptOf, engineOf } from "./runTransaction.ts"
+import { attemptOf, engineOf, inOtherEngine, runAlone } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { TxView } from "./TxView.ts"
 import { otherVersion, weftVersion } from "../../backend/copies.ts"
@@ -29,8 +28,7 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
       return openThenRun(this, opening, engine)
     const attempt = attemptOf(fiber)
     if (attempt === undefined) return runAlone(this, engine, fiber)
-    if (attempt.engine !== engine)
-      return Exit.die(new NamespaceMismatch(labelOf(this), this.store.key, engine, attempt.engine))
+    if (attempt.engine !== engine) return inOtherEngine(this, labelOf(this), this.store, engine, attempt)
     return attempt.perform(this.run, fiber, opening)
   }
 })

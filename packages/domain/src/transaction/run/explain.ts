@@ -67,10 +67,12 @@ export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: Stor
   const fetches: Fetches = new WeakMap()
   const engine = yield* Engine.make(withoutCache(own.backend, fetches), own.options)
   const kinds = (engine.explainedKinds = new Map())
+  const standIn = { capabilities, engine }
+  engine.standsIn = { own, store: standIn }
   const run = Effect.provideService(
     Effect.suspend(() => trace(self, store, fetches)),
     store,
-    { capabilities, engine }
+    standIn
   )
   // The first transaction of a process reads more than later ones, because it opens its collections.
   return explanationOf(yield* Effect.andThen(run, run), kinds)

@@ -62,6 +62,22 @@ export const attemptOf = (fiber: AnyFiber): Attempt | undefined => {
 export const engineOf = (fiber: AnyFiber, store: StoreKey<any>): Engine =>
   Context.getUnsafe(fiber.context, store).engine
 
+/**
+ * Called if `self` uses another engine than its attempt. That is a defect, unless a service that has kept the program's
+ * store runs in `Tx.explain`.
+ */
+export const inOtherEngine = (
+  self: AnyEffect,
+  label: string,
+  store: StoreKey<any>,
+  used: Engine,
+  { engine }: Attempt
+): AnyEffect =>
+  engine.standsIn?.own === used
+    ? // The cast is right, because `explain.ts` has made a store.
+      Effect.provideService(self, store as Context.Key<any, any>, engine.standsIn.store)
+    : Exit.die(new NamespaceMismatch(label, store.key, used, engine))
+
 // Operations -----------------------------------------------------------------------------------------------------------
 
 /** Runs one of the engine's own operations in the current attempt. */
@@ -151,7 +167,7 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       return Effect.withSpan(traced, label, { attributes: { "weft.store": store.key } })
     }
     if (attempt.engine !== engine)
-      return Exit.die(new NamespaceMismatch(options.label ?? "transaction", store.key, engine, attempt.engine))
+      return inOtherEngine(transact(self, store, options), options.label ?? "transaction", store, engine, attempt)
     return branch(self, attempt, fiber)
   })
 
