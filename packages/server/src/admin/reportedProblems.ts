@@ -1,6 +1,6 @@
 /** Finds the problems that only the reports of processes show. */
 import * as Effect from "effect/Effect"
-import { type Figures, sumByName } from "@weft/domain/core/reports/Figures"
+import { add, type Figures, sumByName } from "@weft/domain/core/reports/Figures"
 import { InspectCollections, type InspectHistory, InspectJobs } from "@weft/domain/internal"
 import type { Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { figuresOf, hotKeysOf } from "./reports.ts"
@@ -51,12 +51,20 @@ const checkClocks = (sums: ReadonlyArray<Figures>): ReadonlyArray<Problem> =>
       detail: "Weft uses the store's clock. Find out which of the two is wrong, and synchronize it"
     }))
 
-/** Jobs with a short backoff are hardly ever delayed. Only the last step with runs counts, so a mend shows at once. */
+/**
+ * Jobs with a short backoff are hardly ever delayed. Slow runs are few in a step, so the last steps are added up. A step in
+ * which at least half of the runs have succeeded ends that, so a mend shows at once.
+ */
 const checkRuns = ({ steps }: InspectHistory.History, { counts, name }: Queue): ReadonlyArray<Problem> => {
   if (counts.waiting + counts.active === 0) return []
   const runs = steps.map((all) => all.filter((each) => each.kind === "queue" && each.name === name))
-  const [last] = sumByName(runs.findLast((some) => some.length > 0) ?? [])
-  if (last === undefined || last.errors < least.failures || 2 * last.errors <= last.calls) return []
+  let last: Figures | undefined
+  for (const step of runs.flatMap(sumByName).reverse()) {
+    if (2 * step.errors <= step.calls) return []
+    last = last === undefined ? step : add(step, last)
+    if (last.errors >= least.failures) break
+  }
+  if (last === undefined || last.errors < least.failures) return []
   const message = `${Math.round((100 * last.errors) / last.calls)} % of the runs fail`
   return [{ kind: "failingJobs", level: "warning", collection: name, message, detail: last.detail }]
 }

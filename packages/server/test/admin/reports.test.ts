@@ -89,6 +89,17 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
   }).pipe(Effect.provide(onMemory()))
 )
 
+it.effect("jobs that fail slowly are a problem, although no report has ten runs", () =>
+  Effect.gen(function* () {
+    const run = (handler: Effect.Effect<void, object>) => Effect.ignore(mails.process(() => handler))
+    const timeOut = Effect.andThen(run(Effect.fail({ _tag: "Timeout" })), afterReport)
+    yield* mails.addMany([{ value: 1 }, { value: 2 }])
+    assert.deepStrictEqual((yield* Effect.replicateEffect(timeOut, 9)).flat(), [])
+    assert.deepStrictEqual(yield* timeOut, ["100 % of the runs fail: Timeout"])
+    assert.deepStrictEqual(yield* Effect.andThen(run(Effect.void), afterReport), [])
+  }).pipe(Effect.provide(onMemory()))
+)
+
 it.effect("a job that runs far longer than its kind is a problem, but not one whose kind is slow", () =>
   Effect.gen(function* () {
     yield* mails.addMany(Array.makeBy(21, (value) => ({ value, id: `m${value}` })))
