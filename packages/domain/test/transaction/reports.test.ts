@@ -1,10 +1,10 @@
 /** What processes report, what that costs them, and the size of the history. In simulated time. */
 import { assert, describe, it } from "@effect/vitest"
-import { Array, ConfigProvider, Effect, Fiber, Logger, Random, Schema } from "effect"
+import { Array, ConfigProvider, Effect, Fiber, Layer, Logger, Random, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import * as InspectHistory from "../../src/admin/inspect/history.ts"
 import { hasData } from "../../src/admin/backup/Restorer.ts"
-import type { Backend } from "../../src/backend/Backend.ts"
+import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { CommitRequest, Reply } from "../../src/core/commits/Commit.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
@@ -256,3 +256,17 @@ describe("the history", () => {
     assert.deepStrictEqual([kept[0]!.name, kept.reduce((sum, { calls }) => sum + calls, 0)], ["tenant 4999", 10_000])
   })
 })
+
+it.live("a timer that is overdue when the store closes does not drop the last report", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const compute = Effect.sync(() => {
+      for (const end = performance.now() + 12; performance.now() < end;);
+    })
+    // Only the host's timers can be overdue. They fire between the end of the script and the fiber that sends.
+    const script = Effect.all([buy("tea"), Effect.yieldNow, Effect.yieldNow, compute])
+    const store = Store.layer(Layer.succeed(Backend, server), { reportMillis: 10 })
+    yield* Effect.replicateEffect(Effect.provide(script, store), 10)
+    assert.strictEqual((yield* reported(server)).get("buy")?.calls, 10)
+  })
+)

@@ -130,14 +130,19 @@ export class Reporter {
     return { atMillis: Math.floor(this.sinceMillis), figures: this.active.splice(0).map((tally) => tally.take()) }
   }
 
-  /** Returns whether a report was stored. */
   private readonly sendDue: Effect.Effect<boolean> = Effect.suspend(() => {
-    const { due, engine } = this
+    const { due } = this
     this.due = undefined
-    if (due === undefined || engine.nowMillis() < this.deniedUntilMillis) return Effect.succeed(false)
+    return due === undefined ? Effect.succeed(false) : this.send(due)
+  })
+
+  /** Returns whether the report was stored. */
+  private send(report: Figures.Report): Effect.Effect<boolean> {
+    const { engine } = this
+    if (engine.nowMillis() < this.deniedUntilMillis) return Effect.succeed(false)
     const journal = new Journal()
     const prefix = newReportsOf(engine.user)
-    const value = Figures.toValue(due, bytesWithin(engine.limits))
+    const value = Figures.toValue(report, bytesWithin(engine.limits))
     journal.append(prefix + placeholderStamp(0), { prefix, index: 0, suffix: "" }, value)
     const commit = Effect.map(
       Effect.suspend(() => engine.commitJournal(journal)),
@@ -152,15 +157,17 @@ export class Reporter {
       Effect.flatMap(commit, (isStored) => (isStored ? Effect.succeed(true) : commit)),
       refused
     )
-  })
+  }
 
   /** Sends what is left. Otherwise a program that runs for a few seconds would never report. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const [earlier, last] = [this.due, this.take()]
-    this.due = earlier && last ? { ...earlier, figures: [...earlier.figures, ...last.figures] } : (earlier ?? last)
-    if (this.due === undefined) return Effect.void
+    const report = earlier && last ? { ...earlier, figures: [...earlier.figures, ...last.figures] } : (earlier ?? last)
+    // The timer of `run` may fire before the fiber below starts, and would replace a report that is left here.
+    this.due = undefined
+    if (report === undefined) return Effect.void
     const finish = Effect.gen({ self: this }, function* () {
-      if ((yield* this.sendDue) && (yield* this.isTurnToFold)) yield* Effect.ignore(fold(this.engine))
+      if ((yield* this.send(report)) && (yield* this.isTurnToFold)) yield* Effect.ignore(fold(this.engine))
     })
     // A finalizer can't be interrupted, so the time limit needs a fiber that can.
     const limited = Effect.interruptible(Effect.timeoutOption(finish, closeMillis))
