@@ -37,6 +37,13 @@ const previousOf = (place: Place): Place | undefined => {
   return place.previous
 }
 
+/**
+ * A server answers a call only when the earlier ones that it had at its arrival have ended, or wait. So one that is still
+ * open after that success waits, and has left the line. This says nothing of a copy that was sent later.
+ */
+const hasPassed = (place: Place, earlier: Place | undefined): boolean =>
+  earlier?.state === "sent" && earlier.sentUpTo < place.sentUpTo
+
 export interface Options {
   readonly isConnected: () => boolean
   /** Runs a task in a later turn. */
@@ -139,9 +146,8 @@ export class Outbox {
     place.line = undefined
     if (line === undefined) return
     if (outcome === "unknown" && place.sentUpTo > 0) line.followsUnknown = true
-    // The server has let this call pass those that it has not answered. So they wait, and have left the line.
     // For other outcomes, `previousOf` still lets go of the calls that have ended.
-    while (previousOf(place)?.state === "sent" && outcome === "succeeded") place.previous!.line = undefined
+    while (hasPassed(place, previousOf(place)) && outcome === "succeeded") place.previous!.line = undefined
   }
 
   readonly connected = (): void => {

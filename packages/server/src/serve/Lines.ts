@@ -55,7 +55,10 @@ const entriesOf = (store: StoreKey<any>) => {
 
 /** The calls of one line on one connection. */
 interface Line {
+  /** The call with the highest number. Each call points to the next lower one. */
   last: Place | undefined
+  /** How many calls have arrived. */
+  arrivals: number
   /** The calls that have not ended. */
   readonly open: Set<Place>
   /** Numbers of calls that have failed, and that their client may send again. The calls after them must fail, too. */
@@ -70,6 +73,7 @@ export class Place {
    */
   lastWrite: AnyEffect | undefined
   readonly #order: Order
+  readonly #arrival: number
   #previous: Place | undefined
   #hasLeft = false
   #isEarly = false
@@ -82,10 +86,21 @@ export class Place {
 
   constructor(order: Order, line: Line) {
     this.#order = order
-    this.#previous = line.last
+    this.#arrival = ++line.arrivals
     this.#followsFailure = line.owed.has(order.previous)
-    line.last = this
+    // A new copy of a failed call arrives behind later calls. Those must not drop out of the line for the calls after them.
+    let higher: Place | undefined
+    let lower = line.last
+    while (lower !== undefined && lower.#order.number > order.number) lower = (higher = lower).#lower
+    this.#previous = lower
+    if (higher === undefined) line.last = this
+    else higher.#previous = this
     line.open.add(this)
+  }
+
+  /** Whether the call before it may come again. The calls after it must then fail, even if this one has a stored result. */
+  get passesOnFailure(): boolean {
+    return this.#followsFailure && !this.#hasLeft
   }
 
   /** Notes that the call with this number has failed, and may come again. */
@@ -93,17 +108,24 @@ export class Place {
     if (this.#order.previous === number) this.#followsFailure = true
   }
 
-  /** The call that must commit before this one. */
+  /** The next call below this one that is still in the line. */
+  get #lower(): Place | undefined {
+    let lower = this.#previous
+    while (lower !== undefined && lower.#hasLeft) lower = lower.#previous
+    return (this.#previous = lower)
+  }
+
+  /** The call that must commit before this one. A copy that has arrived later may queue behind it, and does not count. */
   get #before(): Place | undefined {
-    let before = this.#previous
-    while (before !== undefined && (before.#hasLeft || before.#order.number >= this.#order.number))
-      before = before.#previous
-    return (this.#previous = before)
+    let before = this.#lower
+    while (before !== undefined && (before.#arrival > this.#arrival || before.#order.number === this.#order.number))
+      before = before.#lower
+    return before
   }
 
   /** Later calls no longer wait for this one. A function leaves when it waits: a later call may bring what it needs. */
   leave(fiber: Fiber.Fiber<unknown, unknown>): void {
-    this.#previous = this.#before
+    this.#previous = this.#lower
     this.#hasLeft = true
     this.#wakeNext(fiber)
   }
@@ -279,7 +301,7 @@ export class Lines {
     let lines = this.#connections.get(client)
     if (lines === undefined) this.#connections.set(client, (lines = new Map()))
     return Effect.withFiber((fiber) => {
-      const line: Line = lines.get(order.line) ?? { last: undefined, open: new Set(), owed: new Set() }
+      const line: Line = lines.get(order.line) ?? { last: undefined, arrivals: 0, open: new Set(), owed: new Set() }
       if (line.open.size === 0) lines.set(order.line, line)
       line.owed.delete(order.number)
       // All earlier calls have ended in the client. Later ones may still come again.
@@ -287,7 +309,7 @@ export class Lines {
       const place = new Place(order, line)
       return Effect.onExitPrimitive(run(place), (exit) => {
         line.open.delete(place)
-        if (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain)) {
+        if (place.passesOnFailure || (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain))) {
           line.owed.add(order.number)
           for (const other of line.open) other.noteFailure(order.number)
         }

@@ -5,14 +5,19 @@ import { ServerClient } from "effect/rpc/Rpc"
 import { unavailable } from "@weft/domain/internal/errors"
 import { Lines } from "../../src/serve/Lines.ts"
 
-/** Returns a function that starts call `number` of one line. The call is checked when `ready` has ended. */
+/**
+ * Returns a function that starts call `number` of one line. The call is checked when `ready` has ended, and with `inTurn`
+ * only after the calls before it. Without `ready`, it has a stored result, which is not checked.
+ */
 const lineOf = (line: string) => {
   const [lines, client] = [new Lines(), new ServerClient(1)]
-  return (number: number, ready: Effect.Effect<unknown, unknown>) =>
+  return (number: number, ready?: Effect.Effect<unknown, unknown>, inTurn = false) =>
     lines
-      .call(client, { line, number, previous: number - 1, followsUnknown: false }, (place) =>
-        Effect.andThen(ready, place.checkedInMemory(Effect.void))
-      )
+      .call(client, { line, number, previous: number - 1, followsUnknown: false }, (place) => {
+        if (ready === undefined) return Effect.void
+        const checked = place.checkedInMemory(Effect.void)
+        return Effect.andThen(ready, inTurn ? place.afterEarlier(checked) : checked)
+      })
       .pipe(Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }), (call) =>
         // The check in memory needs no service.
         Effect.forkChild(call as Effect.Effect<string>, { startImmediately: true })
@@ -40,5 +45,26 @@ it.effect("a new copy of the first call does not let the third pass the second",
     assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void)), "ran")
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
     for (const number of [2, 3]) assert.strictEqual(yield* Fiber.join(yield* call(number, Effect.void)), "ran")
+  })
+)
+
+it.effect("a new copy of the first call does not hide the second, which still runs, from the third", () =>
+  Effect.gen(function* () {
+    const [call, second] = [lineOf("hides"), Latch.makeUnsafe()]
+    yield* Fiber.join(yield* call(1, outage))
+    yield* call(2, second.await)
+    assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void, true)), "ran")
+    const third = yield* call(3, Effect.void, true)
+    yield* second.open
+    assert.strictEqual(yield* Fiber.join(third), "refused")
+  })
+)
+
+it.effect("a call with a stored result does not let the third pass a first that has failed", () =>
+  Effect.gen(function* () {
+    const call = lineOf("stored")
+    yield* Fiber.join(yield* call(1, outage))
+    assert.strictEqual(yield* Fiber.join(yield* call(2)), "ran")
+    assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
   })
 )
