@@ -78,7 +78,7 @@ export const deadSessionTests = (name: string, options: DeadSessionOptions): voi
             yield* Deferred.succeed(mayContinue, undefined)
             const exit = yield* Fiber.join(holder)
             assert.isTrue(Exit.isFailure(exit))
-            assert.include(String(Exit.isFailure(exit) && exit.cause), "LockLost")
+            assert.match(String(Exit.isFailure(exit) && exit.cause), /LockLost.* lock on \/a in the lock tree/)
             assert.strictEqual(yield* Effect.provideContext(value.get, b), 1)
             assert.strictEqual(yield* Effect.provideContext(writes.get, b), 0)
             assert.deepStrictEqual(yield* Effect.provideContext(tree.status, b), [])

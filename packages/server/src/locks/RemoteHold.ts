@@ -43,6 +43,8 @@ export interface Queue {
   readonly kind: FenceName["kind"]
   /** Its name in messages, such as `lock tree "desk"`. No other queue of the store has it. */
   readonly label: string
+  /** What a request to a lock tree asks for. */
+  readonly nodes?: ReadonlyArray<string>
   readonly release: (payload: {
     readonly kind: FenceName["kind"]
     readonly id: CallId
@@ -99,8 +101,8 @@ export const holdingOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientS
   )
 
 /** Turns the end of the session into that of the lock. */
-export const asLockLost = <A, E, R>(label: string, self: Effect.Effect<A, E | SessionLost, R>) =>
-  Effect.mapError(self, (error) => (SessionLost.is(error) ? lockLost(label) : error))
+export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect<A, E | SessionLost, R>) =>
+  Effect.mapError(self, (error) => (SessionLost.is(error) ? lockLost(label, nodes) : error))
 
 /**
  * The client keeps the time, because a retry would begin it anew on a server. When it is over, the request looks once
@@ -161,7 +163,7 @@ export const request = <A>(
         // An arrival at a barrier may have counted already.
         SessionLost.is(error) && session.isEndedByStore && queue.kind !== "barrier" && sessions < maxSessions
           ? request(queue, ask, options, sessions + 1)
-          : asLockLost(queue.label, Effect.fail(error))
+          : asLockLost(queue, Effect.fail(error))
     })
   })
 
@@ -188,6 +190,10 @@ export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements
       this.released = true
       return release(this.queue, this.requester)
     })
+  }
+
+  protected override get heldNodes() {
+    return this.queue.nodes
   }
 
   protected fence<R>(context: Context.Context<R>): Context.Context<R> {

@@ -9,7 +9,6 @@ import {
   LockError,
   lockDescriptionOf,
   alwaysFailing,
-  lockLost,
   mapClaims,
   type Restore,
   type SessionLost,
@@ -113,10 +112,10 @@ class Changes {
   ): Effect.Effect<void, Failure> {
     const held = this.#held
     const run = Effect.uninterruptibleMask((restore) =>
-      Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : Effect.fail(lockLost(held.label))))
+      Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : held.failAsLost()))
     )
     const afterLast = Effect.suspend(() => Effect.andThen(this.#last, run))
-    return asLockLost(held.label, this.#turn.withPermit(afterLast))
+    return asLockLost(held.queue, this.#turn.withPermit(afterLast))
   }
 
   /** Reduces the lock in the background. The same commit ends an upgrade that was `abandoned`. */
@@ -150,7 +149,7 @@ const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeD
     const keys = keysOf(claims)
     if (StoreError.is(keys)) return alwaysFailing(keys)
     return lockOf(
-      queue,
+      { ...queue, nodes: [...keys.read, ...keys.write] },
       (fields) => send("acquire", { ...keys, ...fields }),
       options,
       (held): Lock.Held<P, Remote> => {

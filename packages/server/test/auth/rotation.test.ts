@@ -82,8 +82,9 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
         const oldCookie = yield* login(old)
         expect(yield* isIn(oldCookie)).toBe(true)
         const token = yield* create("ops", file)
-        yield* until(Effect.flatMap(login(token), isIn))
+        // Logins before the server has the token would count as guesses, and lock this address out for a minute.
         yield* until(Effect.isSuccess(version({ url, token })))
+        yield* until(Effect.flatMap(login(token), isIn))
         const [client, cookie] = [yield* busyClient("calls", { url, token }), yield* login(token)]
         yield* afterChange(weft({}, "token", "revoke", "ops", "--old", "--file", file), "Took new")
         yield* until(Effect.map(isIn(oldCookie), (yes) => !yes))

@@ -295,7 +295,10 @@ describe("a client's session", () => {
           )
           const next = yield* connect(clientOf([port]))
           yield* next(desk.write("/a").withLock(note("granted")))
-          expect((yield* Fiber.join(holder)).reason._tag).toBe("LockLost")
+          expect((yield* Fiber.join(holder)).reason).toMatchObject({
+            _tag: "LockLost",
+            message: expect.stringContaining("The lock on /a in the lock tree")
+          })
           expect(events).toEqual(["interrupted", "granted"])
         }),
       {},

@@ -5,6 +5,7 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type { Key } from "../../core/keys/Key.ts"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
 import { inTurns } from "../../sessions/Turns.ts"
 import { addHolderSession } from "../../transaction/run/cutOff.ts"
@@ -37,6 +38,15 @@ export abstract class Guard<R> {
 
   /** Adds this lock to those that fence the work of a fiber. */
   protected abstract fence<R2>(context: Context.Context<R2>): Context.Context<R2>
+
+  /** The nodes that it holds, if it is a tree lock. */
+  protected get heldNodes(): ReadonlyArray<Key> | undefined {
+    return undefined
+  }
+
+  failAsLost(): Effect.Effect<never, Lock.LockError> {
+    return Effect.fail(lost(this.label, this.heldNodes))
+  }
 
   isReleased(): boolean {
     return this.released
@@ -95,12 +105,12 @@ export abstract class Guard<R> {
       // interrupts the child, and waits for it.
       return Effect.matchCauseEffect(Effect.raceAllFirst([inside]), {
         onSuccess: (value): Effect.Effect<A, E | Lock.LockError> =>
-          isInterrupted ? Effect.fail(lost(this.label)) : Effect.succeed(value),
+          isInterrupted ? this.failAsLost() : Effect.succeed(value),
         // A transaction of the work may find that the lock is gone before `whenLost` is called. It then ends with an
         // interruption, which is reported as a lost lock, too.
         onFailure: (cause): Effect.Effect<A, E | Lock.LockError> =>
           isInterrupted || (this.isLost && Cause.hasInterruptsOnly(cause))
-            ? Effect.fail(lost(this.label))
+            ? this.failAsLost()
             : Effect.failCause(cause)
       })
     })

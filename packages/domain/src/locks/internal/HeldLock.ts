@@ -19,7 +19,7 @@ import { HeldRecord } from "./HeldRecord.ts"
 import { releaseInBackground, outsideLocks } from "../../transaction/run/eventually.ts"
 import { heldLocksOf } from "./heldLocks.ts"
 import { cycleThrough } from "./lockCycles.ts"
-import { alreadyHeld, deadlock, lost, notCovered } from "./lockErrors.ts"
+import { alreadyHeld, deadlock, namedNodes, notCovered } from "./lockErrors.ts"
 import * as lockOps from "./lockOps.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
@@ -50,6 +50,10 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     )
     this.target = target
     this.nodes = cleanup.nodes
+  }
+
+  protected override get heldNodes(): ReadonlyArray<Key> {
+    return namedNodes(this.nodes)
   }
 
   /**
@@ -87,9 +91,9 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     }
     const check = versioned(store, `lock.${tree}.look`, look, (state) => state !== "gone")
     return Effect.flatMap(check, ({ value, version }) => {
-      if (value === "gone") return Effect.fail(lost(this.label))
+      if (value === "gone") return this.failAsLost()
       if (value !== "granted") return Effect.succeed(value.behind)
-      return this.recordGrant(version) ? Effect.succeed(undefined) : Effect.fail(lost(this.label))
+      return this.recordGrant(version) ? Effect.succeed(undefined) : this.failAsLost()
     })
   }
 
@@ -131,14 +135,14 @@ export class HeldLock<Id> extends HeldRecord<Id> {
         if (reason._tag !== "CommitUnknown") this.nodes = before
       })
     )
-    return Effect.flatMap(reduced, (isThere) => (isThere ? Effect.void : Effect.fail(lost(this.label))))
+    return Effect.flatMap(reduced, (isThere) => (isThere ? Effect.void : this.failAsLost()))
   }
 
   /** Extends the lock. [14 to 17] */
   upgrade(target: ReadonlyArray<NodeMode>): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     return Effect.withFiber((fiber) => {
       const changed = Rules.strengthened(this.nodes, target)
-      if (changed.length === 0) return this.isHeld() ? Effect.void : Effect.fail(lost(this.label))
+      if (changed.length === 0) return this.isHeld() ? Effect.void : this.failAsLost()
       const others = treeLocksOf(this.engine, heldLocksOf(fiber)).filter((held) => held !== this)
       const conflict = ownConflict(others, this.target.prefix, changed)
       if (conflict !== undefined) return Effect.fail(conflict)
@@ -162,7 +166,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
           lockOps.request(tx, this.session, cleanup, undefined)
         ),
         (queued): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> => {
-          if (queued === undefined) return Effect.fail(lost(this.label))
+          if (queued === undefined) return this.failAsLost()
           const reservationKey = Cells.recordPrefix(this.session.id) + queued.stamp
           return Effect.andThen(this.failOnDeadlock(reservationKey), this.applyUpgrade(reservationKey, changed))
         }
@@ -194,7 +198,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       return result
     })
     return Effect.flatMap(run, ({ value, version }) => {
-      if (value === "gone" || !this.recordGrant(version)) return Effect.fail(lost(this.label))
+      if (value === "gone" || !this.recordGrant(version)) return this.failAsLost()
       const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
       this.nodes = [...this.nodes.filter(({ node }) => !stronger.has(node)), ...changed]
       return Effect.void

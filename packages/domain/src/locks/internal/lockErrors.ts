@@ -13,11 +13,19 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
 
-/** `what` is the name of the lock, such as `lock tree "desk"`. */
-export const lost = (what: string): Lock.LockError =>
+const pathOf = (node: Key): string => `/${KeyDecode.decode(node).join("/")}`
+
+/** The nodes that a request has named. It holds those above them only with an intention. */
+export const namedNodes = (nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> =>
+  nodes.filter(({ mode }) => mode >= S).map(({ node }) => node)
+
+const placeOf = (what: string, nodes: ReadonlyArray<Key>): string => `${nodes.map(pathOf).join(", ")} in the ${what}`
+
+/** `what` is the name of the lock, such as `lock tree "desk"`. `nodes` are those that it held, if it is a tree lock. */
+export const lost = (what: string, nodes: ReadonlyArray<Key> = []): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${what} was lost, because its session ended: its lease ran out, its user lost a right, or the store may have lost commits. Nothing that ran under it after that was committed. Take it again`
+      message: `The ${nodes.length === 0 ? what : `lock on ${placeOf(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a right, or the store may have lost commits. Nothing that ran under it after that was committed. Take it again`
     })
   })
 
@@ -28,7 +36,7 @@ export const notHeld = (what: string): Lock.LockError =>
 
 export const notCovered = (what: string, node: Key): StoreError =>
   invalidInput(
-    `A downgrade in the ${what} asks for more at /${KeyDecode.decode(node).join("/")} than is held there. Nothing was changed. Use upgrade`
+    `A downgrade in the ${what} asks for more at ${pathOf(node)} than is held there. Nothing was changed. Use upgrade`
   )
 
 export const deadlock = (what: string, owners: ReadonlyArray<string>): Lock.LockError => {
@@ -39,8 +47,8 @@ export const deadlock = (what: string, owners: ReadonlyArray<string>): Lock.Lock
 
 /** The caller would wait for itself. `nodes` are those it holds, if it is a tree lock. */
 export const alreadyHeld = (what: string, nodes: ReadonlyArray<NodeMode> = []): Lock.LockError => {
-  const paths = nodes.filter(({ mode }) => mode >= S).map(({ node }) => `/${KeyDecode.decode(node).join("/")}`)
-  const held = paths.length === 0 ? `the ${what}` : `${paths.join(", ")} in the ${what}`
+  const named = namedNodes(nodes)
+  const held = named.length === 0 ? `the ${what}` : placeOf(what, named)
   const message = `This caller already holds ${held}, and locks are not re-entrant. Nothing was taken, and what is held stays held. Take the lock once around all of the work`
   return new Lock.LockError({ reason: new Lock.AlreadyHeld({ message }) })
 }
