@@ -169,7 +169,10 @@ const examples = sources()
   .filter(({ path }) => /^packages\/[^/]+\/src\/.+\.ts$/.test(path))
   .flatMap(examplesOf)
 const blocks = [...documents.flatMap(({ path, text }) => blocksOf(path, text)), ...examples]
-const together: ReadonlyArray<Block> = examples.filter(({ isRun, needsPostgres }) => isRun && !needsPostgres)
+/** A block of a document needs a process of its own if it is a whole program, or uses what a process has only once. */
+const needsProcess = (block: Block) =>
+  block.needsPostgres || (!examples.includes(block) && /runMain|process\.(env|exit|argv)|Metric/.test(block.code))
+const together = blocks.filter((block) => block.isRun && !needsProcess(block))
 
 describe.skipIf(blocks.length === 0)("documents", () => {
   if (blocks.length > 0) write(blocks, folder)
@@ -194,7 +197,7 @@ describe.skipIf(blocks.length === 0)("documents", () => {
       )
   }
 
-  describe("docstrings", () => {
+  describe("in one process", () => {
     let printed: ReturnType<typeof runTogether>
     beforeAll(() => void (printed = runTogether(together, folder)))
     for (const block of together) {
