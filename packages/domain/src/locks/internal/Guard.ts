@@ -109,9 +109,7 @@ export abstract class Guard<R> {
         // A transaction of the work may find that the lock is gone before `whenLost` is called. It then ends with an
         // interruption, which is reported as a lost lock, too.
         onFailure: (cause): Effect.Effect<A, E | Lock.LockError> =>
-          isInterrupted || (this.isLost && Cause.hasInterruptsOnly(cause))
-            ? this.failAsLost()
-            : Effect.failCause(cause)
+          isInterrupted || (this.isLost && Cause.hasInterruptsOnly(cause)) ? this.failAsLost() : Effect.failCause(cause)
       })
     })
   }
