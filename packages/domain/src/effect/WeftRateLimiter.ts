@@ -10,7 +10,7 @@
  * One token from an open fixed window costs one round trip, and conflicts with no other process. All other requests read
  * the state of their key and write it back, so they conflict with each other.
  *
- * Tokens that are taken inside `Tx.transact` remain taken if the transaction fails.
+ * Tokens that are taken inside `Tx.transact` remain taken if the transaction fails. `Tx.explain` takes none.
  */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -24,7 +24,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import * as Tx from "../transaction/Tx.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
 import * as Operation from "../transaction/run/Operation.ts"
-import { outsideTransactions } from "../transaction/run/outsideTransactions.ts"
+import { withoutCommit, withOwnCommits } from "../transaction/run/ownCommits.ts"
 import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
 
@@ -98,16 +98,21 @@ export const layerStore = ({ name = "effect/rate-limits" }: Options = {}): Layer
     RateLimiter.RateLimiterStore,
     Effect.map(Store, (store) => {
       const windows = new FixedWindows(`${name}/windows`)
-      const run = <A>(self: Effect.Effect<A, StoreError, Store>) =>
+      /** `joining` does the same as `self`, but can run inside a transaction. */
+      const run = <A>(self: Effect.Effect<A, StoreError, Store>, joining = () => self) => {
         // What a transaction has done outside the store remains if it fails. So do the tokens that it took.
-        Effect.mapError(outsideTransactions(Effect.provideService(self, Store, store)), (cause) => {
+        const taken = withOwnCommits("A rate limiter", self, () => withoutCommit(joining(), Store))
+        return Effect.mapError(Effect.provideService(taken, Store, store), (cause) => {
           const reason = new RateLimiter.RateLimitStoreError({ message: cause.message, cause })
           return new RateLimiter.RateLimiterError({ reason })
         })
+      }
       return RateLimiter.RateLimiterStore.of({
         fixedWindow: ({ key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, refillMillis: Duration.toMillis(refillRate) }
-          return run(Effect.flatMap(shortKey(key), (short) => windows.take(short, request)))
+          return Effect.flatMap(shortKey(key), (short) =>
+            run(windows.take(short, request), () => windows.takeByReading(short, request))
+          )
         },
         tokenBucket: ({ allowOverflow, key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, allowOverflow, refillMillis: Duration.toMillis(refillRate) }

@@ -189,8 +189,9 @@ export const versioned = <A, E, R, const O extends Options = {}>(
  * conflicts with it. `String(explanation)` is a text for people.
  *
  * The round trips are those to a remote store if nothing is in the cache. So a test in memory finds the same ones as
- * production. The body runs at least twice, and its `onCommit` effects never. What it does outside the store, such as your
- * own SQL or a call of a server's function, is not undone. Can't run inside another transaction.
+ * production. The body runs at least twice, and its `onCommit` effects never. A `WeftRateLimiter` answers as it would, but
+ * takes no token, and is not in the result. What the body does outside the store or on another runtime, such as your own
+ * SQL, is not undone. Can't run inside another transaction.
  *
  * - Errors: those of the effect, and `StoreError`.
  * - Conflicts: those of a transaction that only reads.

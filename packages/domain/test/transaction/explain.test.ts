@@ -1,9 +1,10 @@
 /** `Tx.explain` changes nothing, and says what a real run of the same body does. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Option, Schema } from "effect"
-import { KeyValueStore } from "effect/persistence"
-import { Backend, DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import { Effect, Layer, Option, Schema, Stream } from "effect"
+import { KeyValueStore, RateLimiter } from "effect/persistence"
+import { Backend, Backup, DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
 import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
+import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { outsideTransactions } from "../../src/transaction/run/outsideTransactions.ts"
 
@@ -146,4 +147,25 @@ it.effect("explains services that have kept the store, as they join a real trans
     const elsewhere = Effect.provide(transfer(30), Layer.fresh(Store.layerMemory))
     assert.match(String(yield* Effect.exit(Tx.explain(elsewhere))), /NamespaceMismatch/)
   }).pipe(Effect.provide(Layer.provideMerge(WeftKeyValueStore.layer(), inMemory)))
+)
+
+it.effect.each(["fixed-window", "token-bucket"] as const)("a %s answers as it would, and keeps its tokens", (algorithm) =>
+  Effect.gen(function* () {
+    const limiter = yield* RateLimiter.RateLimiter
+    const take = Effect.map(limiter.consume({ algorithm, key: "ada", limit: 2, window: "1 hour" }), (it) => it.remaining)
+    const explained = Effect.map(Tx.explain(take), ({ value }) => Option.getOrThrow(value))
+    assert.deepStrictEqual(yield* Effect.all([explained, take, explained, take]), [1, 1, 0, 0])
+    assert.propertyVal(yield* Effect.flip(explained), "_tag", "RateLimiterError")
+  }).pipe(Effect.provide(RateLimiter.layer.pipe(Layer.provide(WeftRateLimiter.layerStore()), Layer.provideMerge(inMemory))))
+)
+
+it.effect("refuses what would commit on its own", () =>
+  Effect.gen(function* () {
+    const backup = Stream.fromIterable(yield* Stream.runCollect(Backup.stream()))
+    yield* fill
+    const bodies = [Backup.restore(backup, { replace: true }), DMap.dropUnusedIndexes(accounts)]
+    for (const body of bodies)
+      assert.match(String(yield* Effect.exit(Tx.explain<unknown, unknown, Store>(body))), /commits on its own/)
+    assert.strictEqual(yield* visits.get, 1)
+  }).pipe(Effect.provide(inMemory))
 )

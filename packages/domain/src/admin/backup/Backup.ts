@@ -21,7 +21,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Fences } from "../../transaction/run/LockFences.ts"
-import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
 import { Store } from "../../transaction/Store.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
@@ -190,7 +190,7 @@ export const restore = <E, R, Id = Store>(
     })
     yield* Effect.mapError(replaceCells, (error) => (StoreError.is(error) ? unfinished(error) : error))
     return summary
-  }).pipe(outsideTransactions, Effect.provideService(Fences, []))
+  }).pipe((self) => withOwnCommits("A restore", self), Effect.provideService(Fences, []))
 
 /**
  * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an

@@ -8,6 +8,7 @@ import { inSmallSteps } from "../../transaction/scan.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
 import { findMissing, markProved, type Proof, replace } from "./indexProof.ts"
 import type { Declared } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
@@ -93,7 +94,7 @@ export class IndexUpkeep {
         while (!(yield* step)) yield* Effect.yieldNow
       }
       return unused
-    }).pipe(outsideTransactions)
+    }).pipe((self) => withOwnCommits("Dropping an index", self))
   }
 
   /**

@@ -15,7 +15,7 @@ import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { codecOf, Collection } from "../../collections/base/Collection.ts"
 import * as Items from "../../collections/base/Items.ts"
-import { isOpen, takeFromWindow, type Window, type WindowRequest } from "../../core/effect/rateLimits.ts"
+import { isOpen, type Step, takeFromWindow, type Window, type WindowRequest } from "../../core/effect/rateLimits.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { toCounter } from "../../core/values/Value.ts"
@@ -88,29 +88,43 @@ export class FixedWindows {
     })
   }
 
+  /** The same without the counter's shortcut, which needs the reply to a commit. So it can join a transaction. */
+  takeByReading(name: string, request: WindowRequest): Effect.Effect<Answer, StoreError, Store> {
+    return this.#base.operation("take", (tx) => this.#read(tx, this.#key.encode(this.#base.items, name), request))
+  }
+
   #step(tx: TxView, at: Key, request: WindowRequest): Answer | Counted {
     const base = this.#base
-    const counter = this.#counterOf(at)
     const isFull = (this.#full.get(at) ?? 0) > tx.nowMillisAfter(at, undefined)
-    const mayCount = request.tokens === 1 && request.limit !== undefined && !isFull
-    if (!mayCount) tx.prefetch([at, counter], [])
+    if (request.tokens !== 1 || request.limit === undefined || isFull) return this.#read(tx, at, request)
     const stored = Option.getOrUndefined(base.read(tx, at))
     const nowMillis = tx.nowMillisAfter(at, stored?.atMillis)
-    if (stored !== undefined && mayCount && isOpen(stored, nowMillis, request)) {
-      tx.add(counter, 1)
-      // A reply has no sums, but it has the cells that a take has moved. So the counter goes aside, and back again.
-      const aside = base.meta + encodePart("aside")
-      tx.take(counter, 1, aside)
-      tx.take(aside, 1, counter)
-      return { window: stored, nowMillis }
-    }
-    // If the request might have been counted, the window is over. Its counter is then of no use, and was not fetched.
-    const before = mayCount ? undefined : stored && { ...stored, tokens: stored.tokens + tx.counter(counter) }
-    const { answer, next } = takeFromWindow(before, nowMillis, request)
+    // The counter of a window that is over is of no use, and was not fetched.
+    if (stored === undefined || !isOpen(stored, nowMillis, request))
+      return this.#write(tx, at, takeFromWindow(undefined, nowMillis, request), nowMillis)
+    const counter = this.#counterOf(at)
+    tx.add(counter, 1)
+    // A reply has no sums, but it has the cells that a take has moved. So the counter goes aside, and back again.
+    const aside = base.meta + encodePart("aside")
+    tx.take(counter, 1, aside)
+    tx.take(aside, 1, counter)
+    return { window: stored, nowMillis }
+  }
+
+  #read(tx: TxView, at: Key, request: WindowRequest): Answer {
+    const counter = this.#counterOf(at)
+    tx.prefetch([at, counter], [])
+    const stored = Option.getOrUndefined(this.#base.read(tx, at))
+    const nowMillis = tx.nowMillisAfter(at, stored?.atMillis)
+    const before = stored && { ...stored, tokens: stored.tokens + tx.counter(counter) }
+    return this.#write(tx, at, takeFromWindow(before, nowMillis, request), nowMillis)
+  }
+
+  #write(tx: TxView, at: Key, { answer, next }: Step<Window, Answer>, nowMillis: number): Answer {
     if (next === undefined) return answer
-    const value = base.values.encode(tx, { ...next.state, atMillis: nowMillis }, at)
-    base.write(tx, at, tx.get(at), value, Math.ceil(next.untilMillis!))
-    tx.delete(counter)
+    const value = this.#base.values.encode(tx, { ...next.state, atMillis: nowMillis }, at)
+    this.#base.write(tx, at, tx.get(at), value, Math.ceil(next.untilMillis!))
+    tx.delete(this.#counterOf(at))
     return answer
   }
 

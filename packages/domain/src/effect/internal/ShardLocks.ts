@@ -15,7 +15,7 @@ import { Store } from "../../transaction/Store.ts"
 import * as DMap from "../../collections/map/DMap.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Tx from "../../transaction/Tx.ts"
-import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
 import { existingSessions, type RunnerSessions } from "./RunnerSessions.ts"
 
 /** Different numbers that a snowflake id can have for its machine. */
@@ -138,7 +138,7 @@ export class ShardLocks {
   toRunnerStorage(store: Store.Shape): RunnerStorage.Encoded {
     // Effect may call them within the transaction of a message. They must not be undone with that.
     const run = <A>(self: StoreEffect<A>) =>
-      outsideTransactions(Effect.provideService(self, Store, store)).pipe(
+      withOwnCommits("The storage of runners", Effect.provideService(self, Store, store)).pipe(
         Effect.mapError((cause) => new ClusterError.PersistenceError({ cause }))
       )
     return {

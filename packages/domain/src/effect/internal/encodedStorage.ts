@@ -9,7 +9,7 @@ import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { envelopeOf, Messages } from "./Messages.ts"
 import { independently } from "../../transaction/external/strayWrites.ts"
-import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
 import { shortKey } from "./shortKey.ts"
 
@@ -37,7 +37,7 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
     // The client must see a chunk before the handler goes on, so it can't wait for the handler's transaction.
     saveReply: (reply) => {
       const saved = run(messages.saveReply(reply))
-      return reply._tag === "Chunk" ? outsideTransactions(saved) : saved
+      return reply._tag === "Chunk" ? withOwnCommits("A chunk of a reply", saved) : saved
     },
     clearReplies: (requestId, options) =>
       Effect.tap(run(messages.clearReplies(requestId, options?.expectedReplyId)), () =>

@@ -12,7 +12,8 @@ import { noReads } from "../engine/reads/Fetched.ts"
 import { type StoreKey, storeIn } from "../engine/StoreKey.ts"
 import { explanationOf, type Trace } from "../Explanation.ts"
 import { branch } from "./branch.ts"
-import { attemptOf, transact } from "./runTransaction.ts"
+import { withoutCommit } from "./ownCommits.ts"
+import { attemptOf } from "./runTransaction.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -33,32 +34,21 @@ const withoutCache = (backend: Backend["Service"], fetches: Fetches): Backend["S
       })
   })
 
-/** Runs the body, and then fails its transaction. So the engine's usual path drops the writes and the hooks. */
-const trace = (self: AnyEffect, store: StoreKey<any>, fetches: Fetches): Effect.Effect<Trace<any>, any, any> => {
-  let traced: Trace<any> | undefined
-  const body = Effect.withFiber((fiber): AnyEffect => {
+const trace = (self: AnyEffect, fetches: Fetches): Effect.Effect<Trace<any>, any, any> =>
+  Effect.withFiber((fiber) => {
     const attempt = attemptOf(fiber)!
     // After a conflict, a retry would fetch everything in one round trip.
     attempt.snapshot.fetched.expected = noReads
     fetches.set(attempt, new Set())
-    return Effect.flatMap(
+    return Effect.map(
       branch(Effect.asSome(self), attempt, fiber, () => Effect.succeedNone),
-      (value) => {
+      (value: Option.Option<unknown>) => {
         const { journal } = attempt
         const [keys, ranges] = [journal.reads().map(({ key }) => key), journal.ranges ?? []]
-        traced = {
-          value: value as Option.Option<unknown>,
-          keys,
-          ranges,
-          writes: journal.writes(),
-          fetches: [...fetches.get(attempt)!]
-        }
-        return Effect.fail(traced)
+        return { value, keys, ranges, writes: journal.writes(), fetches: [...fetches.get(attempt)!] }
       }
     )
   })
-  return Effect.catchIf(transact(body, store, {}), (error) => traced !== undefined && error === traced, Effect.succeed)
-}
 
 export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: StoreKey<any>) {
   if (yield* Effect.withFiber((fiber) => Effect.succeed(attemptOf(fiber) !== undefined)))
@@ -69,11 +59,7 @@ export const explain = Effect.fnUntraced(function* (self: AnyEffect, store: Stor
   const kinds = (engine.explainedKinds = new Map())
   const standIn = { capabilities, engine }
   engine.standsIn = { own, store: standIn }
-  const run = Effect.provideService(
-    Effect.suspend(() => trace(self, store, fetches)),
-    store,
-    standIn
-  )
+  const run = Effect.provideService(withoutCommit(trace(self, fetches), store), store, standIn)
   // The first transaction of a process reads more than later ones, because it opens its collections.
   return explanationOf(yield* Effect.andThen(run, run), kinds)
 }, Effect.scoped)

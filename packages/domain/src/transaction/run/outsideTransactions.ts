@@ -1,4 +1,7 @@
-/** Runs an effect in transactions of its own, even if the caller is inside one. */
+/**
+ * Runs an effect in transactions of its own, even if the caller is inside one. That is for reads and for Weft's upkeep,
+ * such as an opening. To change the user's data, use `withOwnCommits`.
+ */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { hideSqlTransaction } from "../external/CurrentSqlTransaction.ts"

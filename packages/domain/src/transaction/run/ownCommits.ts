@@ -1,0 +1,35 @@
+/** Runs what changes the user's data although it joins no transaction. `Tx.explain` must keep that from committing, too. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { StoreKey } from "../engine/StoreKey.ts"
+import { outsideTransactions } from "./outsideTransactions.ts"
+import { attemptOf, transact } from "./runTransaction.ts"
+
+/**
+ * Runs `self` in transactions of its own. In the body of `Tx.explain`, `instead` runs in its place, and must commit nothing.
+ * Without it, that is a defect, whose message begins with `what`.
+ */
+export const withOwnCommits = <A, E, R>(
+  what: string,
+  self: Effect.Effect<A, E, R>,
+  instead?: () => Effect.Effect<A, E, R>
+): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    if (attemptOf(fiber)?.engine.standsIn === undefined) return outsideTransactions(self)
+    if (instead !== undefined) return outsideTransactions(instead())
+    return Effect.die(new Error(`${what} commits on its own, so Tx.explain can't run it. Nothing was changed.`))
+  })
+
+/** Runs `self` as one transaction, and then fails that. So the engine's usual path drops the writes and the hooks. */
+export const withoutCommit = <A, E, R>(
+  self: Effect.Effect<A, E, R>,
+  store: StoreKey<any>
+): Effect.Effect<A, E | StoreError, R> => {
+  let ended: { readonly value: A } | undefined
+  const body = Effect.flatMap(self, (value) => Effect.fail((ended = { value })))
+  return Effect.catchIf(
+    transact(body, store, {}),
+    (error) => ended !== undefined && error === ended,
+    () => Effect.succeed(ended!.value)
+  )
+}
