@@ -1,5 +1,6 @@
 /** Finds the locks that are held for long while others wait. Pure. */
 import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
+import { claimOf } from "@weft/domain/core/locks/LockRules"
 import type { InspectProcesses } from "@weft/domain/internal"
 import type { Problem } from "../protocol/AdminAnswers.ts"
 import { minutes, some } from "./words.ts"
@@ -25,7 +26,9 @@ export const lockProblems = (all: ReadonlyArray<Request>, nowMillis: number): Re
     .sort((a, b) => a.since! - b.since!)
   const longest = [...Map.groupBy(late, ({ path, tree }) => [tree, ...path.map(String)].join("/")).values()]
   return longest.slice(0, maxListed).map(([first]) => {
-    const holder = holders.find((each) => overlap(each, first!))
+    const near = holders.filter((each) => overlap(each, first!))
+    // The person on call may end the session that is named. A reader keeps no other reader waiting.
+    const holder = near.find(({ mode }) => claimOf(mode) !== "read" || claimOf(first!.mode) !== "read")
     const count = waiters.filter((each) => overlap(each, first!)).length
     const name = JSON.stringify(first!.path.map(String).join("/") || first!.tree)
     return {

@@ -8,6 +8,9 @@ import * as Catalog from "@weft/domain/Catalog"
 import { type Collection, pageRows } from "../protocol/AdminAnswers.ts"
 import { withoutPatterns } from "./Viewer.ts"
 
+/** Collections that are read at once. A remote store gets their reads in a few calls, so 1,000 cost few round trips. */
+export const manyAtOnce = { concurrency: 128 }
+
 const plainKinds = new Set(["DBytes", "DCounter", "DDoc", "DList", "DMap", "DRef", "DSet", "DStruct"])
 
 /** Returns the names to open, and the other collections. A workflow is recognized by its journal. */
@@ -21,6 +24,6 @@ export const splitByNeed = (kinds: ReadonlyArray<readonly [name: string, kind: s
 }
 
 export const openAll = (names: ReadonlyArray<string>) =>
-  withoutPatterns(Effect.forEach(names, Catalog.get, { concurrency: 16 })).pipe(
+  withoutPatterns(Effect.forEach(names, Catalog.get, manyAtOnce)).pipe(
     Effect.map((found) => found.flatMap(Option.toArray))
   )

@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import { add, type Figures, sumByName } from "@weft/domain/core/reports/Figures"
 import { InspectCollections, type InspectHistory, InspectJobs } from "@weft/domain/internal"
 import type { Problem, Queue } from "../protocol/AdminAnswers.ts"
+import { manyAtOnce } from "./manyCollections.ts"
 import { figuresOf, hotKeysOf } from "./reports.ts"
 import type { Read, Viewer } from "./Viewer.ts"
 import { minutes, roughly, some } from "./words.ts"
@@ -100,7 +101,7 @@ export const reportedProblems = Effect.fnUntraced(function* (
   const long = yield* Effect.forEach(
     queues.filter(({ counts }) => counts.active > 0),
     ({ name }) => Effect.catchDefect(checkLongRun(name, day, nowMillis), () => Effect.succeed([])),
-    { concurrency: 16 }
+    manyAtOnce
   )
   return [
     ...queues.flatMap((queue) => checkRuns(recent, queue)),

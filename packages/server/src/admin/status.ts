@@ -22,6 +22,7 @@ import { partsOf } from "./contents.ts"
 import { summaryOf } from "./jobs.ts"
 import type { LostWorkers } from "./lostWorkers.ts"
 import { lockProblems } from "./lockProblems.ts"
+import { manyAtOnce } from "./manyCollections.ts"
 import { isSpace, maySee } from "./processes.ts"
 import { reportedProblems } from "./reportedProblems.ts"
 import { type EntryOf, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
@@ -49,6 +50,7 @@ export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread)
     }))
   )
 
+/** The page shows a `queue` only if it is neither a `workflow` nor an unreadable `collection`. */
 interface Findings {
   readonly problems: ReadonlyArray<Problem>
   readonly queue?: Queue
@@ -194,7 +196,7 @@ export const check = (
   const checkUnreadable = ({ reason, storedKind }: Catalog.Unreadable): Read<Findings> => {
     const findings = unreadable(storedKind, reason, storedKind === "")
     if (storedKind !== "DJobs") return Effect.succeed(findings)
-    return Effect.map(checkJobs(viewer, entry), ({ problems }) => ({ ...findings, problems }))
+    return Effect.map(checkJobs(viewer, entry), (checked) => ({ ...findings, ...checked }))
   }
   const checked: Read<Findings> =
     entry.kind === "unreadable"
@@ -263,7 +265,7 @@ const checkInboxes = Effect.fnUntraced(function* (
   // A client with a user's token may ask only for the queues that it can name.
   const names = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.succeed(known))
   const readable = names.filter((name) => mayRead(viewer, name))
-  return (yield* Effect.forEach(readable, (name) => checkInbox(name, known.includes(name)), { concurrency: 16 })).flat()
+  return (yield* Effect.forEach(readable, (name) => checkInbox(name, known.includes(name)), manyAtOnce)).flat()
 })
 
 /** How long a server uses the requests for locks again, in milliseconds. There may be 100,000. */
@@ -331,9 +333,7 @@ export const statusOf = Effect.fnUntraced(function* (
   const insight = given ?? (yield* makeInsight)
   const others = entries.filter((entry) => entry.kind !== "unreadable" || !isSpace(entry.storedKind))
   const workflows = new Map(Workflows.among(entries.map(({ name }) => name)).map((each) => [each.queue, each]))
-  const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry, workflows.get(entry.name)), {
-    concurrency: 16
-  })
+  const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry, workflows.get(entry.name)), manyAtOnce)
   const queues = findings.flatMap(({ queue }) => queue ?? [])
   const problems = [
     ...ofStore.map((message): Problem => ({ kind: "store", level: "error", message })),
@@ -351,7 +351,7 @@ export const statusOf = Effect.fnUntraced(function* (
     user: viewer.user?.name,
     mayWrite: !viewer.isReadOnly && (viewer.user === undefined || entries.some(({ name }) => mayWrite(viewer, name))),
     problems: problems.sort((a, b) => Number(a.level === "warning") - Number(b.level === "warning")),
-    queues: findings.flatMap(({ queue, workflow }) => (workflow ? [] : (queue ?? []))),
+    queues: findings.flatMap(({ collection, queue, workflow }) => ((workflow ?? collection) ? [] : (queue ?? []))),
     workflows: findings.flatMap(({ workflow }) => workflow ?? []),
     collections: findings.flatMap(({ collection }) => collection ?? []),
     hasSpaces: others.length < entries.length,

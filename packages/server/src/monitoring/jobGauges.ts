@@ -9,6 +9,7 @@ import * as Workflows from "@weft/domain/internal/Workflows"
 import * as DJobs from "@weft/domain/DJobs"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { manyAtOnce } from "../admin/manyCollections.ts"
 import { OfferedNames } from "../auth/rawStore.ts"
 
 /** Time in which the store must answer for all queues, in milliseconds. Prometheus waits 10 seconds. */
@@ -27,9 +28,6 @@ export const cachedMeasurement = <A, E>(read: Effect.Effect<A, E>): Effect.Effec
     reuseMillis
   )
 
-/** Queues that are read at the same time. */
-const concurrency = 16
-
 const isMeasured = Metric.gauge("weft_jobs_measured", { description: "1 if all job queues could be read, else 0" })
 
 const executions = Metric.gauge("weft_workflows", { description: "Executions of a workflow in a state" })
@@ -39,7 +37,7 @@ export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Eff
   const store = Store.layer(Layer.succeed(Backend, yield* Backend), { reportMillis: 0 })
   const offered = yield* OfferedNames
   const ofQueue = ({ counts, name, oldestAgeMillis }: Effect.Success<typeof Catalog.jobQueues>[number]) =>
-    Effect.map(Effect.all([counts, oldestAgeMillis]), ([known, age]) =>
+    Effect.map(Effect.all([counts, oldestAgeMillis], { concurrency: 2 }), ([known, age]) =>
       Effect.ignore(
         DJobs.reportMetrics<never>({ name, counts: Effect.succeed(known), oldestAgeMillis: Effect.succeed(age) })
       )
@@ -61,7 +59,7 @@ export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Eff
         ...Workflows.among(names.filter(isOffered)).map(ofWorkflow)
       ],
       (measure: Effect.Effect<Effect.Effect<void>, StoreError, Store>) => Effect.option(measure),
-      { concurrency }
+      manyAtOnce
     )
   ).pipe(Effect.provide(store, { local: true }))
   const cached = yield* cachedMeasurement(read)

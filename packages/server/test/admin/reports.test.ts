@@ -1,6 +1,6 @@
 /** The problems and figures that come from the reports of processes, and what a user may report. */
 import { assert, it } from "@effect/vitest"
-import { Array, Clock, ConfigProvider, Effect, Layer, Logger, Redacted, Schedule, Schema } from "effect"
+import { Array, Clock, ConfigProvider, Effect, Fiber, Layer, Logger, Redacted, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import { Backend, DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
 import { StoreClock } from "@weft/domain/BackendKit"
@@ -11,6 +11,8 @@ import { newReportsOf } from "@weft/domain/core/reports/ReportCells"
 import { InspectCollections, InspectHistory } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { openProcess, remote } from "@weft/domain/testing/FarStore"
+import { openAll } from "../../src/admin/manyCollections.ts"
 import { figuresOf, hotKeysOf } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
@@ -100,6 +102,34 @@ it.effect("jobs that fail slowly are a problem, although no report has ten runs"
   }).pipe(Effect.provide(onMemory()))
 )
 
+it.effect("runs that fail are a problem also if only the application knows the Schema of the queue", () =>
+  Effect.gen(function* () {
+    const own = Schema.declare(Schema.is(Schema.Int), { identifier: "Own", toCodecJson: () => undefined })
+    const sums = DJobs.make("sums", { value: own, retry: Schedule.forever })
+    yield* sums.add(1)
+    yield* Effect.replicateEffect(Effect.ignore(sums.process(() => Effect.fail({ _tag: "Declined" }))), 10)
+    assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
+    const { collections, queues } = yield* statusOf(administrator, yield* Catalog.list, [], noneLost)
+    assert.deepStrictEqual([collections.length, queues.length], [1, 0])
+  }).pipe(Effect.provide(onMemory()))
+)
+
+it.effect("the status of many queues costs a remote store few round trips in a row", () =>
+  Effect.gen(function* () {
+    const count = process.env["WEFT_SCALE"] === "full" ? 1_000 : 100
+    const names = Array.makeBy(count, (i) => `queue ${i}`)
+    yield* Effect.forEach(names, (name) => DJobs.make(name, { value: Schema.Int }).add(1))
+    const { run } = yield* openProcess(remote(yield* Backend, { back: Effect.void }))
+    const status = Effect.flatMap(openAll(names), (entries) => statusOf(administrator, entries, [], noneLost))
+    const fiber = yield* Effect.forkChild(run(status))
+    // Each round trip takes a millisecond. Time passes only when all fibers wait for it.
+    const step = Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 20), TestClock.adjust(1))
+    yield* Effect.repeat(step, { until: () => fiber.pollUnsafe() !== undefined })
+    assert.lengthOf((yield* Fiber.join(fiber)).queues, count)
+    assert.isAtMost(yield* Clock.currentTimeMillis, 5 + 3 * Math.ceil(count / 128))
+  }).pipe(Effect.scoped, Effect.provide(onMemory()))
+)
+
 it.effect("a job that runs far longer than its kind is a problem, but not one whose kind is slow", () =>
   Effect.gen(function* () {
     yield* mails.addMany(Array.makeBy(21, (value) => ({ value, id: `m${value}` })))
@@ -130,6 +160,16 @@ it.effect("a lock is a problem if others have waited for a minute, for those who
       /^The lock "reports\/2026" has kept 1 request waiting for up to 1m: archiver/
     )
     assert.deepStrictEqual(yield* problemsFor(stranger), [])
+  }).pipe(Effect.scoped, Effect.provide(onMemory()))
+)
+
+it.effect("the problem of a lock names a holder that keeps the request waiting", () =>
+  Effect.gen(function* () {
+    yield* Effect.provideService(Lock.read("/reports/2025").scoped, Sessions.Owner, "reader")
+    yield* Effect.provideService(Lock.write("/reports/2026").scoped, Sessions.Owner, "writer")
+    yield* Effect.forkScoped(Lock.read("/reports").withLock(Effect.void))
+    yield* Effect.andThen(afterReport, TestClock.adjust("1 minute"))
+    assert.match((yield* problems).join(), /^The lock "reports" has kept 1 request waiting for up to 1m: writer/)
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 

@@ -1,6 +1,6 @@
 /** Measures what waits in a job queue. */
 import type { Range } from "../../core/commits/Commit.ts"
-import { prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { JobCells } from "../stored/JobCells.ts"
@@ -50,7 +50,8 @@ export const oldestAge = (tx: TxView, cells: JobCells): number => {
   const now = tx.nowMillis()
   const firstDelayed = { start: delayed, end: prefixEnd(delayed), limit: 1 }
   const slots = { ...keysAfter(cells.groups.slots), limit: maxSlots }
-  tx.prefetch([], [firstDelayed, slots])
+  const firstWaiting = (start: Key) => ({ start, end: prefixEnd(waiting), limit: 1 })
+  tx.prefetch([], [firstDelayed, slots, firstWaiting(waiting)])
   const [due] = tx.peek(firstDelayed)
   let oldest = Math.min(
     now,
@@ -59,7 +60,7 @@ export const oldestAge = (tx: TxView, cells: JobCells): number => {
   )
   let start = waiting
   for (let i = 0; i < maxPriorities; i++) {
-    const [first] = tx.peek({ start, end: prefixEnd(waiting), limit: 1 })
+    const [first] = tx.peek(firstWaiting(start))
     if (first === undefined) break
     const { ready, since = ready } = cells.jobAt(first).record
     oldest = Math.min(oldest, Math.floor(since))
