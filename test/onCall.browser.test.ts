@@ -135,6 +135,15 @@ describeUnless(whyNot, "the person on call, with four processes on PostgreSQL", 
       await Promise.all([row(/^sell \d+ \d+ %/).waitFor(), row(/^restock \d+ \d+ %/).waitFor(), see("DCounter")])
       await look(tab, "hot-key")
     })
+
+    await task("compares the transactions", async () => {
+      await follow("Transactions")
+      await Promise.all([row(/^sell /).waitFor(), row(/^restock /).waitFor()])
+      await look(tab, "transactions")
+      await follow("sell")
+      await see("Round trips / call")
+      await look(tab, "transaction")
+    })
     await service.runPromise(isOpen.set(false))
     await until(
       "each refund has failed today, too",

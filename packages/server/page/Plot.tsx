@@ -85,7 +85,7 @@ const optionsOf = (width: number, { lines, unit }: Props): UPlot.Options => {
         },
         spanGaps: unit !== "",
         value: (_: UPlot, value: number | null) =>
-          value === null ? "–" : `${Math.round(value * 100) / 100} ${unit}`.trim()
+          value === null ? "–" : `${value < 10 ? Math.round(value * 100) / 100 : Math.round(value)} ${unit}`.trim()
       }))
     ]
   }

@@ -1,11 +1,46 @@
 /** The view "Transactions" of the web page: the figures of each named transaction, function and query, in all processes. */
 import type { NameFigures } from "../src/protocol/ReportAnswers.ts"
+import { count } from "./format.ts"
 import { CallsPlot, figureColumns, timesOf, useFigures } from "./History.tsx"
-import { Card, Empty, Heading, Table } from "./parts.tsx"
+import { Card, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"
 import { Plot } from "./Plot.tsx"
 import { link, type Params } from "./route.ts"
 
 const columns = figureColumns((row: NameFigures) => row)
+
+const lastError: Column<NameFigures> = { title: "last error", class: "wide extra", cell: ({ error }) => error }
+
+const All = ({ params, rows }: { readonly params: Params; readonly rows: ReadonlyArray<NameFigures> }) => (
+  <Table
+    rows={rows}
+    columns={[
+      { title: "transaction", class: "wide", cell: ({ name }) => name },
+      ...(rows.some(({ error }) => error !== undefined) ? [lastError] : []),
+      ...Object.values({ ...columns, p99: { ...columns.p99, class: "number" } })
+    ]}
+    keyOf={({ name }) => name}
+    linkOf={({ name }) => link("transactions", { ...params, name })}
+    empty="No process has reported a named transaction in this time. Tx.fn gives a transaction a name."
+  />
+)
+
+/** A phone has no room for most columns of the table, so this is where it shows them. */
+const One = ({ row }: { readonly row: NameFigures | undefined }) =>
+  row === undefined ? (
+    <Empty>No process has reported this transaction in this time.</Empty>
+  ) : (
+    <Facts
+      facts={{
+        Calls: count(row.calls),
+        Errors: columns.errors.cell(row),
+        "Last error": row.error,
+        "Attempts / call": columns.attempts.cell(row),
+        "Round trips / call": columns.roundTrips.cell(row),
+        p50: columns.p50.cell(row),
+        p99: columns.p99.cell(row)
+      }}
+    />
+  )
 
 export const Transactions = ({ params }: { readonly params: Params }) => {
   const figures = useFigures("transaction", params, params.name)
@@ -42,18 +77,10 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
       <Card>
         {figures === undefined ? (
           <Empty>Loading…</Empty>
+        ) : params.name === undefined ? (
+          <All params={params} rows={figures.rows} />
         ) : (
-          <Table
-            rows={figures.rows}
-            columns={[
-              { title: "transaction", class: "value", cell: ({ name }) => name },
-              { title: "last error", class: "wide extra", cell: ({ error }) => error },
-              ...Object.values(columns)
-            ]}
-            keyOf={({ name }) => name}
-            linkOf={({ name }) => link("transactions", { ...params, name })}
-            empty="No process has reported a named transaction in this time. Tx.fn gives a transaction a name."
-          />
+          <One row={figures.rows[0]} />
         )}
       </Card>
     </>

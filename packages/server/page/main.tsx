@@ -26,7 +26,7 @@ const maxListed = 8
 
 const Navigation = ({ params, status, view }: Props) => {
   const { collections, hasSpaces, problems, queues, user, workflows } = status
-  const below = params.queue ?? params.name
+  const below = view === "transactions" ? undefined : (params.queue ?? params.name)
   const item = (to: View, title: string, badge?: ComponentChildren) => (
     <a
       href={link(to)}
