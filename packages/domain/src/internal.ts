@@ -11,6 +11,7 @@ export { endSession, endWith as endSessionWith } from "./sessions/afterSession.t
 export { checkAction } from "./sessions/cleanup.ts"
 export { recoverAbandoned } from "./sessions/recovery.ts"
 export * as sessionOps from "./sessions/sessionOps.ts"
+export { clearReports } from "./admin/migrate/drop.ts"
 export { fold as foldReports } from "./transaction/reports/fold.ts"
 export { storeIn } from "./transaction/engine/StoreKey.ts"
 export { IsYielding } from "./transaction/engine/Policy.ts"

@@ -149,14 +149,21 @@ it.effect("explains services that have kept the store, as they join a real trans
   }).pipe(Effect.provide(Layer.provideMerge(WeftKeyValueStore.layer(), inMemory)))
 )
 
-it.effect.each(["fixed-window", "token-bucket"] as const)("a %s answers as it would, and keeps its tokens", (algorithm) =>
-  Effect.gen(function* () {
-    const limiter = yield* RateLimiter.RateLimiter
-    const take = Effect.map(limiter.consume({ algorithm, key: "ada", limit: 2, window: "1 hour" }), (it) => it.remaining)
-    const explained = Effect.map(Tx.explain(take), ({ value }) => Option.getOrThrow(value))
-    assert.deepStrictEqual(yield* Effect.all([explained, take, explained, take]), [1, 1, 0, 0])
-    assert.propertyVal(yield* Effect.flip(explained), "_tag", "RateLimiterError")
-  }).pipe(Effect.provide(RateLimiter.layer.pipe(Layer.provide(WeftRateLimiter.layerStore()), Layer.provideMerge(inMemory))))
+it.effect.each(["fixed-window", "token-bucket"] as const)(
+  "a %s answers as it would, and keeps its tokens",
+  (algorithm) =>
+    Effect.gen(function* () {
+      const limiter = yield* RateLimiter.RateLimiter
+      const take = Effect.map(
+        limiter.consume({ algorithm, key: "ada", limit: 2, window: "1 hour" }),
+        (it) => it.remaining
+      )
+      const explained = Effect.map(Tx.explain(take), ({ value }) => Option.getOrThrow(value))
+      assert.deepStrictEqual(yield* Effect.all([explained, take, explained, take]), [1, 1, 0, 0])
+      assert.propertyVal(yield* Effect.flip(explained), "_tag", "RateLimiterError")
+    }).pipe(
+      Effect.provide(RateLimiter.layer.pipe(Layer.provide(WeftRateLimiter.layerStore()), Layer.provideMerge(inMemory)))
+    )
 )
 
 it.effect("refuses what would commit on its own", () =>

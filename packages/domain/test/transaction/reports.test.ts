@@ -1,10 +1,26 @@
 /** What processes report, what that costs them, and the size of the history. In simulated time. */
 import { assert, describe, it } from "@effect/vitest"
-import { Array, ConfigProvider, Effect, Fiber, Layer, Logger, Random, Schema } from "effect"
+import {
+  Array,
+  Clock,
+  ConfigProvider,
+  Duration,
+  Effect,
+  Exit,
+  Fiber,
+  Logger,
+  Random,
+  Schema,
+  Scope,
+  Stream
+} from "effect"
 import { TestClock } from "effect/testing"
 import * as InspectHistory from "../../src/admin/inspect/history.ts"
+import * as Backup from "../../src/admin/backup/Backup.ts"
 import { hasData } from "../../src/admin/backup/Restorer.ts"
-import { Backend } from "../../src/backend/Backend.ts"
+import { clearReports } from "../../src/admin/migrate/drop.ts"
+import * as Migrations from "../../src/admin/migrate/Migrations.ts"
+import type { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { CommitRequest, Reply } from "../../src/core/commits/Commit.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
@@ -93,6 +109,17 @@ describe("a report", () => {
       const figures = yield* reported(server)
       assert.isBelow(Times.percentile(figures.get("wait")!.times, 1)!, 1)
       assert.deepInclude(figures.get("mails"), { kind: "queue", calls: 3, errors: 1, detail: "RangeError" })
+    })
+  )
+
+  it.effect("has a timeout as an error, and no call that was interrupted", () =>
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const { run } = yield* open(server)
+      const hang = (timeout: number) => run(Tx.transactWith(Effect.never, { label: "hang", timeout }))
+      yield* inTime(Effect.all([Effect.flip(hang(5)), Effect.timeoutOption(hang(50), 5)]))
+      yield* TestClock.adjust(reportMillis)
+      assert.deepInclude((yield* reported(server)).get("hang"), { calls: 1, errors: 1, detail: "TransactionTimeout" })
     })
   )
 
@@ -204,6 +231,38 @@ describe("the history", () => {
     }).pipe(Random.withSeed(1))
   )
 
+  it.effect("has each report of 64 processes, whose transactions lose no attempt to reports or folds", () =>
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      const processes = yield* Effect.replicateEffect(open(remote(server)), 64)
+      const round = Effect.forEach(processes, ({ run }, i) => run(buy(`item ${i}`)), { concurrency: 64 })
+      yield* inTime(Effect.forEach(processes, ({ run }, i) => run(stock.set(`item ${i}`, 0))))
+      for (let i = 0; i < 3; i++) yield* Effect.andThen(inTime(round), TestClock.adjust(reportMillis))
+      yield* TestClock.adjust(reportMillis)
+      assert.deepInclude((yield* reported(server)).get("buy"), { calls: 3 * 64, conflicts: 0 })
+      assert.isBelow(server.sync!.range(Cells.newReports).length, 64)
+    }).pipe(Random.withSeed(1))
+  )
+
+  it.effect("comes back with a backup, and is gone after clearing or a reset, also for a reader that knew it", () =>
+    Effect.gen(function* () {
+      const { engine, run } = yield* open(MemoryBackend.make())
+      const read = InspectHistory.reader()
+      const calls = Effect.map(run(read("week")), ({ steps }) => Figures.sumByName(steps.flat())[0]?.calls)
+      const work = Effect.andThen(run(buy("apples")), TestClock.adjust(reportMillis))
+      yield* Effect.all([work, fold(engine), work])
+      const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
+      yield* Effect.all([work, fold(engine)])
+      assert.strictEqual(yield* calls, 3)
+      for (const erase of [clearReports(Store), Migrations.reset()]) {
+        yield* run(Backup.restore(backup, { replace: true }))
+        assert.strictEqual(yield* calls, 2)
+        yield* run<unknown, unknown>(erase)
+        assert.isUndefined(yield* calls)
+      }
+    })
+  )
+
   it.effect("of a week takes at most 20 MB for 100 names, and has each of them in each step", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
@@ -257,16 +316,47 @@ describe("the history", () => {
   })
 })
 
-it.live("a timer that is overdue when the store closes does not drop the last report", () =>
-  Effect.gen(function* () {
-    const server = MemoryBackend.make()
-    const compute = Effect.sync(() => {
-      for (const end = performance.now() + 12; performance.now() < end;);
+describe("a store that closes", () => {
+  const visit = Tx.transactWith(Effect.void, { label: "visit" })
+
+  it.effect("loses no report to a timer that is overdue", () =>
+    Effect.gen(function* () {
+      const [server, clock] = [MemoryBackend.make(), yield* Clock.Clock]
+      let fire: (() => void) | undefined
+      // An overdue timer of the host fires between any two steps of the scheduler.
+      const sleep: Clock.Clock["sleep"] = (duration) =>
+        Duration.toMillis(duration) === reportMillis
+          ? Effect.callback((resume) => void (fire = () => resume(Effect.void)))
+          : clock.sleep(duration)
+      for (let steps = 0; steps < 5; steps++) {
+        const scope = yield* Scope.make()
+        const { run } = yield* Effect.provideService(Scope.provide(open(server), scope), Clock.Clock, {
+          ...clock,
+          sleep
+        })
+        fire = undefined
+        yield* Effect.andThen(run(visit), Effect.repeat(Effect.yieldNow, { until: () => fire !== undefined }))
+        const closing = yield* Effect.forkChild(Scope.close(scope, Exit.void), { startImmediately: true })
+        for (let i = 0; i < steps; i++) yield* Effect.yieldNow
+        fire!()
+        yield* Fiber.join(closing)
+      }
+      assert.strictEqual((yield* reported(server)).get("visit")?.calls, 5)
     })
-    // Only the host's timers can be overdue. They fire between the end of the script and the fiber that sends.
-    const script = Effect.all([buy("tea"), Effect.yieldNow, Effect.yieldNow, compute])
-    const store = Store.layer(Layer.succeed(Backend, server), { reportMillis: 10 })
-    yield* Effect.replicateEffect(Effect.provide(script, store), 10)
-    assert.strictEqual((yield* reported(server)).get("buy")?.calls, 10)
-  })
-)
+  )
+
+  it.effect("loses no report that waits for a commit or is on its way", () =>
+    Effect.gen(function* () {
+      const server = MemoryBackend.make()
+      // The report is due after 20 ms, and leaves alone 5 ms later.
+      for (let millis = 18; millis < 32; millis++) {
+        yield* TestClock.setTime(1_000 * millis)
+        const opened = openProcess(remote(server), { reportMillis: 20 })
+        yield* inTime(
+          Effect.scoped(Effect.flatMap(opened, ({ run }) => Effect.andThen(run(visit), Effect.sleep(millis))))
+        )
+      }
+      assert.strictEqual((yield* reported(server)).get("visit")?.calls, 14)
+    })
+  )
+})

@@ -1,9 +1,11 @@
-/** The commands `weft drop` and `weft reset`. They remove one collection, or all, permanently. */
+/** The commands `weft drop`, `reset` and `clear-reports`. They remove one collection, all, or the reports, permanently. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Command from "effect/cli/Command"
 import { withoutPassword } from "@weft/backends/Backends"
+import { clearReports as clear } from "@weft/domain/internal"
 import * as Migrations from "@weft/domain/Migrations"
+import { Store } from "@weft/domain/Store"
 import { name } from "./collections.ts"
 import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
 import { toggle } from "./flags.ts"
@@ -52,3 +54,14 @@ export const reset = Command.make(
       : Console.error(`Removed: ${collections.join(", ") || "nothing"}`)
   }, showStoreError)
 ).pipe(Command.withDescription("Removes all collections and their data, for development. Running processes go on"))
+
+export const clearReports = Command.make(
+  "clear-reports",
+  { ...target, yes },
+  Effect.fnUntraced(function* ({ json, yes, ...options }) {
+    if (!yes)
+      return yield* refuse("Clearing the reports can't be undone. Nothing was removed. To clear them, add --yes.")
+    const removed = yield* onStore(options, clear(Store))
+    if (json) yield* Console.log(JSON.stringify({ removed }))
+  }, showStoreError)
+).pipe(Command.withDescription("Removes the figures and the hot keys that processes have reported"))

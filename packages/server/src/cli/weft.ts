@@ -8,7 +8,7 @@ import { exported, imported } from "./archive.ts"
 import { backup, restore } from "./backup.ts"
 import { bench } from "./bench.ts"
 import { chaos } from "./chaos.ts"
-import { drop, reset } from "./drop.ts"
+import { clearReports, drop, reset } from "./drop.ts"
 import { check, compact } from "./file.ts"
 import { inbox } from "./inbox.ts"
 import { job } from "./jobs/job.ts"
@@ -52,7 +52,8 @@ export const weft = Command.make("weft").pipe(
         topic,
         tuple,
         drop,
-        reset
+        reset,
+        clearReports
       ]
     },
     { group: "Locks", commands: [lock] },

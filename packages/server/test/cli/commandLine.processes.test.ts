@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import { afterAll, beforeAll, describe, expect, it } from "vitest"
-import { DJobs, DMap, DQueue, DTopic, Store } from "@weft/domain"
+import { DJobs, DMap, DQueue, DTopic, Store, Tx } from "@weft/domain"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend } from "@weft/domain/Backend"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
@@ -81,6 +81,15 @@ describe("the command line", () => {
     expect((await run("drop", "scratch", "--yes", "--json")).printed).toBe('{"collection":"scratch","removed":2}')
     expect((await run("list")).printed).not.toContain("scratch")
     expect((await run("drop", "scratch", "--yes")).exitCode).toBe(2)
+  })
+
+  it("clears the reports", async () => {
+    const visit = Tx.transactWith(Effect.void, { label: "visit" })
+    await Effect.runPromise(
+      Effect.provide(visit, Store.layer(FileBackend.layer({ path: file }), { reportMillis: 10_000 }))
+    )
+    expect((await run("clear-reports")).exitCode).toBe(1)
+    expect((await run("clear-reports", "--yes", "--json")).printed).toMatch(/^{"removed":[1-9]/)
   })
 
   it("prints what the guide says", async () => {

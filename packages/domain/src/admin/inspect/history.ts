@@ -39,7 +39,9 @@ export const reader = (): ReadHistory => {
         folds: reply.cells[0]?.version,
         steps: reply.ranges[1]!.flatMap(({ cell }) => fromValue(cell.value) ?? [])
       }
-      known.set(span, stored)
+      // Without the counter, the history is empty or is being removed. Nothing would tell when that has ended.
+      if (stored.folds === undefined) known.delete(span)
+      else known.set(span, stored)
     }
     const { stepMillis, steps: length } = Cells.spans[span]
     const steps = Array.from({ length: length + 1 }, (): Array<Figures> => [])

@@ -212,7 +212,7 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
 
 /**
  * Empties a store, for development and tests. **It removes all collections permanently**, with their Schemas, all latches,
- * and the jobs that SQL has added. Returns the names of the collections. `weft reset` does the same.
+ * the jobs that SQL has added, and the reports. Returns the names of the collections. `weft reset` does the same.
  *
  * Unlike `drop`, it fences off no process: handles and workers go on with the empty store. It begins no epoch, so you
  * can call it as often as you like. Locks that are held stay, and so do a server's own collections, such as its rights.

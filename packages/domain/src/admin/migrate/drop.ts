@@ -134,13 +134,19 @@ const resetOne = Effect.fnUntraced(function* (store: StoreKey<any>, name: string
   while (start !== undefined)
 })
 
-/** Removes the application's collections and latches, and the jobs that SQL has added. Returns the names of the collections. */
+/** Removes all reports and their history. Returns the number of their cells. */
+export const clearReports = <Id>(store: StoreKey<Id>): Effect.Effect<number, StoreError, Id> =>
+  removeAll(store, "reports.clear", keysBelow(shared.reports))
+
+/**
+ * Removes the application's collections and latches, the jobs that SQL has added, and the reports. Returns the names of the
+ * collections.
+ */
 export const resetInSteps = Effect.fnUntraced(function* (store: StoreKey<any>) {
   const { engine }: StoreShape = yield* store
   // The inbox comes first. A worker could otherwise move one of its rows into a queue that is reset already.
-  yield* Effect.forEach([InboxCells.all, keysBelow(shared.latches)], (range) => removeAll(store, "reset", range), {
-    concurrency: 2
-  })
+  const ranges = [InboxCells.all, keysBelow(shared.latches), keysBelow(shared.reports)]
+  yield* Effect.forEach(ranges, (range) => removeAll(store, "reset", range), { concurrency: ranges.length })
   const stored = yield* Operation.make(store, "reset", (tx) => readSchemas(tx, schemasPrefix).map(({ name }) => name))
   const names = [...new Set(stored)].filter((name) => !isOfServer(name))
   yield* Effect.ensuring(

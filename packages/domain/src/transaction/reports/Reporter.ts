@@ -9,6 +9,7 @@ import * as Config from "effect/Config"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
 import { skewInWords } from "../../backend/clockWarnings.ts"
@@ -50,6 +51,8 @@ export class Reporter {
   private sinceMillis = 0
   /** The report that waits for a commit to ride with. */
   private due: Figures.Report | undefined = undefined
+  /** Closed while `run` waits for the outcome of a report. */
+  private readonly sent = Latch.makeUnsafe(true)
   private isRunning = false
   private deniedUntilMillis = -Infinity
   /** Called after a transaction has queued its commit. Set while a report waits for one. */
@@ -133,7 +136,9 @@ export class Reporter {
   private readonly sendDue: Effect.Effect<boolean> = Effect.suspend(() => {
     const { due } = this
     this.due = undefined
-    return due === undefined ? Effect.succeed(false) : this.send(due)
+    if (due === undefined) return Effect.succeed(false)
+    this.sent.closeUnsafe()
+    return Effect.ensuring(this.send(due), this.sent.open)
   })
 
   /** Returns whether the report was stored. */
@@ -165,9 +170,12 @@ export class Reporter {
     const report = earlier && last ? { ...earlier, figures: [...earlier.figures, ...last.figures] } : (earlier ?? last)
     // The timer of `run` may fire before the fiber below starts, and would replace a report that is left here.
     this.due = undefined
-    if (report === undefined) return Effect.void
+    if (report === undefined && this.sent.isOpen()) return Effect.void
     const finish = Effect.gen({ self: this }, function* () {
-      if ((yield* this.send(report)) && (yield* this.isTurnToFold)) yield* Effect.ignore(fold(this.engine))
+      const isStored = report !== undefined && (yield* this.send(report))
+      // The engine closes next, and would drop a report that is on its way.
+      yield* this.sent.await
+      if (isStored && (yield* this.isTurnToFold)) yield* Effect.ignore(fold(this.engine))
     })
     // A finalizer can't be interrupted, so the time limit needs a fiber that can.
     const limited = Effect.interruptible(Effect.timeoutOption(finish, closeMillis))

@@ -200,7 +200,9 @@ const runWithTimeLimit = (
   const onAbandoned = Effect.suspend(() =>
     progress.interruptedCommit === undefined ? Effect.void : requeueInterrupted(engine, progress.interruptedCommit)
   )
-  return withTimeout(run, { timeout, label: options.label, progress, onAbandoned })
+  const { isOwn, label } = options
+  const tally = label === undefined || isOwn === true ? undefined : engine.reporter?.transaction(label)
+  return withTimeout(run, { timeout, label, progress, tally, onAbandoned })
 }
 
 const transactOn = (

@@ -8,6 +8,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import type { Tally } from "../reports/Tally.ts"
 import { TransactionTimeout } from "../TxError.ts"
 import { inMillis } from "./durations.ts"
 import { withoutYield } from "./withoutYield.ts"
@@ -29,6 +30,8 @@ export interface TimeLimit {
   readonly timeout: Duration.Input
   readonly label: string | undefined
   readonly progress: Progress
+  /** Counts a timeout for the reports. The attempts themselves only see an interruption, which is no call. */
+  readonly tally: Tally | undefined
   /** Runs if the caller itself is interrupted, and so receives no result. It requeues what the commit has taken. */
   readonly onAbandoned: Effect.Effect<void>
 }
@@ -42,7 +45,11 @@ export const withTimeout = (self: AnyEffect, limit: TimeLimit): AnyEffect =>
     interruptAfter(self, millis, limit)
   )
 
-const interruptAfter = (self: AnyEffect, timeout: number, { label, onAbandoned, progress }: TimeLimit): AnyEffect =>
+const interruptAfter = (
+  self: AnyEffect,
+  timeout: number,
+  { label, onAbandoned, progress, tally }: TimeLimit
+): AnyEffect =>
   withoutYield(
     Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(Effect.forkChild(restore(self), { startImmediately: true }), (fiber): AnyEffect => {
@@ -62,7 +69,9 @@ const interruptAfter = (self: AnyEffect, timeout: number, { label, onAbandoned, 
                 if (Exit.isSuccess(ended) || !Cause.hasInterrupts(ended.cause)) return ended
                 const unknown = ended.cause.reasons.find(Cause.isFailReason)
                 if (unknown !== undefined) return Effect.fail(unknown.error)
-                return Effect.fail(new TransactionTimeout({ label, attempts: progress.attempts }))
+                const cause = Cause.fail(new TransactionTimeout({ label, attempts: progress.attempts }))
+                tally?.call(cause)
+                return Effect.failCause(cause)
               })
             )
           }
