@@ -65,15 +65,19 @@ class History implements Stage {
     this.#recentCommits = prng.pick([shortLog, 16_384, 16_384])
     this.#doubleRate = prng.pick([0, 0.03, 0.1])
     this.network = new Network(world, { delay: prng.pick([0, 0.01, 0.03]), loss: prng.pick([0, 0.01, 0.03]) })
+    // The order of a line is most at risk if the store fails while calls of that line run, and more of them follow.
+    const isOfOrder = prng.chance(1 / 16)
     // A history with a far store costs about twice as much.
-    const faultRate = prng.chance(0.25) ? prng.pick([0, 0.003, 0.015]) : undefined
+    const faultRates: ReadonlyArray<number | undefined> = isOfOrder ? [0.015, 0.05] : prng.chance(0.25) ? [0, 0.003, 0.015] : [undefined]
+    const faultRate = prng.pick(faultRates)
     const userNames = ["ada", "bob", "eve"].slice(0, prng.pick([2, 2, 3]))
     this.cluster = new Cluster(world, this.network, { users: userNames, recentCommits: this.#recentCommits, faultRate })
-    const activities: Array<Activity> = [prng.pick(["note", "pay", "pay"] as const)]
-    if (prng.chance(0.6)) activities.push(prng.pick(["lock", "lock", "queue"] as const))
-    if (prng.chance(0.3)) activities.push(prng.pick(["note", "pay", "queue"] as const))
+    const activities: Array<Activity> = [isOfOrder ? "pay" : prng.pick(["note", "pay", "pay"] as const)]
+    if (!isOfOrder && prng.chance(0.6)) activities.push(prng.pick(["lock", "lock", "queue"] as const))
+    if (!isOfOrder && prng.chance(0.3)) activities.push(prng.pick(["note", "pay", "queue"] as const))
     const version = () => this.cluster.machine.version
-    const shared = { ledger: this.#ledger, version, activities, running: this.running }
+    const burstMillis = isOfOrder ? 300 : 4000
+    const shared = { ledger: this.#ledger, version, activities, burstMillis, running: this.running }
     this.users = userNames.map((name) => new User(world, world.addHost(name), shared))
     this.#proxy = world.addHost("proxy")
     world.trace(`${activities.join(", ")}; the store keeps ${this.#recentCommits} commits`)

@@ -32,6 +32,16 @@ const outcomeOf = (exit: Exit.Exit<unknown, unknown>): string => {
 
 const expected = new Set(["ok", "interrupted", "CommitUnknown", "Denied", "Overloaded", "Unavailable"])
 
+interface Shared {
+  readonly ledger: Ledger
+  readonly version: () => number
+  readonly activities: ReadonlyArray<Activity>
+  /** The longest pause between two bursts of a user, in milliseconds. */
+  readonly burstMillis: number
+  /** Who works under a lock or a lease right now. */
+  readonly running: Map<Hold, User>
+}
+
 export class User {
   readonly host: Host
   /** While this is set, it begins new work. */
@@ -48,21 +58,18 @@ export class User {
   readonly #ledger: Ledger
   readonly #version: () => number
   readonly #activities: ReadonlyArray<Activity>
+  readonly #burstMillis: number
   readonly #running: Map<Hold, User>
   #fork: (work: Work) => unknown = () => {}
   #count = 0
 
-  /** All users share `running`: who works under a lock or a lease right now. */
-  constructor(
-    world: World,
-    host: Host,
-    shared: { ledger: Ledger; version: () => number; activities: ReadonlyArray<Activity>; running: Map<Hold, User> }
-  ) {
+  constructor(world: World, host: Host, shared: Shared) {
     this.host = host
     this.#world = world
     this.#ledger = shared.ledger
     this.#version = shared.version
     this.#activities = shared.activities
+    this.#burstMillis = shared.burstMillis
     this.#running = shared.running
   }
 
@@ -80,7 +87,7 @@ export class User {
   begin(): void {
     this.isActive = true
     const bursts = Effect.sync(() => this.burst())
-    this.#repeat(bursts, 4000)
+    this.#repeat(bursts, this.#burstMillis)
     if (this.#activities.includes("lock")) this.#repeat(this.#holdLock, 700)
     if (this.#activities.includes("queue")) this.#repeat(this.#handleItem, 1500)
   }
