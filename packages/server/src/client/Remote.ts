@@ -158,7 +158,7 @@ const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | u
 const writer = (
   { ask, retry, timeoutMillis }: Client,
   connection: Connection,
-  dated: DatedCalls,
+  date: DatedCalls,
   live: LiveQueries,
   routes: ReadonlyMap<string, Route>
 ) => {
@@ -205,15 +205,14 @@ const writer = (
         : unknownOutcome(tag, id, loss)
     }
     const finishes = mode === "write" ? () => wasSent : undefined
-    const send = (own: Headers) =>
+    const dated = date(id)
+    const send = (own: Headers = {}) =>
       withSessionHeaders(fiber, connection, own, (headers) =>
-        ask(tag, payload, { headers, unknown: lost, onSend, wasSent: finishes, cutOff: cutOffOf(fiber) })
+        ask(tag, payload, { headers, dated, unknown: lost, onSend, wasSent: finishes, cutOff: cutOffOf(fiber) })
       )
     const route = routes.get(tag)
     // A take that is interrupted while it waits for the snapshot is requeued, too.
-    const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, (more) =>
-      dated(id, mode === "await", more ? (own) => send({ ...own, ...more }) : send, lost)
-    )
+    const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, send)
     const asked = Effect.onExitPrimitive(sent, (exit) => {
       const isUndelivered =
         Exit.hasInterrupts(exit) ||

@@ -31,7 +31,7 @@ export type Client = Effect.Success<ReturnType<typeof make>>
 /** A call takes at least so many bytes of the send window, because its response needs room, too. */
 const minCallBytes = 1024
 
-interface How extends Pick<Call, "cutOff" | "headers" | "unknown" | "wasSent"> {
+interface How extends Pick<Call, "cutOff" | "dated" | "headers" | "unknown" | "wasSent"> {
   /** What the call takes of the send window at least. */
   readonly minBytes?: number | undefined
   /** Called when a copy leaves the client. */
@@ -94,8 +94,8 @@ export const make = Effect.fnUntraced(function* (
     const bytes = isUpkeep ? 0 : Math.max(how.minBytes ?? minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
     const line = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
     const explain = () => unencodable(tag, payload)
-    const { cutOff, headers, unknown, wasSent } = how
-    return connection.ask({ tag, bytes, line, explain, cutOff, headers, unknown, wasSent }, (sent) => {
+    const { cutOff, dated, headers, unknown, wasSent } = how
+    return connection.ask({ tag, bytes, line, explain, cutOff, dated, headers, unknown, wasSent }, (sent) => {
       how.onSend?.()
       return sendCopy(send, tag, payload, sent)
     })

@@ -123,11 +123,11 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
   )
   const retry = Schedule.while(options.retry ?? Retry.retryOf(timeoutsOf(failoverMillis())), () => !isClosed)
 
-  const start = <A>({ headers = options.headers, tag }: Call, place: Place, send: Send<A>): A => {
+  const start = <A>({ dated, headers = options.headers, tag }: Call, place: Place, send: Send<A>): A => {
     const identity = identityOf?.(tag)
     const order = outbox.start(place)
-    if (identity === undefined && order === undefined) return send({ headers })
-    const all = { ...headers }
+    if (identity === undefined && order === undefined && dated === undefined) return send({ headers })
+    const all = { ...headers, ...dated?.headers() }
     if (identity !== undefined) all[identityHeader] = identity
     if (order !== undefined) all[orderHeader] = order
     return send({ headers: all })

@@ -9,9 +9,10 @@ import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied, make, StoreError } from "@weft/domain/StoreError"
 import { unavailable } from "@weft/domain/internal/errors"
-import { speaksOfOneCopy } from "../protocol/callId.ts"
+import { isUntimely, speaksOfOneCopy } from "../protocol/callId.ts"
 import { wasOvertaken } from "../protocol/callOrder.ts"
 import { awaitsStore, isFault } from "../protocol/protocolError.ts"
+import type { Dated } from "./datedCalls.ts"
 
 export const retryOf = ({ backoffMillis }: Timeouts): Schedule.Schedule<unknown> =>
   Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced(backoffMillis)]))
@@ -52,7 +53,7 @@ export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined =>
 
 /** Whether no other copy of a call could have another result. */
 export const isFinal = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
-  isAnswer(cause) && refusalForNow(cause) === undefined
+  isAnswer(cause) && refusalForNow(cause) === undefined && !isUntimely(Cause.squash(cause))
 
 export const notAnswered = (tag: string, loss: string): StoreError =>
   unavailable(`${tag} was not answered: ${loss}. Nothing was changed. Check that the server runs, and try again`)
@@ -67,6 +68,7 @@ export interface Retried {
   readonly unknown?: ((loss: string, defect?: unknown) => StoreError) | undefined
   /** Called when a copy is lost that may have taken effect. */
   readonly onLoss?: (() => void) | undefined
+  readonly dated?: Dated | undefined
   /** When this ends, the call ends as if its time were over. */
   readonly cutOff?: Effect.Effect<void> | undefined
 }
@@ -91,19 +93,22 @@ interface Retries<E> extends Retried {
  * counts as a loss.
  */
 export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
-  const { cutOff, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown, waits } = retries
+  const { cutOff, dated, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown, waits } = retries
   let isLost = false
   let lastLoss: string | undefined
   /** The last response, if that was a refusal. */
   let refusal: StoreError | undefined
   /** A refusal of the last copy must not hide that a lost one may have taken effect. */
   const refused = (error: StoreError) =>
-    isLost && unknown !== undefined && speaksOfOneCopy(error, waits) ? unknown(error.reason.message) : error
+    unknown !== undefined && (isLost ? speaksOfOneCopy(error, waits) : isUntimely(error))
+      ? unknown(error.reason.message)
+      : error
   /** Returns the end of the call, or fails if it needs another copy. */
   const judge = (cause: Cause.Cause<E>): Effect.Effect<Effect.Effect<A, StoreError>, void> => {
     const wasSent = endCopy()
     if (isAnswer(cause)) {
       refusal = refusalForNow(cause)
+      if (dated?.corrects(Cause.squash(cause))) return again
       const leaving = hasLostStore(refusal) ? leave : undefined
       if (refusal === undefined || !(isLost || leaving !== undefined || awaitsStore(refusal)))
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
@@ -116,6 +121,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
     if (denial !== undefined) return Effect.succeed(Effect.fail(refused(denial)))
     if (wasSent && !wasNotSent(cause)) {
       isLost = true
+      dated?.freeze()
       onLoss?.()
     }
     return again

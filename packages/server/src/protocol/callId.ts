@@ -82,12 +82,14 @@ export const serverMillisOf = (error: unknown): number | undefined => {
   return key?.startsWith(`${header} `) ? Number(key.slice(header.length)) : undefined
 }
 
+export const isUntimely = (error: unknown): boolean => serverMillisOf(error) !== undefined
+
 /**
  * Whether a refusal says nothing of the other copies of a call, which may have run, or may still run. After a lost copy,
  * the outcome is then unknown. A lost session or lock stops all copies, and the take of a call that `waits` is requeued.
  */
 export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
-  serverMillisOf(error) !== undefined ||
+  isUntimely(error) ||
   (!waits &&
     StoreError.is(error) &&
     error.reason._tag === "Denied" &&

@@ -28,6 +28,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { reserved } from "../auth/needs.ts"
 import { User } from "../auth/Rights.ts"
+import { isUntimely } from "../protocol/callId.ts"
 import { type Order, overtakenName, wasOvertaken } from "../protocol/callOrder.ts"
 import { isFault, lostStoreName } from "../protocol/protocolError.ts"
 import { isPrivate } from "./privateStores.ts"
@@ -53,14 +54,20 @@ const entriesOf = (store: StoreKey<any>) => {
   return map
 }
 
+/** How the work of a call has ended in one attempt. */
+type End = "success" | "failure" | "wait"
+
+const waits = Symbol("waits")
+
 /** The calls of one line on one connection. */
 interface Line {
   /** The call with the highest number. Each call points to the next lower one. */
   last: Place | undefined
-  /** How many calls have arrived. */
+  /** How many calls have arrived, and how many have succeeded. */
   arrivals: number
-  /** The calls that have not ended. */
-  readonly open: Set<Place>
+  successes: number
+  /** The calls that have not ended, by the number of the call before them. No set is empty. */
+  readonly open: Map<number, Set<Place>>
   /** Numbers of calls that have failed, and that their client may send again. The calls after them must fail, too. */
   readonly owed: Set<number>
 }
@@ -73,6 +80,7 @@ export class Place {
    */
   lastWrite: AnyEffect | undefined
   readonly #order: Order
+  readonly #line: Line
   readonly #arrival: number
   #previous: Place | undefined
   #hasLeft = false
@@ -86,6 +94,7 @@ export class Place {
 
   constructor(order: Order, line: Line) {
     this.#order = order
+    this.#line = line
     this.#arrival = ++line.arrivals
     this.#followsFailure = line.owed.has(order.previous)
     // A new copy of a failed call arrives behind later calls. Those must not drop out of the line for the calls after them.
@@ -95,7 +104,6 @@ export class Place {
     this.#previous = lower
     if (higher === undefined) line.last = this
     else higher.#previous = this
-    line.open.add(this)
   }
 
   /** Whether the call before it may come again. The calls after it must then fail, even if this one has a stored result. */
@@ -103,9 +111,9 @@ export class Place {
     return this.#followsFailure && !this.#hasLeft
   }
 
-  /** Notes that the call with this number has failed, and may come again. */
-  noteFailure(number: number): void {
-    if (this.#order.previous === number) this.#followsFailure = true
+  /** Notes that the call before it has failed, and may come again. */
+  noteFailure(): void {
+    this.#followsFailure = true
   }
 
   /** The next call below this one that is still in the line. */
@@ -190,14 +198,23 @@ export class Place {
     })
   }
 
-  /** Adds the check to the work of a transaction. A failure is checked, too: it may come from running too early. */
-  checked<A>(store: StoreKey<any>, run: AnyEffect<A>, takes: boolean): AnyEffect<A> {
+  /** Adds the check to the work of a transaction. A failure or a wait is checked, too: it may come from running too early. */
+  checked<A>(store: StoreKey<any>, run: AnyEffect<A>, { isFunction, takes }: Ordered): AnyEffect<A> {
+    // Once a body has called `Tx.retry`, only `orElse` can keep its transaction from waiting.
+    const tried: AnyEffect<A | typeof waits> = isFunction ? Tx.orElse(run, () => Effect.succeed(waits)) : run
     return Effect.withFiber((fiber) => {
-      const check = (hasSucceeded: boolean) =>
-        Effect.flatMap(this.#briefWait(), () => this.#check(store, fiber, hasSucceeded, takes))
-      const body = Effect.matchCauseEffect(run, {
-        onSuccess: (value) => Effect.as(check(true), value),
-        onFailure: (cause) => Effect.andThen(check(false), Effect.failCause(cause))
+      const body = Effect.suspend(() => {
+        const [first, { successes }] = [this.#before, this.#line]
+        // A commit checks its reads. A failure or a wait does not, and may have missed a call that has ended meanwhile.
+        const mustSee = (end: End) =>
+          end === "success" || this.#hasLeft || this.#line.successes === successes ? this.#before : first
+        const check = (end: End) =>
+          Effect.flatMap(this.#briefWait(), () => this.#check(store, fiber, end, mustSee, takes))
+        return Effect.matchCauseEffect(tried, {
+          onSuccess: (value) =>
+            value === waits ? Effect.andThen(check("wait"), Tx.retry) : Effect.as(check("success"), value),
+          onFailure: (cause) => Effect.andThen(check("failure"), Effect.failCause(cause))
+        })
       })
       return isInTransaction(fiber.context) ? body : Tx.transactWith(body, { store })
     })
@@ -220,10 +237,12 @@ export class Place {
       : Effect.void
   }
 
+  /** `mustSee` returns the call whose write of the entry the attempt must find. */
   #check(
     store: StoreKey<any>,
     fiber: Fiber.Fiber<unknown, unknown>,
-    hasSucceeded: boolean,
+    end: End,
+    mustSee: (end: End) => Place | undefined,
     takes: boolean
   ): AnyEffect<unknown> {
     const { line, number } = this.#order
@@ -235,14 +254,15 @@ export class Place {
     const key = heldFor(fiber.getRef(User), line)
     return Effect.flatMap(entries.get(key), (entry): AnyEffect => {
       const [last = 0, renewMillis = 0] = Option.isSome(entry) ? entry.value.split(" ").map(Number) : []
-      const before = this.#before
+      const before = mustSee(end)
       // An interruption is no outcome of the call, so nothing records it.
       if ((this.#isEarly = before !== undefined && last < before.#order.number)) return Effect.interrupt
       if (this.#hasLeft) return Effect.void
-      const refused = this.#refusal(last)
+      // A function that waits may have been passed on an earlier connection, and its client may not have heard of that.
+      const refused = this.#refusal(end === "wait" ? 0 : last)
       if (refused !== undefined) return refused
       // The next call waits for the end of one that has not written the entry.
-      if (!hasSucceeded || !this.#mayBeFollowed) return Effect.void
+      if (end !== "success" || !this.#mayBeFollowed) return Effect.void
       this.#writes++
       this.#wakeNext(fiber)
       const now = storeMillis(Context.getUnsafe(fiber.context, store).capabilities, fiber.getRef(Clock.Clock))
@@ -266,6 +286,7 @@ const refusal = (name: string, why: string): Effect.Effect<never, StoreError> =>
 const mayComeAgain = (error: unknown): boolean =>
   StoreError.is(error) &&
   (error.reason._tag === "CommitUnknown" ||
+    isUntimely(error) ||
     (error.reason._tag === "Unavailable" && !isFault(error) && !wasOvertaken(error)))
 
 interface Ordered {
@@ -279,16 +300,17 @@ interface Ordered {
 /** Runs the `work` of a call at its place. `transact` runs it at most once, and in a transaction if it needs one. */
 export const inOrder = (
   place: Place | undefined,
-  { isFunction, store, takes }: Ordered,
+  ordered: Ordered,
   work: AnyEffect,
   transact: (work: AnyEffect) => AnyEffect
 ): AnyEffect => {
   if (place === undefined) return transact(work)
+  const { isFunction, store } = ordered
   if (store === undefined) return place.afterEarlier(transact(work))
   return Effect.withFiber((fiber) =>
     !isFunction && isPrivate(Context.getUnsafe(fiber.context, store))
       ? place.afterEarlier(place.checkedInMemory(work, transact))
-      : place.repeated(transact(place.checked(store, work, takes)))
+      : place.repeated(transact(place.checked(store, work, ordered)))
   )
 }
 
@@ -301,17 +323,29 @@ export class Lines {
     let lines = this.#connections.get(client)
     if (lines === undefined) this.#connections.set(client, (lines = new Map()))
     return Effect.withFiber((fiber) => {
-      const line: Line = lines.get(order.line) ?? { last: undefined, arrivals: 0, open: new Set(), owed: new Set() }
+      const line: Line = lines.get(order.line) ?? {
+        last: undefined,
+        arrivals: 0,
+        successes: 0,
+        open: new Map(),
+        owed: new Set()
+      }
       if (line.open.size === 0) lines.set(order.line, line)
       line.owed.delete(order.number)
       // All earlier calls have ended in the client. Later ones may still come again.
       if (order.previous === 0) for (const number of line.owed) if (number < order.number) line.owed.delete(number)
       const place = new Place(order, line)
+      const followers = line.open.get(order.previous) ?? new Set()
+      line.open.set(order.previous, followers.add(place))
       return Effect.onExitPrimitive(run(place), (exit) => {
-        line.open.delete(place)
-        if (place.passesOnFailure || (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain))) {
+        if (followers.delete(place) && followers.size === 0) line.open.delete(order.previous)
+        if (Exit.isSuccess(exit)) line.successes++
+        if (
+          place.passesOnFailure ||
+          (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain))
+        ) {
           line.owed.add(order.number)
-          for (const other of line.open) other.noteFailure(order.number)
+          for (const other of line.open.get(order.number) ?? []) other.noteFailure()
         }
         if (line.open.size === 0 && line.owed.size === 0) lines.delete(order.line)
         return void place.leave(fiber)

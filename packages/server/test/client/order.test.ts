@@ -1,5 +1,6 @@
 /** The writes of a typed client to one collection, and its calls of one function, take effect in their order. */
 import * as Array from "effect/Array"
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
@@ -15,7 +16,7 @@ import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import { toHeaders } from "../../src/protocol/callId.ts"
+import { maxLeadMillis, toHeaders } from "../../src/protocol/callId.ts"
 import { orderHeader, orderToText } from "../../src/protocol/callOrder.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -50,13 +51,28 @@ const put = ServerFunction.make("put", {
   run: ({ n }) => draft.set(n)
 })
 
-const record = { cells, draft, log, put, step, wait }
+/** Sets `draft` to `n`, and fails unless it was `n - 1`. */
+const next = ServerFunction.make("next", {
+  payload: { n: Schema.Int },
+  success: Schema.Void,
+  error: Schema.Int,
+  run: Effect.fnUntraced(function* ({ n }) {
+    const last = yield* draft.get
+    if (last !== n - 1) return yield* Effect.fail(last)
+    yield* draft.set(n)
+  })
+})
+
+const record = { cells, draft, log, next, put, step, wait }
 const remote = Collections.remote(record)
 
-/** Two servers, whose store is 10 ms away. `onCommit` runs before each batch of the first that writes. */
+/**
+ * Two servers, whose store is 10 ms away. `onCommit` runs before each batch of the first that writes. The client's clock
+ * is `aheadMillis` ahead.
+ */
 const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
   const store = MemoryBackend.make()
-  const state = { batches: 0, onCommit: Effect.void as Effect.Effect<void, any> }
+  const state = { aheadMillis: 0, batches: 0, onCommit: Effect.void as Effect.Effect<void, any> }
   const far = (isFirst: boolean): Backend["Service"] => ({
     capabilities: { ...store.capabilities, reach: "network" },
     changes: store.changes,
@@ -70,7 +86,12 @@ const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
   })
   const [first, second] = [yield* serveRecord(record, far(true)), yield* serveRecord(record, far(false))]
   const line = yield* lineTo(first)
-  const context = yield* Layer.build(Client.layer(record, `weft://127.0.0.1:${line.port}`, options))
+  const clock = yield* Clock.Clock
+  const clientClock: Clock.Clock = Object.create(clock, {
+    currentTimeMillisUnsafe: { value: () => clock.currentTimeMillisUnsafe() + state.aheadMillis }
+  })
+  const client = Layer.build(Client.layer(record, `weft://127.0.0.1:${line.port}`, options))
+  const context = yield* Effect.provideService(client, Clock.Clock, clientClock)
   const use = Effect.provideContext(context)
   const start = <A, E>(call: Effect.Effect<A, E, Collections.Remote>) =>
     Effect.forkChild(use(call), { startImmediately: true })
@@ -249,5 +270,65 @@ it("the stored result of a later call does not take an earlier one out of the or
       line.cut()
       expect((yield* Effect.flip(Fiber.join(refused))).message).toContain("a later call of this client")
       expect(yield* local(log.values())).toEqual([0, 2])
+    })
+  ))
+
+it("a call does not fail for lack of what the call before it brings", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { local, start } = yield* setUp()
+      yield* Fiber.joinAll(yield* Effect.forEach([1, 2, 3], (n) => start(remote.next({ n }))))
+      expect(yield* local(draft.get)).toBe(3)
+    })
+  ))
+
+it("nor does it leave the order to wait for that", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { local, start } = yield* setUp({ timeout: 3000 })
+      const steps = [{ n: -1, millis: 100 }, { n: 2, needs: -1 }, { n: -3 }]
+      yield* Fiber.joinAll(yield* Effect.forEach(steps, (payload) => start(remote.step(payload))))
+      expect(yield* local(log.values())).toEqual([-1, 2, -3])
+    })
+  ))
+
+it("a call goes on waiting after a reconnect, although its client has not heard that a later one has passed it", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { line, local, start } = yield* setUp()
+      line.losesResponses = true
+      const waiting = yield* start(remote.step({ n: 1, needs: -1 }))
+      const passing = yield* start(remote.step({ n: 2 }))
+      while (!(yield* local(log.values())).includes(2)) yield* Effect.sleep(10)
+      line.cut()
+      yield* Fiber.join(passing)
+      yield* local(draft.set(-1))
+      yield* Fiber.join(waiting)
+      expect(yield* local(log.values())).toEqual([2, 1])
+    })
+  ))
+
+it("a call that is refused for its client's clock keeps its place before one that is not", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { local, start, state } = yield* setUp()
+      state.aheadMillis = maxLeadMillis + 60_000
+      const refused = yield* start(remote.log.append(1))
+      state.aheadMillis = maxLeadMillis - 60_000
+      yield* Fiber.joinAll([refused, yield* start(remote.log.append(2))])
+      expect(yield* local(log.values())).toEqual([1, 2])
+    })
+  ))
+
+it("and it does not wait for a function that waits", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { local, start, state, use } = yield* setUp({ timeout: 3000 })
+      const waiting = yield* start(remote.step({ n: 1, needs: -1 }))
+      yield* use(remote.step({ n: 0 }))
+      state.aheadMillis = 2 * maxLeadMillis
+      yield* use(remote.draft.set(-1))
+      yield* Fiber.join(waiting)
+      expect(yield* local(log.values())).toEqual([0, 1])
     })
   ))

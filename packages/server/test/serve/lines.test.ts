@@ -68,3 +68,19 @@ it.effect("a call with a stored result does not let the third pass a first that 
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
   })
 )
+
+it.effect("if a whole burst fails, each failure is told only to the next call", () =>
+  Effect.gen(function* () {
+    const [lines, client, lost] = [new Lines(), new ServerClient(1), Latch.makeUnsafe()]
+    let told = 0
+    const call = (previous: number) =>
+      lines.call(client, { line: "burst", number: previous + 1, previous, followsUnknown: false }, (place) => {
+        place.noteFailure = () => void told++
+        return Effect.andThen(lost.await, outage)
+      }) as Effect.Effect<never, unknown>
+    const burst = Array.from({ length: 100 }, (_, previous) => Effect.ignore(call(previous)))
+    const calls = yield* Effect.forEach(burst, (each) => Effect.forkChild(each, { startImmediately: true }))
+    yield* Effect.andThen(lost.open, Fiber.joinAll(calls))
+    assert.strictEqual(told, 99)
+  })
+)

@@ -68,7 +68,11 @@ class History implements Stage {
     // The order of a line is most at risk if the store fails while calls of that line run, and more of them follow.
     const isOfOrder = prng.chance(1 / 16)
     // A history with a far store costs about twice as much.
-    const faultRates: ReadonlyArray<number | undefined> = isOfOrder ? [0.015, 0.05] : prng.chance(0.25) ? [0, 0.003, 0.015] : [undefined]
+    const faultRates: ReadonlyArray<number | undefined> = isOfOrder
+      ? [0.015, 0.05]
+      : prng.chance(0.25)
+        ? [0, 0.003, 0.015]
+        : [undefined]
     const faultRate = prng.pick(faultRates)
     const userNames = ["ada", "bob", "eve"].slice(0, prng.pick([2, 2, 3]))
     this.cluster = new Cluster(world, this.network, { users: userNames, recentCommits: this.#recentCommits, faultRate })
