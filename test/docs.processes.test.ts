@@ -171,8 +171,8 @@ const examples = sources()
 const blocks = [...documents.flatMap(({ path, text }) => blocksOf(path, text)), ...examples]
 /** A block of a document needs a process of its own if it is a whole program, or uses what a process has only once. */
 const needsProcess = (block: Block) =>
-  block.needsPostgres || (!examples.includes(block) && /runMain|process\.(env|exit|argv)|Metric/.test(block.code))
-const together = blocks.filter((block) => block.isRun && !needsProcess(block))
+  block.needsPostgres || (!("operation" in block) && /runMain|process\.(env|exit|argv)|Metric/.test(block.code))
+const together: ReadonlyArray<Block> = blocks.filter((block) => block.isRun && !needsProcess(block))
 
 describe.skipIf(blocks.length === 0)("documents", () => {
   if (blocks.length > 0) write(blocks, folder)

@@ -29,6 +29,7 @@ import * as Tx from "@weft/domain/Tx"
 import { reserved } from "../auth/needs.ts"
 import { User } from "../auth/Rights.ts"
 import { isUntimely } from "../protocol/callId.ts"
+import { defaultMaxCalls } from "../protocol/callLimits.ts"
 import { type Order, overtakenName, wasOvertaken } from "../protocol/callOrder.ts"
 import { isFault, lostStoreName } from "../protocol/protocolError.ts"
 import { isPrivate } from "./privateStores.ts"
@@ -314,14 +315,32 @@ export const inOrder = (
   )
 }
 
+interface Connection {
+  readonly lines: Map<string, Line>
+  /** How many of its calls have failed and may come again. */
+  failures: number
+}
+
+/**
+ * A client could make calls fail, by a wrong time, and never send them again. So after each so many failures, a
+ * connection that owes more calls than that is forgiven all. A copy that still comes may then be refused as overtaken.
+ */
+const maxOwedCalls = 2 * defaultMaxCalls
+
+const limitOwed = ({ lines }: Connection): void => {
+  if ([...lines.values()].reduce((sum, { owed }) => sum + owed.size, 0) <= maxOwedCalls) return
+  for (const [name, { open, owed }] of lines) open.size === 0 ? lines.delete(name) : owed.clear()
+}
+
 /** The lines of a server. */
 export class Lines {
-  readonly #connections = new WeakMap<ServerClient, Map<string, Line>>()
+  readonly #connections = new WeakMap<ServerClient, Connection>()
 
   /** Keeps a call in its line until it ends. Call this in the order in which the calls arrive. */
   call<A>(client: ServerClient, order: Order, run: (place: Place) => AnyEffect<A>): AnyEffect<A> {
-    let lines = this.#connections.get(client)
-    if (lines === undefined) this.#connections.set(client, (lines = new Map()))
+    let connection = this.#connections.get(client)
+    if (connection === undefined) this.#connections.set(client, (connection = { lines: new Map(), failures: 0 }))
+    const { lines } = connection
     return Effect.withFiber((fiber) => {
       const line: Line = lines.get(order.line) ?? {
         last: undefined,
@@ -346,6 +365,7 @@ export class Lines {
         ) {
           line.owed.add(order.number)
           for (const other of line.open.get(order.number) ?? []) other.noteFailure()
+          if (++connection.failures % maxOwedCalls === 0) limitOwed(connection)
         }
         if (line.open.size === 0 && line.owed.size === 0) lines.delete(order.line)
         return void place.leave(fiber)

@@ -84,3 +84,12 @@ it.effect("if a whole burst fails, each failure is told only to the next call", 
     assert.strictEqual(told, 99)
   })
 )
+
+it.effect("a connection that never sends its failed calls again holds a bounded number of them", () =>
+  Effect.gen(function* () {
+    const call = lineOf("owes")
+    // No call is the first of its line, so nothing else lets the server forget one.
+    for (let i = 1; i <= 40_000; i++) yield* Fiber.join(yield* call(2 * i, outage))
+    assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "ran")
+  })
+)
