@@ -210,7 +210,8 @@ class History implements Stage {
   /** Each user writes once more, and each stream gets a last change. */
   private readonly goOn = Effect.gen({ self: this }, function* () {
     // A connection may have fallen silent in the last moment of the faults.
-    for (const user of this.users) user.probe(this.network.cutIfFaulty(user.host))
+    const { network } = this
+    for (const user of this.users) user.probe(network.cutIfFaulty(user.host) || network.isResending)
     yield* this.#expect(() => (this.users.some(({ pending }) => pending > 0) ? ["progress: a write hangs"] : []))
     yield* this.deliverChange
   })

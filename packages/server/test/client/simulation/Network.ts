@@ -22,6 +22,9 @@ type Segment = Buffer | "end" | "reset"
 /** Longest time of a message without a fault, in milliseconds. */
 const maxLatencyMillis = 3
 
+/** After a partition, TCP sends again within so many milliseconds. */
+const maxBackoffMillis = 600
+
 /** The probabilities of faults, for each message. */
 export interface Rates {
   readonly delay: number
@@ -85,6 +88,8 @@ export class Network {
   /** Each says whether it holds back what one host sends to another. */
   readonly #partitions = new Set<(from: string, to: string) => boolean>()
   #blocked: Array<() => void> = []
+  /** The tasks that a partition has held back, and that still wait for their backoff. */
+  #resending = 0
 
   constructor(world: World, rates: Rates) {
     this.#world = world
@@ -131,8 +136,16 @@ export class Network {
     return () => {
       this.#partitions.delete(blocks)
       // TCP sends again after a backoff, which differs between connections.
-      for (const task of this.#blocked.splice(0)) this.#world.sim.after(this.#world.prng.between(0, 600), task)
+      for (const task of this.#blocked.splice(0)) {
+        this.#resending++
+        this.#world.sim.after(this.#world.prng.between(0, maxBackoffMillis), () => (this.#resending--, task()))
+      }
     }
+  }
+
+  /** Whether a partition that has healed still holds messages back. */
+  get isResending(): boolean {
+    return this.#resending > 0
   }
 
   /** Runs a task as soon as no partition lies between two hosts. */

@@ -104,10 +104,11 @@ export class User {
   }
 
   /** Starts a write that must succeed. */
-  probe(wasCut: boolean): void {
-    // A refusal stands until the client's next attempt to connect. A write on a connection that was just cut is lost.
+  probe(isDisturbed: boolean): void {
+    // A refusal stands until the client's next attempt to connect. A write on a connection that was just cut is lost,
+    // and one behind a backoff of TCP may take longer than the shortest timeout.
     const hasJustWoken = this.host.wokeMillis > this.#world.sim.elapsedMillis - 100
-    const write = Effect.delay(this.#write(), this.wasRefused || wasCut || hasJustWoken ? 600 : 0)
+    const write = Effect.delay(this.#write(), this.wasRefused || isDisturbed || hasJustWoken ? 600 : 0)
     const written = Effect.map(write, ({ op, outcome }) => {
       if (outcome !== "ok") this.#world.violate(`progress: ${op} has ended with ${outcome} after all faults had healed`)
     })
