@@ -108,7 +108,8 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
     const wasSent = endCopy()
     if (isAnswer(cause)) {
       refusal = refusalForNow(cause)
-      if (dated?.corrects(Cause.squash(cause))) return again
+      // A test's clock is wrong, too, and would never end a backoff.
+      if (dated?.corrects(Cause.squash(cause))) return next
       const leaving = hasLostStore(refusal) ? leave : undefined
       if (refusal === undefined || !(isLost || leaving !== undefined || awaitsStore(refusal)))
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
@@ -126,7 +127,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
     }
     return again
   }
-  const next = Effect.matchCauseEffect(copy, {
+  const next: Effect.Effect<Effect.Effect<A, StoreError>, void> = Effect.matchCauseEffect(copy, {
     onSuccess: (value) => Effect.succeed(Effect.succeed(value)),
     onFailure: judge
   })
