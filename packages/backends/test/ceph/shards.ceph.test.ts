@@ -6,12 +6,13 @@ import * as Limits from "@weft/domain/core/commits/Limits"
 import * as CephBackend from "../../src/CephBackend.ts"
 import { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
+import type { Head } from "../../src/internal/ceph/headCodec.ts"
 import { cellName } from "../../src/internal/ceph/omapKeys.ts"
 import { LocalState } from "../../src/internal/ceph/LocalState.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
-import { encodeCell } from "../../src/internal/ceph/shardCodec.ts"
+import { decodeMark, encodeCell } from "../../src/internal/ceph/shardCodec.ts"
 import { LogWriter } from "../../src/internal/shared/logCodec.ts"
-import { until } from "../services/kit.ts"
+import { until, untilTrue } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { client, textOf, value } from "../file/support.ts"
 
@@ -24,12 +25,12 @@ const seconds = isFull ? 900 : 120
 
 const keyAt = (i: number): string => `k${String(i).padStart(6, "0")}`
 
-/** The first question whether an object is empty gets no response, so the flush must ask again. */
+/** The first question for the names in an object gets no response, so a split or a drop must ask again. */
 const leaveFirstUnanswered = (cluster: Cluster): void => {
   const asked = new Set<string>()
   const read = cluster.read.bind(cluster)
   cluster.read = (object, queries, lock) => {
-    const isQuestion = queries.some((query) => "onlyNames" in query && query.max === 1)
+    const isQuestion = queries.some((query) => "onlyNames" in query)
     if (!isQuestion || asked.has(object)) return read(object, queries, lock)
     asked.add(object)
     return Promise.resolve(codes.timedOut)
@@ -40,14 +41,7 @@ const leaveFirstUnanswered = (cluster: Cluster): void => {
 const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const store = yield* objectsOf(options)
   const { head } = store.localState
-  const { commit, set } = client({
-    commit: (requests) =>
-      Effect.callback((resume) =>
-        store.committer.submit(requests, (replies) =>
-          resume(Array.isArray(replies) ? Effect.succeed(replies) : Effect.die(replies))
-        )
-      )
-  })
+  const { commit, set } = clientOf(store)
   const [first] = head.shards
   const leftBehind = [cellName(keyAt(count - 1)), encodeCell({ version: 1, value: value("old") })] as const
   yield* Effect.promise(() => store.cluster.write(first!.object, { expect: [], put: [leftBehind] }))
@@ -84,6 +78,72 @@ const objectsOf = (options: CephBackend.Options) =>
     Effect.promise(() => CephStore.open({ ...options, limits: Limits.make(CephBackend.defaultLimits) })),
     (store) => Effect.promise(() => store.close())
   )
+
+const clientOf = (store: CephStore) =>
+  client({
+    commit: (requests) =>
+      Effect.callback((resume) =>
+        store.committer.submit(requests, (replies) =>
+          resume(Array.isArray(replies) ? Effect.succeed(replies) : Effect.die(replies))
+        )
+      )
+  })
+
+const sets = (from: number, to: number, text = "1"): Array<Write> =>
+  Array.from({ length: to - from }, (_, i) => ({ _tag: "Set", key: keyAt(from + i), value: value(text) }))
+
+/** A process that flushes after each commit, and splits a shard of more than 10 cells. */
+const smallShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
+  const store = yield* objectsOf({ ...options, flushRows: 1, shardCells: 10 })
+  const { commit, set } = clientOf(store)
+  /** Commits writes of a key of the first shard, until the head is as wanted. */
+  const commitUntil = (what: string, isDone: (head: Head) => boolean) =>
+    Effect.promise(() =>
+      until(what, async () => {
+        await Effect.runPromise(set("a", "1"))
+        return isDone(store.localState.head) || undefined
+      })
+    )
+  const flushed = Effect.suspend(() => {
+    const { seq } = store.localState
+    return commitUntil("a flush", ({ flushedTo }) => flushedTo >= seq)
+  })
+  const hasShards = (count: number) => commitUntil(`${count} shards`, ({ shards }) => shards.length === count)
+  return { store, commit, flushed, hasShards }
+})
+
+/** Waits for the flush in progress, with its splits and drops. */
+const idle = (store: CephStore) => Effect.promise(async () => store["flusher"]["running"])
+
+/** Pauses the process before its first read or write of a shard for which `isDue` holds. */
+const pause = (store: CephStore, method: "read" | "write", isDue: (object: string) => boolean) => {
+  const resumed = Promise.withResolvers<void>()
+  const call = store.cluster[method].bind(store.cluster) as (...args: Array<unknown>) => Promise<never>
+  let isPaused = false
+  store.cluster[method] = async (object: string, ...rest: Array<unknown>) => {
+    if (!isPaused && object.startsWith("cells-") && isDue(object)) {
+      isPaused = true
+      await resumed.promise
+    }
+    return call(object, ...rest)
+  }
+  return Effect.as(
+    Effect.addFinalizer(() => Effect.sync(resumed.resolve)),
+    {
+      begun: untilTrue("the pause", () => isPaused),
+      /** Lets the process end what it was doing. */
+      end: Effect.andThen(Effect.sync(resumed.resolve), idle(store))
+    }
+  )
+}
+
+/** The keys from "k" on, as a new process finds them. */
+const keysIn = Effect.fnUntraced(function* (options: CephBackend.Options) {
+  const { ranges } = yield* (yield* CephBackend.make(options)).read({ keys: [], ranges: [{ start: "k", end: "l" }] })
+  return ranges[0]!.map(({ key }) => key)
+})
+
+const keysOf = (writes: ReadonlyArray<Write>) => writes.map((write) => (write._tag === "Set" ? write.key : ""))
 
 it("a process notices that one object was dropped and another one split, although their number is the same", () => {
   const localState = new LocalState({ limits: Limits.make(), cacheBytes: 1e6, recentBytes: 1e6 })
@@ -127,6 +187,101 @@ onCeph("cells in several objects", ({ fresh }) => {
         assert.isBelow(localState.seq - localState.head.first, 12)
       })
     )
+  )
+
+  it.live("a shard counts its cells and bytes, also if flushes overlap with commits and with each other", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const write = Effect.fnUntraced(function* (offset: number) {
+        const { commit, flushed } = yield* smallShards(options)
+        for (let i = 0; i < 20; i++) {
+          yield* commit(sets(offset + 2 * i, offset + 2 * i + 3, "x".repeat(i)))
+          yield* commit([{ _tag: "Delete", key: keyAt(offset + i) }])
+        }
+        yield* flushed
+      }, Effect.scoped)
+      yield* Effect.forEach([0, 30], write, { concurrency: 2 })
+      const { cluster, localState } = yield* objectsOf(options)
+      for (const { object } of localState.head.shards) {
+        const found = yield* Effect.promise(() => cluster.read(object, [{ after: "", max: 1000 }], locking.wait))
+        assert.ok(typeof found !== "number")
+        const [mark, ...cells] = found[0]!.entries
+        const bytes = cells.reduce((sum, [name, cell]) => sum + name.length + cell.length, 0)
+        assert.include(decodeMark(mark![1]), { cells: cells.length, bytes })
+      }
+    })
+  )
+
+  it.live("a split that got no response is tried again, although its shard is not written again", () =>
+    Effect.gen(function* () {
+      const { commit, hasShards, store } = yield* smallShards(fresh())
+      yield* commit(sets(0, 12))
+      yield* idle(store)
+      leaveFirstUnanswered(store.cluster)
+      yield* commit(sets(12, 18))
+      yield* idle(store)
+      assert.lengthOf(store.localState.head.shards, 2)
+      yield* hasShards(3)
+    })
+  )
+
+  it.live("a process that was paused after its split does not remove cells that the shard has got since", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const sleeper = yield* smallShards(options)
+      const paused = yield* pause(sleeper.store, "read", () => sleeper.store.localState.head.shards.length === 2)
+      yield* sleeper.commit(sets(0, 12))
+      yield* paused.begun
+      const other = yield* smallShards(options)
+      yield* other.commit([{ _tag: "DeleteRange", start: "k", end: "l" }])
+      yield* other.hasShards(1)
+      yield* other.commit(sets(20, 24))
+      yield* other.flushed
+      yield* idle(other.store)
+      yield* paused.end
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(20, 24)))
+    })
+  )
+
+  it.live("a process that was paused before its flush does not bring back cells of a shard that came and went", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const splitter = yield* smallShards(options)
+      // The split has begun when the flush before it is recorded.
+      const beforeSplit = yield* pause(splitter.store, "read", () => splitter.store.localState.head.flushedTo > 0)
+      yield* splitter.commit(sets(0, 12))
+      yield* beforeSplit.begun
+      const sleeper = yield* smallShards(options)
+      const { seq } = sleeper.store.localState
+      const beforeFlush = yield* pause(sleeper.store, "read", () => sleeper.store.localState.seq > seq)
+      yield* sleeper.commit(sets(11, 12, "old"))
+      yield* beforeFlush.begun
+      yield* beforeSplit.end
+      assert.lengthOf(splitter.store.localState.head.shards, 2)
+      // Nothing more is flushed to the first shard.
+      yield* splitter.commit([{ _tag: "DeleteRange", start: keyAt(6), end: "l" }])
+      yield* idle(splitter.store)
+      assert.lengthOf(splitter.store.localState.head.shards, 1)
+      yield* beforeFlush.end
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(0, 6)))
+    })
+  )
+
+  it.live("of two processes that split one shard, the slower one deletes its copy", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const slow = yield* smallShards(options)
+      const [first] = slow.store.localState.head.shards
+      let copy = ""
+      const paused = yield* pause(slow.store, "write", (object) => (copy = object) !== first!.object)
+      yield* slow.commit(sets(0, 12))
+      yield* paused.begun
+      yield* (yield* smallShards(options)).hasShards(2)
+      yield* paused.end
+      const found = yield* Effect.promise(() => slow.store.cluster.read(copy, [{ after: "", max: 1 }], locking.wait))
+      assert.strictEqual(found, codes.notFound)
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(0, 12)))
+    })
   )
 
   it.live(

@@ -23,8 +23,6 @@ export interface AtomicWrite {
   readonly nextGuard?: string | undefined
   readonly put: ReadonlyArray<readonly [name: string, value: Uint8Array]>
   readonly remove?: ReadonlyArray<string> | undefined
-  /** Removes all entries from the first name up to the second. */
-  readonly removeRange?: readonly [start: string, end: string] | undefined
 }
 
 /** What to read of an object: the entries after a name, which need not exist, or entries by their names. */
@@ -134,10 +132,6 @@ export class Cluster {
     if (operation.remove !== undefined && operation.remove.length > 0) {
       const names = this.toCArrays(operation.remove)
       lib.remove(op, names.pointers, names.lengths, operation.remove.length)
-    }
-    if (operation.removeRange !== undefined) {
-      const [start, end] = operation.removeRange.map(latin1) as [Buffer, Buffer]
-      lib.removeRange(op, start, start.length, end, end.length)
     }
     const code = await this.call(({ io }, completion) => lib.startWrite(op, io, completion, object, null, 0))
     lib.freeWrite(op)

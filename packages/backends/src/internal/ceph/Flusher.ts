@@ -10,6 +10,7 @@ import { randomBytes } from "node:crypto"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
 import { locking, type Cluster } from "./Cluster.ts"
 import type { Committer } from "./Committer.ts"
+import type { Head } from "./headCodec.ts"
 import type { LogReader } from "./LogReader.ts"
 import { beforeCell, cellName, keyOf } from "./omapKeys.ts"
 import { outcomeOf } from "./radosError.ts"
@@ -31,12 +32,8 @@ const flushBytes = 4 * 1024 * 1024
 /** Size of a shard at which it is split, in bytes. */
 const shardBytes = 256 * 1024 * 1024
 
-/** Cells that are copied at once, and their size in bytes. */
-const copyCells = 1000
-const copyBytes = 4 * 1024 * 1024
-
-/** The end of all names of cells. */
-const afterCells = "d"
+/** Names of cells that are read at once. */
+const pageNames = 1000
 
 interface Parts {
   readonly cluster: Cluster
@@ -51,6 +48,8 @@ export class Flusher {
   private running: Promise<void> | undefined
   /** Shards whose last changes were deletions. Stay here until they are dropped, or cells are found in them. */
   private readonly emptied = new Set<string>()
+  /** Shards that were found too large. Stay here until they are small enough, since they may not be written again. */
+  private readonly large = new Set<string>()
   private isClosed = false
 
   constructor(parts: Parts, options: Options) {
@@ -83,15 +82,16 @@ export class Flusher {
     const { seq, shards } = head
     if (localState.safeSeq < seq) return
     const parts = Map.groupBy(localState.unflushed.entries(), ({ key }) => shardOf(shards, key))
-    const large: Array<string> = []
     for (const [i, part] of parts) {
       const { object } = shards[i]!
       const writer = await ShardWriter.open(cluster, object)
       if (writer === undefined) return
       if (writer.mark.since > seq) await logReader.catchUp()
+      // Another flush or a split was recorded meanwhile. These cells may have been moved and deleted since.
+      if (localState.shardState !== shardState) return
       // If the log went back to an older copy, the shard does not have the rows that its mark names.
       if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return
-      if (this.isLarge(writer)) large.push(object)
+      if (this.isLarge(writer)) this.large.add(object)
       else if (i > 0 && part.every(({ cell }) => cell === undefined)) this.emptied.add(object)
     }
     committer.nextLayout = { flushedTo: seq, shards, shardState }
@@ -100,12 +100,10 @@ export class Flusher {
       await committer.commitLayout()
       if (await this.dropIfEmpty(object)) this.emptied.delete(object)
     }
-    for (let object = large.pop(); object !== undefined && !this.isClosed; object = large.pop()) {
-      const old = await ShardWriter.open(cluster, object)
-      if (old === undefined || !this.isLarge(old)) continue
+    for (const object of this.large) {
+      if (this.isClosed) return
       await committer.commitLayout()
-      const created = await this.split(old)
-      if (created !== undefined) large.push(object, created)
+      if (await this.splitWhileLarge(object)) this.large.delete(object)
     }
   }
 
@@ -116,23 +114,18 @@ export class Flusher {
   private async dropIfEmpty(object: string): Promise<boolean> {
     const { cluster, committer, localState } = this.parts
     const { head, shardState } = localState
-    const i = head.shards.findIndex((shard) => shard.object === object)
-    if (i < 1) return true
-    const { start } = head.shards[i]!
-    const end = head.shards[i + 1]?.start ?? afterAllKeys
+    const range = rangeOf(head, object)
+    if (range === undefined || range.index === 0) return true
+    const { end, index, start } = range
     const found = await cluster.read(object, [{ after: beforeCell(start), max: 1, onlyNames: true }], locking.wait)
     if (typeof found === "number") return outcomeOf(found) === "refused"
     const next = found[0]!.entries[0]
     if (next !== undefined && keyOf(next[0]) < end) return true
-    const before = await ShardWriter.open(cluster, head.shards[i - 1]!.object)
-    // It may already have cells of these keys if this process does not know all rows.
-    if (before === undefined || before.mark.since > head.seq) return false
-    // Cells that a split has left behind there would come back.
-    const removeRange = [beforeCell(start), end === afterAllKeys ? afterCells : beforeCell(end)] as const
-    if (!(await before.write({ put: [], removeRange }, before.mark))) return false
-    committer.nextLayout = { flushedTo: head.flushedTo, shards: head.shards.toSpliced(i, 1), shardState }
+    // Cells that a split has left behind in the shard before it would come back.
+    if ((await this.trim(head.shards[index - 1]!.object)) === undefined) return false
+    committer.nextLayout = { flushedTo: head.flushedTo, shards: head.shards.toSpliced(index, 1), shardState }
     await committer.commitLayout()
-    if (localState.head.shards.some((shard) => shard.object === object)) return false
+    if (rangeOf(localState.head, object) !== undefined) return false
     await cluster.delete(object)
     return true
   }
@@ -141,14 +134,40 @@ export class Flusher {
     return mark.cells > this.options.shardCells || mark.bytes > shardBytes
   }
 
-  /** Moves the upper half of a shard to a new one, and returns that. */
+  /** Splits a shard until it is small enough. Returns `false` if this must be tried again. */
+  private async splitWhileLarge(object: string): Promise<boolean> {
+    for (;;) {
+      const old = await this.trim(object)
+      if (old === undefined) return rangeOf(this.parts.localState.head, object) === undefined
+      if (!this.isLarge(old)) return true
+      const created = await this.split(old)
+      if (created === undefined) return false
+      this.large.add(created)
+    }
+  }
+
+  /** Opens a shard, and removes the cells that a split has copied to another one. Returns `undefined` if that fails. */
+  private async trim(object: string): Promise<ShardWriter | undefined> {
+    const { cluster, localState, logReader } = this.parts
+    const writer = await ShardWriter.open(cluster, object)
+    // The shard gets keys back when the next one is dropped. The log is read after the mark, so either the log tells of
+    // that, or a flush of such keys changes the mark and stops the writer.
+    await logReader.catchUp()
+    const { head, loadCount } = localState
+    const range = rangeOf(head, object)
+    if (writer === undefined || range === undefined || writer.mark.since > head.seq) return undefined
+    if (range.end === afterAllKeys) return writer
+    const isTrimmed = (await logReader.isSafe(head.seq, loadCount)) && (await writer.removeFrom(range.end, head.seq))
+    return isTrimmed ? writer : undefined
+  }
+
+  /** Copies the upper half of a shard to a new one, and returns that once the log names it. */
   private async split(old: ShardWriter): Promise<string | undefined> {
     const { cluster, localState } = this.parts
     const { head, loadCount } = localState
-    const i = head.shards.findIndex(({ object }) => object === old.object)
-    if (i < 0) return undefined
-    const { start } = head.shards[i]!
-    const end = head.shards[i + 1]?.start ?? afterAllKeys
+    const range = rangeOf(head, old.object)
+    if (range === undefined) return undefined
+    const { end, start } = range
     const middle = await this.middleOf(old, start, end)
     if (middle === undefined) return undefined
     const created = await ShardWriter.open(cluster, `cells-${randomBytes(9).toString("base64url")}`)
@@ -156,15 +175,11 @@ export class Flusher {
     // All changes from here on stay in memory, so that they can be put on top of the copy.
     localState.keepUnflushedAfter = localState.head.flushedTo
     try {
-      const pages = await this.copyRange(old, created, middle, end)
-      if (pages === undefined) {
-        await cluster.delete(created.object)
-        return undefined
-      }
-      // If it is not certain whether the new shard is in use, it stays.
-      if (!(await this.commitSplit(old, created, middle, end, loadCount))) return undefined
-      await this.removeMoved(old.object, pages, end)
-      return created.object
+      // A split that moves nothing would be repeated without end.
+      const isCopied = (await this.copyRange(old, created, middle, end)) && created.mark.cells > 0
+      const outcome = isCopied ? await this.commitSplit(old, created, middle, end, loadCount) : "failed"
+      if (outcome === "failed") await cluster.delete(created.object)
+      return outcome === "done" ? created.object : undefined
     } finally {
       localState.keepUnflushedAfter = Infinity
     }
@@ -175,13 +190,14 @@ export class Flusher {
     for (let left = Math.floor(mark.cells / 2); !this.isClosed;) {
       const found = await this.parts.cluster.read(
         object,
-        [{ after, max: Math.min(left, copyCells), onlyNames: true }],
+        [{ after, max: Math.min(left, pageNames), onlyNames: true }],
         locking.wait
       )
-      const last = typeof found === "number" ? undefined : found[0]!.entries.at(-1)
+      if (typeof found === "number") return undefined
+      const last = found[0]!.entries.at(-1)
       if (last === undefined) return undefined
       after = last[0]
-      left -= copyCells
+      left -= found[0]!.entries.length
       const key = keyOf(after)
       if (key >= end) return undefined
       if (left <= 0) return successor(key)
@@ -189,75 +205,59 @@ export class Flusher {
     return undefined
   }
 
-  /** Copies the cells of [from, end). Returns the first name of each page. */
-  private async copyRange(
-    old: ShardWriter,
-    created: ShardWriter,
-    from: Key,
-    end: Key
-  ): Promise<Array<string> | undefined> {
-    const { bytes, cells } = old.mark
-    const max = Math.max(1, Math.min(copyCells, Math.floor((copyBytes * cells) / Math.max(bytes, 1))))
-    const pages: Array<string> = []
+  /** Copies the cells of [from, end). */
+  private async copyRange(old: ShardWriter, created: ShardWriter, from: Key, end: Key): Promise<boolean> {
     const last = cellName(end)
     for (let after = beforeCell(from); !this.isClosed;) {
-      const found = await this.parts.cluster.read(old.object, [{ after, max }], locking.wait)
-      if (typeof found === "number") return undefined
-      const [{ entries, hasMore }] = found as [(typeof found)[number]]
+      const page = await old.page(after)
+      if (page === undefined) return false
+      const { entries, hasMore } = page
       const put = end === afterAllKeys ? entries : entries.filter(([name]) => name < last)
-      if (put.length > 0) {
-        pages.push(put[0]![0])
-        const size = put.reduce((sum, [name, value]) => sum + name.length + value.length, 0)
-        const mark = { ...created.mark, cells: created.mark.cells + put.length, bytes: created.mark.bytes + size }
-        if (!(await created.write({ put }, mark))) return undefined
-      }
-      if (!hasMore || put.length < entries.length) return pages
+      if (put.length > 0 && !(await created.add(put))) return false
+      if (!hasMore || put.length < entries.length) return true
       after = entries.at(-1)![0]
     }
-    return undefined
+    return false
   }
 
-  /** Brings the new shard up to date, and commits that it exists. Starts again if another process has flushed. */
+  /**
+   * Brings the new shard up to date, and commits that it exists. Starts again if another process has flushed. After
+   * `"failed"`, the new shard is never used. After `"unknown"`, it may be.
+   */
   private async commitSplit(
     old: ShardWriter,
     created: ShardWriter,
     start: Key,
     end: Key,
     loadCount: number
-  ): Promise<boolean> {
+  ): Promise<"done" | "failed" | "unknown"> {
     const { committer, logReader, localState } = this.parts
     while (!this.isClosed) {
       await logReader.catchUpSafely()
       const { head, safeSeq, shardState } = localState
-      if (head.shards.some(({ object }) => object === created.object)) return true
-      const i = head.shards.findIndex(({ object }) => object === old.object)
-      if (localState.loadCount !== loadCount || i < 0 || (head.shards[i + 1]?.start ?? afterAllKeys) !== end)
-        return false
+      if (rangeOf(head, created.object) !== undefined) return "done"
+      if (localState.loadCount !== loadCount) return "unknown"
       if (safeSeq < head.seq) continue
+      const range = rangeOf(head, old.object)
+      // Another process has split the shard, or dropped the next one.
+      if (range?.end !== end) return "failed"
       const changes: ReadonlyArray<Readonly<CellChange>> = localState.unflushed
         .entries()
         .filter(({ key }) => start <= key && key < end)
-      if (changes.length > 0 && !(await created.flush(changes, head.seq))) return false
-      const shards = head.shards.toSpliced(i + 1, 0, { start, object: created.object })
+      if (changes.length > 0 && !(await created.flush(changes, head.seq))) return "unknown"
+      const shards = head.shards.toSpliced(range.index + 1, 0, { start, object: created.object })
       committer.nextLayout = { flushedTo: head.flushedTo, shards, shardState }
       await committer.commitLayout()
     }
-    return false
+    return "unknown"
   }
+}
 
-  /** Removes the cells that are now in another shard. Whoever does not know of that one yet, must not read this one. */
-  private async removeMoved(object: string, pages: ReadonlyArray<string>, end: Key): Promise<void> {
-    const { cluster, localState } = this.parts
-    const since = localState.seq
-    for (const [i, page] of pages.entries()) {
-      const writer = await ShardWriter.open(cluster, object)
-      if (writer === undefined) return
-      const { mark } = writer
-      const left = { cells: mark.cells / 2, bytes: mark.bytes / 2 }
-      const next = { ...mark, since: Math.max(mark.since, since), ...(i === 0 ? left : {}) }
-      const removeRange = [page, pages[i + 1] ?? (end === afterAllKeys ? afterCells : cellName(end))] as const
-      // Cells that stay behind only take space.
-      await writer.write({ put: [], removeRange }, next)
-    }
-  }
+/** The keys [start, end) of a shard, and its position. `undefined` if the store does not use the object. */
+const rangeOf = (
+  { shards }: Head,
+  object: string
+): { readonly index: number; readonly start: Key; readonly end: Key } | undefined => {
+  const index = shards.findIndex((shard) => shard.object === object)
+  return index < 0 ? undefined : { index, start: shards[index]!.start, end: shards[index + 1]?.start ?? afterAllKeys }
 }

@@ -2,24 +2,20 @@
  * Writes cells (keys with their values) to a shard, which is a Ceph object with the cells of one key range.
  *
  * Each write checks a mark that the previous write has set. So if two processes flush to the same shard, one of them
- * stops, and a write that was delayed does nothing.
+ * stops, and a write that was delayed does nothing. The mark also counts the cells, so that a split comes in time.
  */
-import { type Cluster, locking } from "./Cluster.ts"
-import { cellName, markName } from "./omapKeys.ts"
-import { outcomeOf } from "./radosError.ts"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { type Cluster, locking, type Query, type QueryResult } from "./Cluster.ts"
+import { beforeCell, cellName, markName } from "./omapKeys.ts"
+import { codes, outcomeOf } from "./radosError.ts"
 import { decodeMark, encodeCell, encodeMark, type Mark } from "./shardCodec.ts"
 import type { CellChange } from "./Unflushed.ts"
 
-/** Cells and bytes in one write. An osd does nothing else for the object meanwhile. */
+/** Cells and bytes in one write or read. An osd does nothing else for the object meanwhile. */
 const cellsPerWrite = 1000
-const bytesPerWrite = 8 * 1024 * 1024
+const bytesPerWrite = 4 * 1024 * 1024
 
-/** Entries to write, and names of those to remove. */
-export interface EntryChanges {
-  readonly put: ReadonlyArray<readonly [name: string, value: Uint8Array]>
-  readonly remove?: ReadonlyArray<string>
-  readonly removeRange?: readonly [start: string, end: string]
-}
+type Entries = QueryResult["entries"]
 
 export class ShardWriter {
   readonly object: string
@@ -42,45 +38,89 @@ export class ShardWriter {
     return outcomeOf(found) === "refused" ? new ShardWriter(cluster, object, new Uint8Array()) : undefined
   }
 
-  /** Writes all changes at once. Returns `false` if another process has written, or the outcome is unknown. */
-  async write(changes: EntryChanges, mark: Mark): Promise<boolean> {
-    const next = encodeMark(mark)
-    const code = await this.cluster.write(this.object, {
-      create: true,
-      expect: [[markName, this.guard]],
-      ...changes,
-      put: [...changes.put, [markName, next]]
-    })
-    if (code < 0) return false
-    this.guard = next
-    this.mark = mark
-    return true
+  /** How many cells to read at once. */
+  private get pageCells(): number {
+    const { bytes, cells } = this.mark
+    if (cells === 0) return cellsPerWrite
+    return Math.max(1, Math.min(cellsPerWrite, Math.floor((bytesPerWrite * cells) / Math.max(bytes, 1))))
+  }
+
+  /** Reads the next cells after the name `after`. Returns `undefined` if the shard can't be read now. */
+  page(after: string): Promise<QueryResult | undefined> {
+    return this.read({ after, max: this.pageCells })
+  }
+
+  /** Adds cells that the shard does not have. */
+  add(put: Entries): Promise<boolean> {
+    return this.write({ put }, [], this.mark)
   }
 
   /** Brings the shard up to log row `seq`. `changes` has all cells that changed since the last flush, or more. */
   async flush(changes: ReadonlyArray<Readonly<CellChange>>, seq: number): Promise<boolean> {
     if (this.mark.flushedTo >= seq) return true
     for (let from = 0; from < changes.length;) {
-      const put: Array<readonly [string, Uint8Array]> = []
+      const put: Array<Entries[number]> = []
       const remove: Array<string> = []
-      let { bytes, cells } = this.mark
-      let size = 0
-      const start = from
-      for (; from < changes.length && from - start < cellsPerWrite && size < bytesPerWrite; from++) {
-        const { cell, isInShard, key } = changes[from]!
-        const name = cellName(key)
-        const cellBytes = cell === undefined ? bytes / Math.max(cells, 1) : name.length + cell.value.size
-        if (cell === undefined) remove.push(name)
-        else put.push([name, encodeCell(cell)])
-        size += cellBytes
-        if (isInShard === (cell !== undefined)) continue
-        cells = Math.max(0, cells + (isInShard ? -1 : 1))
-        bytes = Math.max(0, bytes + (isInShard ? -cellBytes : cellBytes))
+      const last = Math.min(changes.length, from + this.pageCells)
+      for (let size = 0; from < last && size < bytesPerWrite; from++) {
+        const { cell, key } = changes[from]!
+        if (cell === undefined) remove.push(cellName(key))
+        else put.push([cellName(key), encodeCell(cell)])
+        size += cell?.value.size ?? 0
       }
+      // Flushes overlap and stop halfway, so the log does not tell which of the cells the shard has.
+      const replaced = await this.read({ names: [...put.map(([name]) => name), ...remove] })
       const flushedTo = from === changes.length ? seq : this.mark.flushedTo
       const since = Math.max(this.mark.since, seq)
-      if (!(await this.write({ put, remove }, { flushedTo, since, cells, bytes }))) return false
+      if (replaced === undefined || !(await this.write({ put, remove }, replaced.entries, { flushedTo, since })))
+        return false
     }
     return true
   }
+
+  /** Removes the cells from the key `end` on. As of log row `seq`, other shards have these keys. */
+  async removeFrom(end: Key, seq: number): Promise<boolean> {
+    for (;;) {
+      const page = await this.page(beforeCell(end))
+      if (page === undefined) return false
+      if (page.entries.length === 0) return true
+      const remove = page.entries.map(([name]) => name)
+      // A process that does not know of the other shards yet must not look for these keys here.
+      const since = Math.max(this.mark.since, seq)
+      if (!(await this.write({ put: [], remove }, page.entries, { ...this.mark, since }))) return false
+    }
+  }
+
+  private async read(query: Query): Promise<QueryResult | undefined> {
+    const found = await this.cluster.read(this.object, [query], locking.wait)
+    if (typeof found !== "number") return found[0]!
+    return found === codes.notFound ? { entries: [], hasMore: false } : undefined
+  }
+
+  /**
+   * Writes all changes at once. `replaced` are the cells that they overwrite or remove. Returns `false` if another
+   * process has written, or the outcome is unknown.
+   */
+  private async write(
+    { put, remove = [] }: { readonly put: Entries; readonly remove?: ReadonlyArray<string> },
+    replaced: Entries,
+    { flushedTo, since }: Pick<Mark, "flushedTo" | "since">
+  ): Promise<boolean> {
+    const cells = Math.max(0, this.mark.cells + put.length - replaced.length)
+    const bytes = Math.max(0, this.mark.bytes + sizeOf(put) - sizeOf(replaced))
+    const mark = { flushedTo, since, cells, bytes }
+    const next = encodeMark(mark)
+    const code = await this.cluster.write(this.object, {
+      create: true,
+      expect: [[markName, this.guard]],
+      put: [...put, [markName, next]],
+      remove
+    })
+    if (code < 0) return false
+    this.guard = next
+    this.mark = mark
+    return true
+  }
 }
+
+const sizeOf = (entries: Entries): number => entries.reduce((sum, [name, value]) => sum + name.length + value.length, 0)

@@ -16,8 +16,6 @@ export interface CellChange {
   cell: Cell | undefined
   /** Number of the last log row that changed it. */
   seq: number
-  /** Whether the shards have a cell of the key. Only for estimates, since flushes may overlap. */
-  isInShard: boolean
 }
 
 export class Unflushed {
@@ -30,10 +28,10 @@ export class Unflushed {
     return this.changes.get(key)
   }
 
-  apply({ after, before, key }: KeyChange, seq: number): void {
+  apply({ after, key }: KeyChange, seq: number): void {
     const change = this.changes.get(key)
     if (change === undefined) {
-      const made: CellChange = { key, cell: after, seq, isInShard: before !== undefined }
+      const made: CellChange = { key, cell: after, seq }
       this.changes.set(key, made)
       this.order.insert(key, made)
     } else {
@@ -56,10 +54,7 @@ export class Unflushed {
     this.order.forEach("", afterAllKeys, (change) => (change.seq <= seq ? removed : left).push(change) > 0)
     this.changes = new Map(left.map((change) => [change.key, change]))
     this.order = new OrderedKeys()
-    for (const change of left) {
-      change.isInShard = true
-      this.order.insert(change.key, change)
-    }
+    for (const change of left) this.order.insert(change.key, change)
     return removed
   }
 

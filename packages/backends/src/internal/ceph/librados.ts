@@ -50,8 +50,6 @@ const declarations = {
   setAttribute: "void rados_write_op_setxattr(void *op, const char *name, void *value, size_t length)",
   put: "void rados_write_op_omap_set2(void *op, void *keys, void *values, void *keyLengths, void *valueLengths, size_t count)",
   remove: "void rados_write_op_omap_rm_keys2(void *op, void *keys, void *keyLengths, size_t count)",
-  removeRange:
-    "void rados_write_op_omap_rm_range2(void *op, void *start, size_t startLength, void *end, size_t endLength)",
   startWrite:
     "int rados_aio_write_op_operate(void *op, void *io, void *completion, const char *object, void *time, int flags)",
   deleteObject: "int rados_aio_remove(void *io, const char *object, void *completion)",

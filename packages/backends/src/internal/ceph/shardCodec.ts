@@ -15,7 +15,7 @@ export interface Mark {
   readonly flushedTo: number
   /** Only a process that knows the rows up to this one may use the cells. */
   readonly since: number
-  /** Estimated number and size of the cells. */
+  /** Number of the cells in the object, and their size with their names, in bytes. */
   readonly cells: number
   readonly bytes: number
 }
