@@ -3,18 +3,23 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { chooseSeed } from "@weft/domain/testing/Prng"
 import * as CephBackend from "../../src/CephBackend.ts"
-import { CephStore } from "../../src/internal/ceph/CephStore.ts"
+import type { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
+import { HeadObject } from "../../src/internal/ceph/Head.ts"
 import type { Head } from "../../src/internal/ceph/headCodec.ts"
 import { cellName } from "../../src/internal/ceph/omapKeys.ts"
 import { LocalState } from "../../src/internal/ceph/LocalState.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
-import { decodeMark, encodeCell } from "../../src/internal/ceph/shardCodec.ts"
+import { encodeCell } from "../../src/internal/ceph/shardCodec.ts"
+import { ShardWriter } from "../../src/internal/ceph/ShardWriter.ts"
 import { LogWriter } from "../../src/internal/shared/logCodec.ts"
 import { until, untilTrue } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { client, textOf, value } from "../file/support.ts"
+import { ShardStress } from "./ShardStress.ts"
+import { countCells, flushOf, keyAt, objectsOf, readOf } from "./support.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const count = isFull ? 300_000 : 20_000
@@ -22,8 +27,8 @@ const shardCells = isFull ? 100_000 : 4000
 const perCommit = count / 20
 /** Longest time for cells to be moved. */
 const seconds = isFull ? 900 : 120
-
-const keyAt = (i: number): string => `k${String(i).padStart(6, "0")}`
+const seed = chooseSeed()
+const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFull ? 500 : 3))
 
 /** The first question for the names in an object gets no response, so a split or a drop must ask again. */
 const leaveFirstUnanswered = (cluster: Cluster): void => {
@@ -73,12 +78,6 @@ const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
   assert.deepStrictEqual(ranges[0], [])
 })
 
-const objectsOf = (options: CephBackend.Options) =>
-  Effect.acquireRelease(
-    Effect.promise(() => CephStore.open({ ...options, limits: Limits.make(CephBackend.defaultLimits) })),
-    (store) => Effect.promise(() => store.close())
-  )
-
 const clientOf = (store: CephStore) =>
   client({
     commit: (requests) =>
@@ -112,8 +111,7 @@ const smallShards = Effect.fnUntraced(function* (options: CephBackend.Options) {
   return { store, commit, flushed, hasShards }
 })
 
-/** Waits for the flush in progress, with its splits and drops. */
-const idle = (store: CephStore) => Effect.promise(async () => store["flusher"]["running"])
+const idle = (store: CephStore) => Effect.promise(() => flushOf(store))
 
 /** Pauses the process before its first read or write of a shard for which `isDue` holds. */
 const pause = (store: CephStore, method: "read" | "write", isDue: (object: string) => boolean) => {
@@ -142,6 +140,22 @@ const keysIn = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const { ranges } = yield* (yield* CephBackend.make(options)).read({ keys: [], ranges: [{ start: "k", end: "l" }] })
   return ranges[0]!.map(({ key }) => key)
 })
+
+const exists = ({ cluster }: CephStore, object: string) =>
+  Effect.promise(async () => (await cluster.read(object, [{ after: "", max: 1 }], locking.wait)) !== codes.notFound)
+
+/** A process that is paused before it writes the copy for its split of 12 cells. */
+const pausedInSplit = Effect.fnUntraced(function* (options: CephBackend.Options) {
+  const splitter = yield* smallShards(options)
+  const [first] = splitter.store.localState.head.shards
+  let copy = ""
+  const paused = yield* pause(splitter.store, "write", (object) => (copy = object) !== first!.object)
+  yield* splitter.commit(sets(0, 12))
+  yield* paused.begun
+  return { ...splitter, copy, resume: paused.end }
+})
+
+const deleteUpperHalf: ReadonlyArray<Write> = [{ _tag: "DeleteRange", start: keyAt(6), end: "l" }]
 
 const keysOf = (writes: ReadonlyArray<Write>) => writes.map((write) => (write._tag === "Set" ? write.key : ""))
 
@@ -202,13 +216,7 @@ onCeph("cells in several objects", ({ fresh }) => {
       }, Effect.scoped)
       yield* Effect.forEach([0, 30], write, { concurrency: 2 })
       const { cluster, localState } = yield* objectsOf(options)
-      for (const { object } of localState.head.shards) {
-        const found = yield* Effect.promise(() => cluster.read(object, [{ after: "", max: 1000 }], locking.wait))
-        assert.ok(typeof found !== "number")
-        const [mark, ...cells] = found[0]!.entries
-        const bytes = cells.reduce((sum, [name, cell]) => sum + name.length + cell.length, 0)
-        assert.include(decodeMark(mark![1]), { cells: cells.length, bytes })
-      }
+      for (const { object } of localState.head.shards) yield* Effect.promise(() => countCells(cluster, object))
     })
   )
 
@@ -259,7 +267,7 @@ onCeph("cells in several objects", ({ fresh }) => {
       yield* beforeSplit.end
       assert.lengthOf(splitter.store.localState.head.shards, 2)
       // Nothing more is flushed to the first shard.
-      yield* splitter.commit([{ _tag: "DeleteRange", start: keyAt(6), end: "l" }])
+      yield* splitter.commit(deleteUpperHalf)
       yield* idle(splitter.store)
       assert.lengthOf(splitter.store.localState.head.shards, 1)
       yield* beforeFlush.end
@@ -270,19 +278,163 @@ onCeph("cells in several objects", ({ fresh }) => {
   it.live("of two processes that split one shard, the slower one deletes its copy", () =>
     Effect.gen(function* () {
       const options = fresh()
-      const slow = yield* smallShards(options)
-      const [first] = slow.store.localState.head.shards
-      let copy = ""
-      const paused = yield* pause(slow.store, "write", (object) => (copy = object) !== first!.object)
-      yield* slow.commit(sets(0, 12))
-      yield* paused.begun
+      const slow = yield* pausedInSplit(options)
       yield* (yield* smallShards(options)).hasShards(2)
-      yield* paused.end
-      const found = yield* Effect.promise(() => slow.store.cluster.read(copy, [{ after: "", max: 1 }], locking.wait))
-      assert.strictEqual(found, codes.notFound)
+      yield* slow.resume
+      assert.isFalse(yield* exists(slow.store, slow.copy))
       assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(0, 12)))
     })
   )
+
+  it.live("a split whose cells were all deleted meanwhile makes no shard", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const slow = yield* pausedInSplit(options)
+      const other = yield* objectsOf(options)
+      yield* clientOf(other).commit(deleteUpperHalf)
+      yield* slow.resume
+      assert.lengthOf(slow.store.localState.head.shards, 1)
+      assert.isFalse(yield* exists(slow.store, slow.copy))
+    })
+  )
+
+  it.live("a paused flush does not bring back cells of a shard that came and went and left no cells behind", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const splitter = yield* pausedInSplit(options)
+      const sleeper = yield* smallShards(options)
+      yield* sleeper.commit(deleteUpperHalf)
+      yield* idle(sleeper.store)
+      const paused = yield* pause(sleeper.store, "write", () => true)
+      yield* sleeper.commit(sets(11, 12, "old"))
+      yield* paused.begun
+      yield* splitter.resume
+      assert.lengthOf(splitter.store.localState.head.shards, 2)
+      yield* splitter.commit(deleteUpperHalf)
+      yield* idle(splitter.store)
+      assert.lengthOf(splitter.store.localState.head.shards, 1)
+      yield* paused.end
+      assert.deepStrictEqual(yield* keysIn(options), keysOf(sets(0, 6)))
+    })
+  )
+
+  it.live("a paused flush does not create a dropped shard again, where a slow reader would find only some cells", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const other = yield* smallShards(options)
+      yield* other.commit(sets(0, 12))
+      yield* idle(other.store)
+      const { object } = other.store.localState.head.shards[1]!
+      const sleeper = yield* smallShards(options)
+      const { seq } = sleeper.store.localState
+      const paused = yield* pause(sleeper.store, "read", () => sleeper.store.localState.seq > seq)
+      yield* sleeper.commit(sets(11, 12, "old"))
+      yield* paused.begun
+      yield* other.commit(deleteUpperHalf)
+      yield* idle(other.store)
+      yield* paused.end
+      assert.isFalse(yield* exists(other.store, object))
+    })
+  )
+
+  it.live("a flush of several writes stops if an older one has written between them, even cells of the same size", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const [newer, older] = [yield* objectsOf(options), yield* objectsOf(options)]
+      const flush = async ({ cluster }: CephStore, seq: number) => {
+        const cell = { version: seq, value: value(`${seq}`) }
+        const changes = Array.from({ length: 1001 }, (_, i) => ({ key: keyAt(i), cell, seq }))
+        return (await ShardWriter.open(cluster, "cells-test"))!.flush(changes, seq)
+      }
+      const pausedHalfway = Effect.fnUntraced(function* (store: CephStore, seq: number) {
+        let writes = 0
+        const paused = yield* pause(store, "write", () => ++writes === 2)
+        const isDone = flush(store, seq)
+        yield* paused.begun
+        return Effect.andThen(
+          paused.end,
+          Effect.promise(() => isDone)
+        )
+      })
+      yield* Effect.promise(() => flush(newer, 1))
+      const endNewer = yield* pausedHalfway(newer, 3)
+      const endOlder = yield* pausedHalfway(older, 2)
+      assert.isFalse(yield* endNewer)
+      assert.isTrue(yield* endOlder)
+    })
+  )
+
+  it.live("a read from the end of a range finds the cells that a split moves meanwhile", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const writer = yield* smallShards(options)
+      yield* writer.commit(sets(0, 8))
+      yield* writer.flushed
+      const reader = yield* objectsOf(options)
+      const paused = yield* pause(reader, "read", () => true)
+      const reply = readOf(reader, { keys: [], ranges: [{ start: "k", end: "l", reverse: true }] })
+      yield* paused.begun
+      yield* writer.commit(sets(8, 12))
+      yield* writer.hasShards(2)
+      yield* idle(writer.store)
+      yield* paused.end
+      const { ranges } = yield* Effect.promise(() => reply)
+      assert.deepStrictEqual(ranges[0]!.map(({ key }) => key).toReversed(), keysOf(sets(0, 12)))
+    })
+  )
+
+  it.live.each([
+    { what: "split", writes: sets(12, 18), shards: 3 },
+    { what: "drop", writes: deleteUpperHalf, shards: 1 }
+  ])("if a process stops before a $what, another one does it, although the shard is not written again", (each) =>
+    Effect.gen(function* () {
+      const options = fresh()
+      const { commit, store } = yield* smallShards(options)
+      yield* commit(sets(0, 12))
+      yield* idle(store)
+      const { seq } = store.localState
+      const paused = yield* pause(store, "read", () => store.localState.head.flushedTo > seq)
+      yield* commit(each.writes)
+      yield* paused.begun
+      yield* (yield* smallShards(options)).hasShards(each.shards)
+    })
+  )
+
+  it.live("a log that is cut between two pages of a read is read without a gap", () =>
+    Effect.gen(function* () {
+      const options = { ...fresh(), limits: { recentCommits: 3 } }
+      const { commit, flushed } = yield* smallShards(options)
+      for (let i = 0; i < 10; i++) yield* commit(sets(0, 1))
+      yield* flushed
+      // The first commit of a process cuts the log.
+      const cutter = clientOf(yield* objectsOf(options))
+      const { cluster } = yield* objectsOf(options)
+      const read = cluster.read.bind(cluster)
+      cluster.read = async (object, _, lock) => {
+        cluster.read = read
+        const page = await read(object, [{ after: "l", max: 2 }], lock)
+        await Effect.runPromise(cutter.set("a", "2"))
+        return page
+      }
+      const found = yield* Effect.promise(() => new HeadObject(cluster, "", 0).readAfter(0, locking.skip))
+      const { first, seq } = found!.head
+      assert.isAbove(first, 3)
+      assert.deepStrictEqual(
+        found!.rows.map((row) => row.seq),
+        Array.from({ length: seq - first + 1 }, (_, i) => first + i)
+      )
+    })
+  )
+
+  it(`processes that pause, die and lose responses read exactly what was committed (WEFT_SEED=${seed})`, async () => {
+    for (let i = 0; i < histories; i++) {
+      const stress = new ShardStress(seed + i, fresh())
+      await stress.run(300).catch((cause: unknown) => {
+        throw new Error(`Replay: WEFT_SEED=${seed + i} WEFT_HISTORIES=1`, { cause })
+      })
+      if (isFull) console.log(`History ${i + 1} of ${histories}: ${JSON.stringify(stress.counts)}`)
+    }
+  })
 
   it.live(
     `${count} cells are spread over objects, and are read by key and by range from both ends`,

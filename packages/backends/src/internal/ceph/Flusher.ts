@@ -6,7 +6,7 @@
  * because readers apply the changes of the log to what they find there. A flush takes effect when a commit has recorded
  * it.
  */
-import { randomBytes } from "node:crypto"
+import { randomBytes, randomInt } from "node:crypto"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
 import { locking, type Cluster } from "./Cluster.ts"
 import type { Committer } from "./Committer.ts"
@@ -46,10 +46,8 @@ export class Flusher {
   private readonly parts: Parts
   private readonly options: Options
   private running: Promise<void> | undefined
-  /** Shards whose last changes were deletions. Stay here until they are dropped, or cells are found in them. */
-  private readonly emptied = new Set<string>()
-  /** Shards that were found too large. Stay here until they are small enough, since they may not be written again. */
-  private readonly large = new Set<string>()
+  /** Shards that may be too large or empty. Stay here until that is settled, since they may not be written again. */
+  private readonly toResize = new Set<string>()
   private isClosed = false
 
   constructor(parts: Parts, options: Options) {
@@ -86,24 +84,38 @@ export class Flusher {
       const { object } = shards[i]!
       const writer = await ShardWriter.open(cluster, object)
       if (writer === undefined) return
-      if (writer.mark.since > seq) await logReader.catchUp()
+      // A shard without a mark may have been dropped. A write would create it again, with only some of its cells.
+      if (writer.mark.since > seq || writer.mark.writes === 0) await logReader.catchUp()
       // Another flush or a split was recorded meanwhile. These cells may have been moved and deleted since.
       if (localState.shardState !== shardState) return
       // If the log went back to an older copy, the shard does not have the rows that its mark names.
       if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return
-      if (this.isLarge(writer)) this.large.add(object)
-      else if (i > 0 && part.every(({ cell }) => cell === undefined)) this.emptied.add(object)
+      if (this.isLarge(writer) || (i > 0 && part.every(({ cell }) => cell === undefined))) this.toResize.add(object)
     }
     committer.nextLayout = { flushedTo: seq, shards, shardState }
-    for (const object of [...this.emptied].toReversed()) {
+    // A process may have ended before it could split or drop a shard. So each flush looks at one more.
+    const other = randomInt(shards.length)
+    if (!parts.has(other)) this.toResize.add(shards[other]!.object)
+    for (const object of this.toResize) {
       if (this.isClosed) return
-      await committer.commitLayout()
-      if (await this.dropIfEmpty(object)) this.emptied.delete(object)
+      if (await this.resize(object)) this.toResize.delete(object)
     }
-    for (const object of this.large) {
-      if (this.isClosed) return
-      await committer.commitLayout()
-      if (await this.splitWhileLarge(object)) this.large.delete(object)
+  }
+
+  /** Splits a shard until it is small enough, or drops it if it is empty. Returns `false` if this must be tried again. */
+  private async resize(object: string): Promise<boolean> {
+    const { committer, localState } = this.parts
+    for (;;) {
+      const writer = await this.trim(object)
+      if (writer === undefined) return rangeOf(localState.head, object) === undefined
+      const isEmpty = writer.mark.cells === 0 && object !== localState.head.shards[0]!.object
+      if (!isEmpty && !this.isLarge(writer)) return true
+      // Records the flush, since the next layout would replace it.
+      if (committer.validLayout !== undefined) await committer.commitLayout()
+      if (isEmpty) return this.dropIfEmpty(object)
+      const created = await this.split(writer)
+      if (created === undefined) return false
+      this.toResize.add(created)
     }
   }
 
@@ -122,7 +134,10 @@ export class Flusher {
     const next = found[0]!.entries[0]
     if (next !== undefined && keyOf(next[0]) < end) return true
     // Cells that a split has left behind in the shard before it would come back.
-    if ((await this.trim(head.shards[index - 1]!.object)) === undefined) return false
+    const before = await this.trim(head.shards[index - 1]!.object)
+    if (before === undefined || localState.shardState !== shardState) return false
+    // So would those of a flush that began before that split, and is paused.
+    if (!(await before.fence(head.seq))) return false
     committer.nextLayout = { flushedTo: head.flushedTo, shards: head.shards.toSpliced(index, 1), shardState }
     await committer.commitLayout()
     if (rangeOf(localState.head, object) !== undefined) return false
@@ -132,18 +147,6 @@ export class Flusher {
 
   private isLarge({ mark }: ShardWriter): boolean {
     return mark.cells > this.options.shardCells || mark.bytes > shardBytes
-  }
-
-  /** Splits a shard until it is small enough. Returns `false` if this must be tried again. */
-  private async splitWhileLarge(object: string): Promise<boolean> {
-    for (;;) {
-      const old = await this.trim(object)
-      if (old === undefined) return rangeOf(this.parts.localState.head, object) === undefined
-      if (!this.isLarge(old)) return true
-      const created = await this.split(old)
-      if (created === undefined) return false
-      this.large.add(created)
-    }
   }
 
   /** Opens a shard, and removes the cells that a split has copied to another one. Returns `undefined` if that fails. */
@@ -175,8 +178,7 @@ export class Flusher {
     // All changes from here on stay in memory, so that they can be put on top of the copy.
     localState.keepUnflushedAfter = localState.head.flushedTo
     try {
-      // A split that moves nothing would be repeated without end.
-      const isCopied = (await this.copyRange(old, created, middle, end)) && created.mark.cells > 0
+      const isCopied = await this.copyRange(old, created, middle, end)
       const outcome = isCopied ? await this.commitSplit(old, created, middle, end, loadCount) : "failed"
       if (outcome === "failed") await cluster.delete(created.object)
       return outcome === "done" ? created.object : undefined
@@ -232,11 +234,12 @@ export class Flusher {
     loadCount: number
   ): Promise<"done" | "failed" | "unknown"> {
     const { committer, logReader, localState } = this.parts
+    let givenUp: "failed" | "unknown" = "failed"
     while (!this.isClosed) {
       await logReader.catchUpSafely()
       const { head, safeSeq, shardState } = localState
       if (rangeOf(head, created.object) !== undefined) return "done"
-      if (localState.loadCount !== loadCount) return "unknown"
+      if (localState.loadCount !== loadCount) return givenUp
       if (safeSeq < head.seq) continue
       const range = rangeOf(head, old.object)
       // Another process has split the shard, or dropped the next one.
@@ -244,12 +247,16 @@ export class Flusher {
       const changes: ReadonlyArray<Readonly<CellChange>> = localState.unflushed
         .entries()
         .filter(({ key }) => start <= key && key < end)
-      if (changes.length > 0 && !(await created.flush(changes, head.seq))) return "unknown"
+      if (changes.length > 0 && !(await created.flush(changes, head.seq))) return givenUp
+      // A split that moves nothing would be repeated without end. And an empty shard can be dropped without a write to
+      // it, so this loop would not notice, and commit it a second time.
+      if (created.mark.cells === 0) return givenUp
       const shards = head.shards.toSpliced(range.index + 1, 0, { start, object: created.object })
       committer.nextLayout = { flushedTo: head.flushedTo, shards, shardState }
+      givenUp = "unknown"
       await committer.commitLayout()
     }
-    return "unknown"
+    return givenUp
   }
 }
 

@@ -74,7 +74,10 @@ export class HeadObject {
           this.turn.notice(head, found.entries[i + 1]?.[1])
           return { from, rows, head }
         }
-        rows.push(decodeRow(seqOf(name), value))
+        const seq = seqOf(name)
+        // The log was cut between two pages, so the rows so far do not lead to the head.
+        if (rows.at(-1)?.seq !== seq - 1) rows.length = 0
+        rows.push(decodeRow(seq, value))
         after = name
       }
       if (!found.hasMore) return undefined

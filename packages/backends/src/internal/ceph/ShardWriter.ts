@@ -91,6 +91,11 @@ export class ShardWriter {
     }
   }
 
+  /** Stops the flushes in progress. A process that begins one later must know log row `seq`. */
+  fence(seq: number): Promise<boolean> {
+    return this.write({ put: [] }, [], { ...this.mark, since: Math.max(this.mark.since, seq) })
+  }
+
   private async read(query: Query): Promise<QueryResult | undefined> {
     const found = await this.cluster.read(this.object, [query], locking.wait)
     if (typeof found !== "number") return found[0]!
@@ -108,7 +113,7 @@ export class ShardWriter {
   ): Promise<boolean> {
     const cells = Math.max(0, this.mark.cells + put.length - replaced.length)
     const bytes = Math.max(0, this.mark.bytes + sizeOf(put) - sizeOf(replaced))
-    const mark = { flushedTo, since, cells, bytes }
+    const mark = { flushedTo, since, cells, bytes, writes: this.mark.writes + 1 }
     const next = encodeMark(mark)
     const code = await this.cluster.write(this.object, {
       create: true,

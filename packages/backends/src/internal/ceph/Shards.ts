@@ -118,11 +118,12 @@ export class Shards {
 
   /**
    * Loads the last cells of a range within a shard. An omap can only be read forwards, so this does a binary
-   * search for a key with few cells after it.
+   * search for a key with few cells after it. Stops if the shards change, because the range may be in another one then.
    */
   private async loadLast(object: string, range: Omit<LoadedRange, "rows">): Promise<void> {
+    const { shardState } = this.localState
     let { start } = range
-    for (let isFound = false; !isFound;) {
+    for (let isFound = false; !isFound && this.localState.shardState === shardState;) {
       await this.read(object, [{ after: beforeCell(start), max: this.pageCells }], ([found]) => {
         const loaded = loadedRangeOf(found!, start, range.end)
         this.localState.addFromShards(loaded.start, loaded.end, loaded.rows)

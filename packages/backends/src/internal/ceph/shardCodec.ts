@@ -18,14 +18,16 @@ export interface Mark {
   /** Number of the cells in the object, and their size with their names, in bytes. */
   readonly cells: number
   readonly bytes: number
+  /** Number of the writes to the object. All other fields can stay the same in a write, and the next one checks the mark. */
+  readonly writes: number
 }
 
-const noMark: Mark = { flushedTo: 0, since: 0, cells: 0, bytes: 0 }
+const noMark: Mark = { flushedTo: 0, since: 0, cells: 0, bytes: 0, writes: 0 }
 
-export const encodeMark = ({ bytes, cells, flushedTo, since }: Mark): Uint8Array => {
-  const entry = Buffer.allocUnsafe(32)
+export const encodeMark = ({ bytes, cells, flushedTo, since, writes }: Mark): Uint8Array => {
+  const entry = Buffer.allocUnsafe(40)
   let at = 0
-  for (const number of [flushedTo, since, cells, bytes]) at = entry.writeDoubleBE(number, at)
+  for (const number of [flushedTo, since, cells, bytes, writes]) at = entry.writeDoubleBE(number, at)
   return entry
 }
 
@@ -37,7 +39,8 @@ export const decodeMark = (entry: Uint8Array | undefined): Mark => {
     flushedTo: bytes.readDoubleBE(0),
     since: bytes.readDoubleBE(8),
     cells: bytes.readDoubleBE(16),
-    bytes: bytes.readDoubleBE(24)
+    bytes: bytes.readDoubleBE(24),
+    writes: bytes.readDoubleBE(32)
   }
 }
 
