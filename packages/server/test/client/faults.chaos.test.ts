@@ -315,12 +315,16 @@ describe.for(clients)("$name", ({ name, open }) => {
       })
     ))
 
-  it("keeps its lock and misses no change while its server is partitioned from its cluster", () =>
-    simulated(
+  it("keeps its lock and misses no change while its server is partitioned from its cluster", () => {
+    // Raft counts real time. Simulated time is ten times as fast, so a lease could end within one election.
+    let isElecting = () => false
+    return simulated(
       Effect.gen(function* () {
         const transport = new LocalNetwork()
         const nodes = yield* RaftBackend.makeCluster(["a", "b", "c"], () => ({ transport }))
         const raftOf = (node: (typeof nodes)[number]) => Context.get(node, RaftBackend.Replica).node.driver.raft
+        isElecting = () => !nodes.map(raftOf).some(({ id, leader }) => id === leader && !transport.isolated.has(id))
+        yield* Effect.addFinalizer(() => Effect.sync(() => (isElecting = () => false)))
         const { leader } = raftOf(nodes[0]!)
         const sorted = nodes.toSorted((a, b) => Number(raftOf(b).id === leader) - Number(raftOf(a).id === leader))
         const client = yield* open(yield* Effect.forEach(sorted, (node) => serveDesk(Layer.succeedContext(node))))
@@ -333,8 +337,10 @@ describe.for(clients)("$name", ({ name, open }) => {
         expect(yield* Fiber.join(changed)).toMatchObject({ value: { _tag: "Added", key: 1 } })
         yield* Fiber.interrupt(holder)
       }),
-      20
-    ))
+      20,
+      () => isElecting()
+    )
+  })
 
   it("a take that was never sent does not wait for a server when it is interrupted", () =>
     simulated(

@@ -79,10 +79,13 @@ export const serveRecord = (
 
 export const layerOf = (backend: Backend["Service"]) => Layer.succeed(Backend, backend)
 
-/** Runs a test while time passes in small steps. Sockets of this process deliver their bytes between two steps. */
-export const simulated = <A, E>(test: Effect.Effect<A, E, Scope.Scope>, stepMillis = 10) => {
+/**
+ * Runs a test while time passes in small steps. Sockets of this process deliver their bytes between two steps. Time
+ * stands still while `isPaused` holds.
+ */
+export const simulated = <A, E>(test: Effect.Effect<A, E, Scope.Scope>, stepMillis = 10, isPaused = () => false) => {
   const turn = Effect.callback<void>((resume) => void setTimeout(() => resume(Effect.void), 1))
-  const time = Effect.forever(Effect.andThen(turn, TestClock.adjust(stepMillis)))
+  const time = Effect.forever(Effect.flatMap(turn, () => (isPaused() ? Effect.void : TestClock.adjust(stepMillis))))
   return run(Effect.provide(Effect.raceFirst(Effect.scoped(test), time), TestClock.layer()))
 }
 
