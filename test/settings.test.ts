@@ -15,7 +15,7 @@ import { RedisSettings } from "../packages/backends/src/internal/redis/settings.
 import { workerArguments } from "../packages/backends/test/file/faults/faults.ts"
 import { temporaryDirectory, withoutStrace } from "../packages/backends/test/services/kit.ts"
 import * as RemoteStore from "../packages/server/src/RemoteStore.ts"
-import { Workload } from "../packages/server/src/serve/Workload.ts"
+import { Workload } from "../packages/server/src/serve/limits/Workload.ts"
 import * as StoreServer from "../packages/server/src/StoreServer.ts"
 import { ada, authority, server } from "../packages/server/test/support/certificates.ts"
 

@@ -46,8 +46,8 @@ import { setKind } from "./collections/set.ts"
 import { structKind } from "./collections/struct.ts"
 import { topicKind } from "./collections/topic.ts"
 import { storedTuplesMember } from "./collections/tuples/stored.ts"
-import { coordinationMember } from "./locks/coordination.ts"
-import { treeMember } from "./locks/tree.ts"
+import { coordinationMember } from "./collections/locks/coordination.ts"
+import { treeMember } from "./collections/locks/tree.ts"
 
 export type { Declaration, Declarations } from "./collections/Kind.ts"
 

@@ -36,8 +36,8 @@ import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRights } from "./auth/withRights.ts"
 import { AdminRpcs } from "./protocol/AdminRpcs.ts"
-import { openCredentials } from "./serve/credentials.ts"
-import { keepOpen } from "./serve/httpLimits.ts"
+import { openCredentials } from "./serve/net/credentials.ts"
+import { keepOpen } from "./serve/net/httpLimits.ts"
 
 export interface Options extends LoginOptions {
   /** Where the page is, such as `/weft`. Default: `/`. */

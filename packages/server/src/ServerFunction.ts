@@ -24,7 +24,7 @@ import * as Tx from "@weft/domain/Tx"
 import { currentCaller } from "./auth/identity.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
 import type { Options, ServerFunction } from "./collections/serverFunction.ts"
-import { sessionId } from "./locks/sessionHandlers.ts"
+import { sessionId } from "./serve/locks/sessionHandlers.ts"
 import { hasNoSession } from "./protocol/sessionHeaders.ts"
 
 export { JobLease } from "./collections/jobs.ts"

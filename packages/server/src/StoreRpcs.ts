@@ -3,4 +3,4 @@
  * client. For TCP, use `StoreServer` and `RemoteStore`.
  */
 export { layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
-export { layerHandlers } from "./serve/storeHandlers.ts"
+export { layerHandlers } from "./serve/store/storeHandlers.ts"

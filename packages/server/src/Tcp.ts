@@ -21,7 +21,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { layerProtocol } from "./client/failover.ts"
 import { type Certificates, tcpTransport } from "./client/nodeTransports.ts"
 import { checkSafety } from "./auth/safety.ts"
-import { listen, type ListenOptions } from "./serve/listen.ts"
+import { listen, type ListenOptions } from "./serve/net/listen.ts"
 import { layerSerialization } from "./protocol/StoreRpcs.ts"
 
 export interface ServerOptions extends ListenOptions {

@@ -16,7 +16,7 @@ import { isLoopback } from "@weft/raft/internal"
 import type { Authenticator, Identity } from "../auth/Authenticator.ts"
 import { notOffered } from "../auth/rawStore.ts"
 import { hashOf, presented } from "../protocol/tokenProof.ts"
-import { type Refused, refusals } from "../serve/refusals.ts"
+import { type Refused, refusals } from "../auth/refusals.ts"
 import { LoginLimit, maxWrongTokens } from "./LoginLimit.ts"
 
 type Response = HttpServerResponse.HttpServerResponse

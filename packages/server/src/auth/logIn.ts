@@ -7,7 +7,7 @@ import * as Cookies from "effect/http/Cookies"
 import * as Schema from "effect/Schema"
 import { Denied, type Reason, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { type Claims, loginKey } from "../protocol/introduction.ts"
-import type { Refused } from "../serve/refusals.ts"
+import type { Refused } from "./refusals.ts"
 import { type Caller, callerOf, type Identity, type Implementation, type Request } from "./identity.ts"
 
 const isIdentity = Schema.is(

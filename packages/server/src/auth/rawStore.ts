@@ -8,7 +8,7 @@ import * as Layer from "effect/Layer"
 import * as RpcMiddleware from "effect/rpc/RpcMiddleware"
 import { denied } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { refusals } from "../serve/refusals.ts"
+import { refusals } from "./refusals.ts"
 import type { Identities, Identity } from "./Authenticator.ts"
 import { reportDenial } from "./withRefusals.ts"
 

@@ -21,7 +21,7 @@ import { Description, storeMillis } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { audit, type Commit } from "./Rights.ts"
-import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
+import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
 
 const { base } = Description.of(audit)!
 

@@ -8,7 +8,7 @@ import { createHash } from "node:crypto"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitId } from "@weft/domain/core/commits/Commit"
-import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
+import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
 
 /** Returns the store with client ids of its own for `user`. The user does not notice it. */
 export const withOwnIds = (backend: Backend["Service"], user: string): ServedStore => {

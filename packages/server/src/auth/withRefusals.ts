@@ -5,7 +5,7 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Reply } from "@weft/domain/core/commits/Commit"
 import { shared } from "@weft/domain/core/SystemKeys"
 import { StoreError } from "@weft/domain/StoreError"
-import type { Refused } from "../serve/refusals.ts"
+import type { Refused } from "./refusals.ts"
 
 type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 

@@ -27,7 +27,7 @@ import { partsWithin } from "./keyRanges.ts"
 import { noRights } from "./needs.ts"
 import { checkOwnCells, sessionsOf, type Stored, tooManySessions, type Verdict } from "./ownCells.ts"
 import { rights } from "./Rights.ts"
-import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
+import { recentKeysOf, type ServedStore } from "./ServedStore.ts"
 
 /** The rights of a user at a version. 0: they have never been set. */
 interface KnownRights {

@@ -32,7 +32,7 @@ const defaultStore = "@weft/Store/default"
 
 /** What sessions need of their connection. */
 export interface Connection {
-  /** Sends a call that no limit holds back. `locks/sessionTable.ts` has the calls of sessions. */
+  /** Sends a call that no limit holds back. `collections/locks/sessionTable.ts` has the calls of sessions. */
   readonly call: (tag: string, payload: object) => Effect.Effect<any, StoreError>
   readonly retry: Schedule.Schedule<unknown>
   readonly clock: Clock.Clock

@@ -216,7 +216,7 @@ export const layerProtocol = <L extends Link>(
         Effect.provideService(Socket.Socket, socket),
         Effect.provideService(RpcClient.ConnectionHooks, hooks)
       )
-      // A server pings only to say that it is late (`serve/signsOfLife.ts`). No client has this id.
+      // A server pings only to say that it is late (`serve/net/keepAlive.ts`). No client has this id.
       yield* Effect.forkScoped(
         protocol.run(-1, ({ _tag }: { readonly _tag: string }) => (_tag === "Ping" ? failover.noteLate : Effect.void))
       )

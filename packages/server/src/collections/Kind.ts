@@ -16,12 +16,12 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { Resume } from "../client/resume.ts"
-import type { Locks } from "../locks/lockHandlers.ts"
-import type { Sessions } from "../locks/sessionHandlers.ts"
+import type { Locks } from "../serve/locks/lockHandlers.ts"
+import type { Sessions } from "../serve/locks/sessionHandlers.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Change, Frame, Opening } from "../protocol/liveFrames.ts"
 import type { Mode } from "../protocol/Mode.ts"
-import type { Done } from "../serve/RecentCalls.ts"
+import type { Done } from "../serve/calls/RecentCalls.ts"
 
 /** Requeues what a call has taken. */
 export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>

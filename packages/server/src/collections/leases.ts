@@ -26,7 +26,7 @@ import {
 import { StoreError } from "@weft/domain/StoreError"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
-import { RequestId } from "../locks/fields.ts"
+import { RequestId } from "./locks/fields.ts"
 import type { CallId } from "../protocol/callId.ts"
 import { hasNoSession } from "../protocol/sessionHeaders.ts"
 import { omittable, type Wire } from "../protocol/Wire.ts"

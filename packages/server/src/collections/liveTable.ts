@@ -1,6 +1,6 @@
 /** The calls that carry the live queries of a client (`protocol/liveFrames.ts`). Each store with queries has them. */
 import * as Schema from "effect/Schema"
-import { upkeep } from "../locks/sessionTable.ts"
+import { upkeep } from "./locks/sessionTable.ts"
 import { Change, Frame, liveTag, Opening } from "../protocol/liveFrames.ts"
 import { feed, type Member, rpc } from "./Kind.ts"
 

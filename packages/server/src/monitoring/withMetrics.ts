@@ -12,8 +12,8 @@ import type { Conflict, Reply } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import type { Reason, StoreError } from "@weft/domain/StoreError"
-import { occasionally } from "../serve/throttledLog.ts"
-import { recentKeysOf, type ServedStore } from "../serve/ServedStore.ts"
+import { occasionally } from "../auth/throttledLog.ts"
+import { recentKeysOf, type ServedStore } from "../auth/ServedStore.ts"
 
 const millisBoundaries = Metric.exponentialBoundaries({ start: 0.125, factor: 2, count: 18 })
 

@@ -1,7 +1,7 @@
 /**
  * How a client tells a server the order of its writes. The writes of one client to one collection, or its calls of one
- * function, form a line. The client sends them in order (`client/Outbox.ts`), and the server commits them in that order
- * (`serve/Lines.ts`).
+ * function, form a line. The client sends them in order (`client/SendQueue.ts`), and the server commits them in that order
+ * (`serve/calls/Pipelines.ts`).
  */
 import type { StoreError } from "@weft/domain/StoreError"
 

@@ -14,11 +14,11 @@ import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import { permitted, permittedStream, type Target } from "../auth/permitted.ts"
 import { reportDenial } from "../auth/withRefusals.ts"
 import { orderHeader, orderOf } from "../protocol/callOrder.ts"
-import { Lines, type Place } from "./Lines.ts"
-import { refusals } from "./refusals.ts"
-import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
+import { Lines, type Place } from "./calls/Pipelines.ts"
+import { refusals } from "../auth/refusals.ts"
+import { answerWhenRead, partsWhenRead } from "./limits/backpressure.ts"
 import { payloadBytes } from "../protocol/payloadBytes.ts"
-import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "./Workload.ts"
+import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "./limits/Workload.ts"
 
 /** What `effect/rpc` tells a handler of a call. */
 export interface Call {

@@ -13,7 +13,7 @@ import { introduceOver } from "../../src/protocol/introduction.ts"
 import { WebSocketLink } from "../../src/client/webSocketTransport.ts"
 import * as Rights from "../../src/Rights.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { Workload, InFlight } from "../../src/serve/Workload.ts"
+import { Workload, InFlight } from "../../src/serve/limits/Workload.ts"
 import { protocol, serve as serveGroup } from "../support/connection.ts"
 import {
   app,

@@ -16,7 +16,7 @@ import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as Interruptions from "@weft/domain/testing/collections/interruptionLaws"
 import * as Collections from "../../src/Collections.ts"
-import { lastCallsOf } from "../../src/serve/storedCalls.ts"
+import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import { type Format, protocol, proxy, serve, throughCuts } from "../support/connection.ts"
 
 const seed = Prng.chooseSeed()

@@ -7,7 +7,7 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DDoc, DMap, DQueue, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
-import { deduplicate } from "../../src/serve/idempotency.ts"
+import { deduplicate } from "../../src/serve/calls/idempotency.ts"
 import { share } from "../../src/serve/privateStores.ts"
 import { protocol, serve } from "../support/connection.ts"
 

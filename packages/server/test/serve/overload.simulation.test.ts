@@ -11,8 +11,8 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Sim from "@weft/domain/testing/Sim"
 import { User } from "../../src/auth/Rights.ts"
 import { guards } from "../../src/serve/middleware.ts"
-import { withLimits } from "../../src/serve/withLimits.ts"
-import { type WorkLimits, Workload } from "../../src/serve/Workload.ts"
+import { withLimits } from "../../src/serve/limits/withLimits.ts"
+import { type WorkLimits, Workload } from "../../src/serve/limits/Workload.ts"
 
 const capacity = 50
 const orders = DMap.make("orders", { key: Schema.Int, value: Schema.Int })

@@ -7,7 +7,7 @@ import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
 import { deduplicationMillis } from "../../src/protocol/callId.ts"
-import { RecentCalls } from "../../src/serve/RecentCalls.ts"
+import { RecentCalls } from "../../src/serve/calls/RecentCalls.ts"
 
 const idOf = (series: string, sequence = 1) => ({ series, sequence })
 

@@ -7,7 +7,7 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import { assert, it } from "@effect/vitest"
-import { answerWhenRead, partsWhenRead, UntilRead, untilReadOf } from "../../src/serve/backpressure.ts"
+import { answerWhenRead, partsWhenRead, UntilRead, untilReadOf } from "../../src/serve/limits/backpressure.ts"
 
 it.effect.each([
   ["a read waits before it runs, and its result is not kept", true, [1, 3, 4]],

@@ -1,0 +1,213 @@
+/**
+ * Runs Effect's durable workflows on a Weft store, without a cluster. Start as many processes as you like.
+ *
+ * ```ts
+ * const workers = Order.toLayer(processOrder).pipe(
+ *   Layer.provideMerge(WeftWorkflow.layer()),
+ *   Layer.provide(Store.layer(backend))
+ * )
+ * ```
+ *
+ * - **Starts, signals, `interrupt` and `resume` join your transaction.**
+ * - **A plain activity runs at least once.** With `ClusterSchema.WithTransaction` or `Transact`, its writes and its result
+ *   are one commit, so they count exactly once. Such a step can wait for data with `Tx.retry`.
+ * - **An outage or a bad deploy stalls an execution**, and never ends it.
+ * - **A suspended execution holds no worker.**
+ *
+ * docs/guide/workflows.md has a whole program.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Workflow from "effect/workflow/Workflow"
+import * as WorkflowEngine from "effect/workflow/WorkflowEngine"
+import type { StoreError } from "../backend/StoreError.ts"
+import type * as DJobs from "../jobs/DJobs.ts"
+import { millisOption } from "../transaction/run/durations.ts"
+import { wholeOption } from "../transaction/run/numbers.ts"
+import { isInTransaction } from "../transaction/run/runTransaction.ts"
+import { Store } from "../transaction/Store.ts"
+import * as Tx from "../transaction/Tx.ts"
+import { awaitChild, deferredResult, detachChild, scheduleClock, signalItself } from "./arrivals.ts"
+import { DataWaits } from "./DataWaits.ts"
+import { Executions, type Halt, type Ref } from "./Executions.ts"
+import { expire } from "./expiry.ts"
+import { handleJob } from "./handleJob.ts"
+import { decodeExit, defects, despiteOutages, encodeExit, forever, jsonCodec } from "./outcomes.ts"
+import { CurrentRun, type Run, type Shared } from "./Run.ts"
+import { runStep, suspended } from "./steps.ts"
+
+export { Transact, type Transactor } from "./steps.ts"
+
+/** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
+export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
+  /** Prefix of the collections that have the executions. Default: `workflow`. */
+  readonly name?: string | undefined
+  /** Most executions of each workflow that this process runs at the same time. Suspended ones don't count. Default: 100. */
+  readonly concurrency?: number | undefined
+  /** The same over all processes. Default: unlimited. */
+  readonly maxActive?: number | undefined
+  /** Limits the runs of each workflow, over all processes. Each start and each wake-up is a run. Default: unlimited. */
+  readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
+  /**
+   * How long an execution is kept after its end. Then its idempotency key starts a new one. A signal waits as long for an
+   * execution that has not begun to run. Default: 30 days.
+   */
+  readonly keep?: Duration.Input | undefined
+  /** Most steps, sleeps, signals and children of one execution. Beyond that, it stops as failed. Default: 10,000. */
+  readonly maxJournalEntries?: number | undefined
+}
+
+type Engine = WorkflowEngine.WorkflowEngine["Service"]
+
+/** Returns the run of this engine in which the caller is, if any. */
+const runOf = (shared: Shared): Effect.Effect<Run | undefined> =>
+  CurrentRun.useSync((run) => (run?.shared === shared ? run : undefined))
+
+const inRun = <A, R>(shared: Shared, use: (run: Run) => Effect.Effect<A, never, R>): Effect.Effect<A, never, R> =>
+  Effect.flatMap(runOf(shared), (run) =>
+    run === undefined ? Effect.die(new Error("Activities and durable waits work only inside a workflow")) : use(run)
+  )
+
+/** The engine's interface has no errors. Inside a workflow an error ends the run, and elsewhere it is a defect. */
+const guarded = <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>): Effect.Effect<A> =>
+  Effect.flatMap(
+    runOf(shared),
+    (run) => run?.guard(self) ?? Effect.orDie(Effect.provideService(self, Store, shared.store))
+  )
+
+const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
+  const { job, result } = yield* executions.find(ref)
+  if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
+  if (job?.state === "delayed" && job.failure === undefined) return suspended
+  if (job?.state !== "dead" && job?.state !== "cancelled") return undefined
+  const halt = Option.getOrUndefined(yield* executions.journal.get([...ref, "halt", ""]))
+  // The cast is right, because the kind of an entry says what it has.
+  const defect = halt ? yield* defects.decode((halt.value as Halt).defect) : new Error(job.failure ?? "Cancelled")
+  return new Workflow.Suspended({ cause: Cause.die(defect), failed: true })
+}, Tx.transact)
+
+const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
+  const result = yield* executions.results.get(ref)
+  if (Option.isSome(result)) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
+  // A caller that was cut off for longer than `keep` would wait for ever.
+  if ((yield* Tx.attempt).reason === "retry" && !(yield* executions.journal.has([...ref, "start", ""])))
+    return yield* Effect.die(
+      new Error(`Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired`)
+    )
+  return yield* Tx.retry
+}, Tx.transact)
+
+/** The part of the engine that starts, watches and stops executions. */
+const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
+  const { executions, store } = shared
+  const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
+    guarded(
+      shared,
+      Effect.raceFirst(
+        closed,
+        despiteOutages(self, () => store.engine.isClosing)
+      )
+    )
+  const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
+    Effect.asVoid(guarded(shared, Tx.transact(executions.resume([workflow._tag, id], interrupt))))
+  const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
+    const ref: Ref = [workflow._tag, id]
+    const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
+    const isJoining = isInTransaction(yield* Effect.context())
+    if (isJoining && !discard) {
+      const message = `Workflow "${workflow._tag}" starts after the commit, so a transaction can't wait for it. Use { discard: true }`
+      return yield* Effect.die(new Error(message))
+    }
+    const run = isJoining ? undefined : yield* runOf(shared)
+    if (run !== undefined)
+      return yield* discard ? detachChild(run, ref, payload) : awaitChild(run, workflow, ref, payload)
+    const start = Tx.transact(executions.start(ref, payload))
+    if (discard) return yield* guarded(shared, start)
+    yield* wait(start)
+    if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
+    // The caller's schedule limits how long it waits for a suspended execution.
+    return yield* wait(
+      Tx.transact(Effect.flatMap(poll(shared, workflow, ref), (it) => (it ? Effect.succeed(it) : Tx.retry)))
+    )
+  })
+  return {
+    // The cast is right: only a caller with `discard` gets no result.
+    execute: (workflow, { discard, executionId, payload }) =>
+      execute(workflow, executionId, payload, discard) as Effect.Effect<any>,
+    awaitComplete: (workflow, id) => Effect.asVoid(wait(awaitResult(shared, workflow, [workflow._tag, id]))),
+    poll: (workflow, id) =>
+      Effect.map(guarded(shared, poll(shared, workflow, [workflow._tag, id])), Option.fromUndefinedOr),
+    interrupt: resume("safe"),
+    interruptUnsafe: resume("unsafe"),
+    resume: resume()
+  }
+}
+
+type ForRuns = "register" | "activityExecute" | "deferredResult" | "deferredDone" | "scheduleClock"
+
+const make = Effect.fnUntraced(function* (options: Options) {
+  const { concurrency = 100, grace, keep = "30 days", maxActive, maxJournalEntries = 10_000, rateLimit } = options
+  const keepMillis = millisOption("keep of WeftWorkflow", keep)
+  if (keepMillis === 0) throw new RangeError("keep of WeftWorkflow must be longer than 0 ms")
+  wholeOption("concurrency of WeftWorkflow", concurrency, 1)
+  wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
+  const [store, scope] = [yield* Store, yield* Effect.scope]
+  const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
+  const dataWaits = new DataWaits(executions)
+  const shared: Shared = { store, executions, dataWaits, maxJournalEntries, reported: new Set() }
+  const closed = Deferred.makeUnsafe<never>()
+  yield* Effect.addFinalizer(() => Deferred.interrupt(closed))
+  const chores: ReadonlyArray<Effect.Effect<void, StoreError, Store>> =
+    keepMillis < Infinity ? [dataWaits.takeOver, expire(executions, keepMillis)] : [dataWaits.takeOver]
+  const startChores = yield* Effect.cached(
+    Effect.forEach(chores, (chore) => Effect.forkIn(forever(Effect.forever(chore)), scope))
+  )
+  const register = Effect.fnUntraced(
+    function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
+      yield* startChores
+      const registered = { shared, engine, workflow, body, watch: yield* dataWaits.watcher(concurrency) }
+      const queue = executions.queue(workflow._tag)
+      yield* Effect.forkScoped(
+        forever(queue.worker((last, job) => handleJob(registered, last, job), { concurrency, grace }))
+      )
+    },
+    Effect.provideService(Store, store)
+  )
+  const deferredDone: Engine["deferredDone"] = Effect.fnUntraced(function* (deferred, given) {
+    const { deferredName: name, executionId, workflowName } = given
+    const outcome = yield* encodeExit(deferred, given.exit)
+    const run = yield* runOf(shared)
+    const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
+    if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, outcome)
+    yield* guarded(shared, Tx.transact(executions.signal([workflowName, executionId], name, outcome, keepMillis)))
+  })
+  // Effect would decode each outcome itself, and turn one that it can't read into a defect. So these three methods replace
+  // those of `makeUnsafe`, which never calls its own.
+  const unused = () => Effect.never
+  const engine: Engine = {
+    ...WorkflowEngine.makeUnsafe({
+      ...forCallers(shared, Deferred.await(closed)),
+      register,
+      scheduleClock: (_, { clock }) => inRun(shared, (run) => scheduleClock(run, clock)),
+      activityExecute: unused,
+      deferredResult: unused,
+      deferredDone: unused
+    }),
+    activityExecute: (activity, attempt) => inRun(shared, (run) => runStep(run, activity, attempt)),
+    deferredResult: (deferred) => inRun(shared, (run) => deferredResult(run, deferred)),
+    deferredDone
+  }
+  return Context.make(WorkflowEngine.WorkflowEngine, engine)
+})
+
+/**
+ * Provides Effect's `WorkflowEngine`. A process runs the workflows whose `toLayer` it has. Without any, it can still start
+ * executions, send signals and wait for results.
+ */
+export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.WorkflowEngine, never, Store> =>
+  Layer.effectContext(make(options))

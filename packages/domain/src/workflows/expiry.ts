@@ -1,0 +1,47 @@
+/** Deletes executions that have ended long enough ago. Every process with workers does it, at slightly different times. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Random from "effect/Random"
+import * as Tx from "../transaction/Tx.ts"
+import { type Executions, now, together } from "./Executions.ts"
+
+/** How many executions are deleted at a time, and how many entries in one transaction. */
+const pageSize = 100
+const maxEntries = 500
+
+/** A process waits up to this many milliseconds after an expiry. So deletions share commits, and processes rarely meet. */
+const maxLateMillis = 60_000
+
+const maxSleepMillis = 3_600_000
+
+/** The result goes last. Until then the execution counts as ended, so no new one gets a part of its journal. */
+const deleteSome = Effect.fnUntraced(function* (
+  { ended, journal, results }: Executions,
+  key: readonly [string, number, string]
+) {
+  const ref = [key[0], key[2]] as const
+  const reads = [ended.has(key), journal.keys({ prefix: ref, limit: maxEntries }), results.has(ref)] as const
+  const [exists, keys] = yield* Effect.all(reads, together)
+  // Another process was faster, and the journal may be that of a new execution.
+  if (!exists) return
+  yield* journal.removeMany(keys)
+  if (keys.length < maxEntries) yield* Effect.all([results.removeMany([ref]), ended.removeMany([key])])
+}, Tx.transact)
+
+/** Deletes what has expired, also of workflows that no process has any more. Then sleeps until more may expire. */
+export const expire = Effect.fnUntraced(function* (executions: Executions, keepMillis: number) {
+  const { ended } = executions
+  const limit = (yield* now) - keepMillis
+  let sleepMillis = Math.min(keepMillis, maxSleepMillis)
+  for (let next = yield* ended.first(); Option.isSome(next);) {
+    const [workflow, at] = next.value[0]
+    const from = [workflow, 0, ""] as const
+    if (at > limit) sleepMillis = Math.min(sleepMillis, at - limit)
+    else {
+      const keys = yield* ended.keys({ from, until: [workflow, limit + 1, ""], limit: pageSize })
+      yield* Effect.forEach(keys, (key) => deleteSome(executions, key), together)
+    }
+    next = yield* ended.first({ from: at > limit ? [workflow, Number.MAX_VALUE, ""] : from })
+  }
+  yield* Effect.sleep(sleepMillis + Math.min(keepMillis / 10, maxLateMillis) * (yield* Random.next))
+})

@@ -1,0 +1,222 @@
+/** Shows workflows and their executions to tools for operators, which have no code and no Schema of a workflow. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { shorten } from "../collections/queue/leases/describeCause.ts"
+import type * as DJobs from "../jobs/DJobs.ts"
+import * as Tx from "../transaction/Tx.ts"
+import { Executions, maxBackoffMillis, now, type Ref, type Suspension, together } from "./Executions.ts"
+import { awaited, type Journal, resultOf, timelineOf } from "./timeline.ts"
+
+/**
+ * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
+ * `interrupt`. `ended`: it has a result, which may be an error.
+ */
+export type State = "ready" | "running" | "suspended" | "stalled" | "failed" | "ended"
+
+type Job = DJobs.Job<Suspension>
+
+/** A workflow of which an execution was started in this store. */
+export interface Found {
+  /** Its tag. If its engine has a `name` of its own, that and a slash come first. */
+  readonly name: string
+  readonly tag: string
+  /** The name of the job queue of its runs. */
+  readonly queue: string
+  readonly executions: Executions
+}
+
+/** Finds the workflows among the names of a store's collections. */
+export const among = (names: ReadonlyArray<string>): ReadonlyArray<Found> =>
+  names.flatMap((journal) => {
+    if (!journal.endsWith("/journal")) return []
+    const engine = journal.slice(0, -"/journal".length)
+    const prefix = `${engine}/runs/`
+    return names.flatMap((queue) => {
+      const tag = queue.slice(prefix.length)
+      const name = engine === "workflow" ? tag : `${engine}/${tag}`
+      return queue.startsWith(prefix) ? [{ name, tag, queue, executions: new Executions(engine) }] : []
+    })
+  })
+
+/**
+ * A stalled execution is active during each retry, and must not look healthy then. But a run that has lasted for longer
+ * than any backoff has probably overcome the cause.
+ */
+const isStalled = ({ failure, startedMillis = 0, state }: Job, nowMillis: number): boolean =>
+  failure !== undefined && (state === "delayed" || (state === "active" && nowMillis - startedMillis < maxBackoffMillis))
+
+const stateOf = (job: Job, nowMillis: number): State => {
+  if (isStalled(job, nowMillis)) return "stalled"
+  if (job.state === "dead" || job.state === "cancelled") return "failed"
+  return job.state === "active" ? "running" : job.state === "delayed" ? "suspended" : "ready"
+}
+
+/** Where the jobs of each state are, among others. */
+const filters: Readonly<Record<Exclude<State, "ended">, DJobs.Filter<Suspension>>> = {
+  ready: { state: "waiting" },
+  running: { state: "active" },
+  suspended: { state: "delayed" },
+  stalled: { state: ["active", "delayed"], error: true },
+  failed: { state: ["dead", "cancelled"] }
+}
+
+/** Stalled executions are counted up to this many. The others count as suspended. */
+export const maxStalled = 1_000
+
+/**
+ * Counts the executions in each state, and returns the jobs of a failed one, and of the stalled one that has failed most
+ * often. There may be millions of suspended ones. So it looks for stalled ones only among those that are due about now.
+ */
+export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found) {
+  const [queue, nowMillis] = [executions.queue(tag), yield* now]
+  const ready = { from: nowMillis - maxBackoffMillis, before: nowMillis + 2 * maxBackoffMillis }
+  const [jobs, active, delayed] = yield* Effect.all(
+    [
+      queue.counts,
+      queue.list({ state: "active", error: true }, { limit: maxStalled }),
+      queue.list({ state: "delayed", error: true, ready }, { limit: maxStalled })
+    ],
+    together
+  )
+  const retrying = active.filter((job) => isStalled(job, nowMillis))
+  // These reads are no snapshot, so a job may be in both lists.
+  const stalled = [...new Map([...retrying, ...delayed].map((job) => [job.id, job])).values()]
+  const counts = {
+    ready: jobs.waiting,
+    running: Math.max(0, jobs.active - retrying.length),
+    suspended: Math.max(0, jobs.delayed - delayed.length),
+    stalled: Math.min(stalled.length, maxStalled),
+    failed: jobs.dead + jobs.cancelled
+  }
+  const [firstFailed] = counts.failed === 0 ? [] : yield* queue.list(filters.failed, { limit: 1 })
+  return { counts, firstFailed, worstStall: stalled.sort((a, b) => b.attempts - a.attempts).at(0) }
+})
+
+/** How many of the latest executions are searched for defects, and for how many milliseconds after their end. */
+const [maxLatest, defectMillis] = [200, 3_600_000]
+
+/** Counts the defects among the executions that have just ended, and describes the latest. `undefined` if there is none. */
+export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: Found) {
+  const range = { from: [tag, (yield* now) - defectMillis, ""], until: [tag, Number.MAX_VALUE, ""] } as const
+  const latest = yield* executions.ended.entries({ ...range, reverse: true, limit: maxLatest })
+  const ids = latest.flatMap(([[, , id], ending]) => (ending === "defect" ? [id] : []))
+  const result = ids[0] === undefined ? Option.none() : yield* executions.results.get([tag, ids[0]])
+  if (Option.isNone(result)) return undefined
+  const last = shorten(JSON.stringify(resultOf(result.value.value).value), 300)
+  return { count: ids.length, among: latest.length, id: ids[0]!, last }
+})
+
+const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
+  job?.state === "delayed" && job.failure === undefined ? (Option.getOrUndefined(job.value)?.waitsFor ?? []) : []
+
+/** An error of the engine first names its execution and its state. In a list, that would push the cause out of sight. */
+const preamble = /^\w+: Execution \S+ of workflow ".*?" (has failed, and waits [^.]*\. |has stalled, because |has )?/
+
+/** Returns the cause of a stall or a failure. */
+export const whyFailed = (job: Job | undefined): string | undefined =>
+  job === undefined || job.state === "cancelled"
+    ? `Its job was ${job ? "cancelled" : "removed"}. Resume or interrupt the execution`
+    : job.failure?.replace(preamble, "")
+
+const ofJob = (id: string, job: Job | undefined, nowMillis: number) => ({
+  id,
+  state: job === undefined ? "failed" : stateOf(job, nowMillis),
+  waitsFor: waitsOf(job).map(awaited),
+  failure: whyFailed(job),
+  nextMillis: job?.state === "delayed" && job.readyMillis <= 8.64e15 ? Math.floor(job.readyMillis) : undefined
+})
+
+/** Adds the payload and the time of its start to each execution. */
+const withStarts = <A extends { readonly id: string }>({ executions, tag }: Found, rows: ReadonlyArray<A>) =>
+  Effect.map(executions.journal.getMany(rows.map(({ id }) => [tag, id, "start", ""] as const)), (starts) =>
+    rows.map((row, i) => {
+      const start = Option.getOrUndefined(starts[i]!)
+      return { ...row, payload: start?.value, startedMillis: start?.at }
+    })
+  )
+
+/** Returns a page of the executions that have not ended, and the job after which the next page begins. */
+export const unended = Effect.fnUntraced(function* (
+  found: Found,
+  state: keyof typeof filters,
+  page: { readonly after: DJobs.Job<any> | undefined; readonly limit: number }
+) {
+  const [queue, nowMillis] = [found.executions.queue(found.tag), yield* now]
+  const jobs: Array<Job> = []
+  // One more than the page tells whether there is a next one.
+  for (let { after } = page, limit = page.limit + 1; jobs.length <= page.limit; limit = Math.min(8 * limit, 1_000)) {
+    const some = yield* queue.list(filters[state], { after, limit })
+    if (some.length === 0) break
+    jobs.push(...some.filter((job) => stateOf(job, nowMillis) === state))
+    after = some.at(-1)
+  }
+  const shown = jobs.slice(0, page.limit)
+  const rows = yield* withStarts(
+    found,
+    shown.map((job) => ofJob(job.id, job, nowMillis))
+  )
+  return { rows, last: jobs.length > shown.length ? shown.at(-1) : undefined }
+})
+
+/** Returns a page of the executions that have ended, the latest first. */
+export const ended = Effect.fnUntraced(function* (found: Found, page: { cursor: string | undefined; limit: number }) {
+  const { entries, next } = yield* found.executions.ended.page({ ...page, prefix: [found.tag], reverse: true })
+  const rows = entries.map(([[, endedMillis, id], outcome]) => ({ id, state: "ended" as const, outcome, endedMillis }))
+  return { rows: yield* withStarts(found, rows), next }
+})
+
+/** Several steps may end within one millisecond. Their versions tell their order, unless a restore has written them. */
+const journalOf = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref) {
+  const keys = yield* journal.keys({ prefix: ref })
+  const found = yield* Effect.forEach(keys, journal.getVersioned, together)
+  return found
+    .flatMap((entry, i) => (Option.isSome(entry) ? [{ ...entry.value, key: keys[i]! }] : []))
+    .sort((a, b) => a.version - b.version)
+    .map(({ key: [, , kind, name], value }): Journal[number] => [kind, name, value])
+})
+
+/** Returns an execution with its time line and its failed runs, all of one moment. `undefined` if there is none. */
+export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
+  const ref: Ref = [tag, id]
+  const [{ job, result }, { interrupt, parents = [] }, journal, failures] = yield* Effect.all(
+    [executions.find(ref), executions.control(ref), journalOf(executions, ref), executions.queue(tag).failures(id)],
+    together
+  )
+  const start = journal.find(([kind]) => kind === "start")?.[2]
+  if (start === undefined && result === undefined) return undefined
+  const end = result && resultOf(result.value)
+  return {
+    ...(end
+      ? { id, state: "ended" as const, outcome: end.outcome, endedMillis: result.at }
+      : ofJob(id, job, yield* now)),
+    payload: start?.value,
+    startedMillis: start?.at,
+    result: end?.value,
+    isInterrupting: interrupt !== undefined && result === undefined,
+    session: job?.state === "active" ? job.session : undefined,
+    parents: parents.map(([workflow, id]) => ({ workflow, id })),
+    timeline: timelineOf(journal, waitsOf(job), job?.addedMillis ?? 0),
+    failures
+  }
+}, Tx.transact)
+
+/**
+ * Returns `false` if the execution has ended or does not exist. `abort` ends it at once, as interrupted. That needs no
+ * worker and no code that can read it, but runs no compensation and interrupts no child.
+ */
+export const change = Effect.fnUntraced(function* (
+  { executions, tag }: Found,
+  id: string,
+  action: "resume" | "interrupt" | "abort"
+) {
+  const ref: Ref = [tag, id]
+  if (action !== "abort") return yield* executions.resume(ref, action === "interrupt" ? "safe" : undefined)
+  const reads = [executions.results.has(ref), executions.journal.has([...ref, "start", ""])] as const
+  const [hasEnded, exists] = yield* Effect.all(reads, together)
+  if (exists && !hasEnded) yield* executions.end(ref, { cause: [{}] }, "interrupted")
+  return exists && !hasEnded
+}, Tx.transact)
+
+/** Resumes the failed executions whose error contains `error`, and returns how many. They start within the queue's limits. */
+export const resumeFailed = ({ executions, tag }: Found, error?: string) =>
+  executions.queue(tag).retryAll({ state: ["dead", "cancelled"], error })

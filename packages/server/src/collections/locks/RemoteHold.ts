@@ -1,0 +1,244 @@
+/**
+ * Requests, holds and releases a lock of any kind for a client without a store.
+ *
+ * A server never takes a request back, because the client may return for it on another connection. So the client ends
+ * each request, also one that failed or was interrupted. If it can't, its session ends.
+ *
+ * A holder sends its release, and does not wait for the response. A request that waits is right whenever that release
+ * takes effect. Calls that could tell the difference, such as `status`, wait for it (`afterReleases`).
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import {
+  Guard,
+  heldLocksOf,
+  holdInScope,
+  inMillis,
+  lockLost,
+  lockTimedOut,
+  ownerOf,
+  type Restore,
+  SessionLost
+} from "@weft/domain/internal/client"
+import type * as Lock from "@weft/domain/Lock"
+import type { StoreError } from "@weft/domain/StoreError"
+import { typeId } from "@weft/domain/core/typeId"
+import { sharedByCopies } from "@weft/domain/internal/copies"
+import { type ClientSession, withinGrace } from "../../client/ClientSession.ts"
+import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../../client/fences.ts"
+import { Remote, type RemoteShape, currentRemote } from "../../client/Remote.ts"
+import type { CallId } from "../../protocol/callId.ts"
+import type { FenceName } from "../../protocol/sessionHeaders.ts"
+import type { Grant, LockRequest } from "./fields.ts"
+
+export type Failure = Lock.LockError | StoreError
+
+/** A queue in a store: a lock tree, a lock with modes, or a barrier. */
+export interface Queue {
+  /** Key of the store's service. */
+  readonly store: string
+  readonly kind: FenceName["kind"]
+  /** Its name in messages, such as `lock tree "desk"`. No other queue of the store has it. */
+  readonly label: string
+  /** What a request to a lock tree asks for. */
+  readonly nodes?: ReadonlyArray<string>
+  readonly release: (payload: {
+    readonly kind: FenceName["kind"]
+    readonly id: CallId
+  }) => Effect.Effect<void, StoreError, Remote>
+}
+
+/** What a request needs to send its calls. */
+export interface Requester {
+  readonly remote: RemoteShape
+  readonly session: ClientSession
+  readonly id: CallId
+}
+
+/** Sends a request. `None`: the lock is not free. */
+export type Ask<A> = (request: LockRequest) => Effect.Effect<Option.Option<A>, Failure, Remote>
+
+export interface Options extends Lock.RequestOptions {
+  readonly ifFree: boolean
+  readonly restore: Restore
+}
+
+/** How many sessions a request tries, if the store says of each that it has ended. */
+const maxSessions = 3
+
+/** Ends a request in the background. */
+const end = ({ kind, release }: Queue, { id, remote, session }: Requester): Fiber.Fiber<unknown, unknown> =>
+  session.settle(
+    Effect.map(Effect.provideService(release({ kind, id }), Remote, remote), () => session.requests.release(id))
+  )
+
+/** The releases of each connection that have no response yet. */
+const releasing = sharedByCopies("releasing", () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>())
+
+/** Sends the release of what a request has got. */
+export const release = (queue: Queue, requester: Requester): Effect.Effect<void> =>
+  Effect.sync(() => {
+    const pending = releasing.get(requester.remote) ?? new Set()
+    const fiber = end(queue, requester)
+    releasing.set(requester.remote, pending.add(fiber))
+    fiber.addObserver(() => pending.delete(fiber))
+  })
+
+/** Makes a call when the store has all earlier releases of this connection. No lock fences it. */
+export const afterReleases = <A, E>(call: Effect.Effect<A, E, Remote>): Effect.Effect<A, E, Remote> =>
+  Effect.flatMap(Remote, (remote) => {
+    const pending = releasing.get(remote)
+    return outsideRemoteLocks(pending?.size ? Effect.andThen(Fiber.awaitAll([...pending]), call) : call)
+  })
+
+/** Returns the stamps of the caller's locks in a queue. */
+export const holdingOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientSession, { label }: Queue) =>
+  heldLocksOf(fiber).flatMap((held) =>
+    RemoteHold.is(held) && held.session === session && held.label === label && held.isHeld() ? [held.name.stamp] : []
+  )
+
+/** Turns the end of the session into that of the lock. */
+export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect<A, E | SessionLost, R>) =>
+  Effect.mapError(self, (error) => (SessionLost.is(error) ? lockLost(label, nodes) : error))
+
+/**
+ * The client keeps the time, because a retry would begin it anew on a server. When it is over, the request looks once
+ * more. Otherwise a free lock could not be had within less than a round trip.
+ */
+const askInTime = <A>(label: string, ask: Ask<A>, request: LockRequest, timeoutMillis: number) =>
+  Effect.timeoutOrElse(ask(request), {
+    duration: timeoutMillis,
+    orElse: () =>
+      Effect.flatMap(
+        Effect.timeoutOption(afterReleases(ask({ ...request, ifFree: true })), timeoutsOf().failoverMillis),
+        (last) =>
+          Option.isSome(Option.flatten(last))
+            ? Effect.succeed(Option.flatten(last))
+            : Effect.fail(lockTimedOut(label, timeoutMillis))
+      )
+  })
+
+/**
+ * Makes a request under the connection's session. If it has a result, the caller must `release` it. Call this in an
+ * uninterruptible region.
+ */
+export const request = <A>(
+  queue: Queue,
+  ask: Ask<A>,
+  options: Options,
+  sessions = 1
+): Effect.Effect<Option.Option<readonly [A, Requester]>, Failure, Remote> =>
+  Effect.gen(function* () {
+    const { ifFree, restore, timeout } = options
+    const millis = timeout === undefined || ifFree ? undefined : yield* inMillis("The timeout of a lock", timeout)
+    const remote = yield* currentRemote
+    const session = yield* remote.session(queue.store)
+    const requester = { remote, session, id: session.requests.next() }
+    const fields: LockRequest = yield* Effect.withFiber((fiber) =>
+      Effect.succeed({
+        id: requester.id,
+        holding: holdingOf(fiber, session, queue),
+        owner: options.owner ?? ownerOf(session, fiber),
+        ifFree
+      })
+    )
+    const asked = ifFree
+      ? afterReleases(ask(fields))
+      : millis === undefined
+        ? ask(fields)
+        : askInTime(queue.label, ask, fields, millis)
+    const attempt = Effect.onError(restore(session.run(outsideRemoteLocks(asked))), () =>
+      withinGrace(end(queue, requester))
+    )
+    return yield* Effect.matchEffect(attempt, {
+      onSuccess: (found) => {
+        // A copy of the request may still be on its way.
+        if (Option.isNone(found)) end(queue, requester)
+        return Effect.succeed(Option.map(found, (value) => [value, requester] as const))
+      },
+      onFailure: (error) =>
+        // An arrival at a barrier may have counted already.
+        SessionLost.is(error) && session.isEndedByStore && queue.kind !== "barrier" && sessions < maxSessions
+          ? request(queue, ask, options, sessions + 1)
+          : asLockLost(queue, Effect.fail(error))
+    })
+  })
+
+/** A lock that a client holds. */
+export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements RemoteFence {
+  static readonly is = typeId(this, "RemoteHold")
+  readonly queue: Queue
+  readonly requester: Requester
+  readonly session: ClientSession
+  readonly name: FenceName
+  readonly grant: G
+
+  constructor(queue: Queue, grant: G, requester: Requester) {
+    super(queue.label)
+    this.queue = queue
+    this.grant = grant
+    this.requester = requester
+    this.session = requester.session
+    this.name = { ...requester.session.name, kind: queue.kind, stamp: grant.stamp }
+  }
+
+  get release(): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      this.released = true
+      return release(this.queue, this.requester)
+    })
+  }
+
+  protected override get heldNodes() {
+    return this.queue.nodes
+  }
+
+  protected fence<R>(context: Context.Context<R>): Context.Context<R> {
+    return Context.add(context, RemoteFences, [...Context.get(context, RemoteFences), this])
+  }
+}
+
+const take = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Options) =>
+  Effect.map(
+    request(queue, ask, options),
+    Option.map(([grant, requester]) => new RemoteHold(queue, grant, requester))
+  )
+
+/** Waits for a lock. Call this in an uninterruptible region. */
+export const acquire = <G extends Grant>(queue: Queue, ask: Ask<G>, options: Lock.RequestOptions, restore: Restore) =>
+  // Only a request with `ifFree` has no result.
+  Effect.map(take(queue, ask, { ...options, ifFree: false, restore }), Option.getOrThrow)
+
+/** Makes a lock. `toHold` makes what `scoped` returns. */
+export const lockOf = <H extends Lock.Hold<Remote>>(
+  queue: Queue,
+  ask: Ask<Grant>,
+  options: Lock.RequestOptions = {},
+  toHold: (held: RemoteHold) => H
+) =>
+  ({
+    withLock: (self) =>
+      Effect.uninterruptibleMask((restore) =>
+        Effect.flatMap(acquire(queue, ask, options, restore), (held) => held.run(self, restore))
+      ),
+    withLockIfFree: (self) =>
+      Effect.uninterruptibleMask((restore) =>
+        Effect.flatMap(take(queue, ask, { ...options, ifFree: true, restore }), (held) =>
+          Option.isNone(held) ? Effect.succeedNone : Effect.asSome(held.value.run(self, restore))
+        )
+      ),
+    scoped: Effect.map(
+      holdInScope(
+        (restore) => acquire(queue, ask, options, restore),
+        (held) => held.release
+      ),
+      toHold
+    )
+  }) satisfies Lock.AnyLock<Remote>
+
+/** Makes a lock that can't be changed while it is held. */
+export const anyLock = (queue: Queue, ask: Ask<Grant>, options?: Lock.RequestOptions): Lock.AnyLock<Remote> =>
+  lockOf(queue, ask, options, (held) => ({ token: held.grant.token, guard: (self) => held.guard(self) }))

@@ -1,0 +1,200 @@
+/**
+ * Coordination tools over RPC, as a client has them. A member is one tool, such as `Coordination.mutex("nightly")`, or
+ * `Coordination.make()`, whose client makes tools of any name.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import type * as C from "@weft/domain/Coordination"
+import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import {
+  type CoordinationDescription,
+  lockDescriptionOf,
+  alwaysFailing,
+  countOption,
+  invalidModeRequest,
+  type Tool
+} from "@weft/domain/internal/client"
+import type * as Lock from "@weft/domain/Lock"
+import type { Remote } from "../../client/Remote.ts"
+import { type Caller, kind, type KindTypes, type Member, type Types } from "../Kind.ts"
+import { type CoordinationTable, coordinationTable } from "./coordinationTable.ts"
+import type { Grant } from "./fields.ts"
+import { type Answer, answer } from "./modeAnswers.ts"
+import { acquire, afterReleases, anyLock, type Ask, type Queue, release, request } from "./RemoteHold.ts"
+
+/** The calls of a member, and its queues. */
+interface Calls extends Pick<Caller<CoordinationTable>, "send"> {
+  readonly queue: (kind: Queue["kind"], label: string) => Queue
+}
+
+const modeLock = <M extends string>(
+  { queue, send }: Calls,
+  name: string,
+  functions: { readonly [K in M]: C.Compatible<M> }
+): C.ModeLock<M, Remote> => {
+  const modes = Object.keys(functions)
+  const own = queue("modes", `lock with modes "${name}"`)
+  return {
+    name,
+    lock: (mode, options = {}) => {
+      const { weight = 1 } = options
+      const refused = invalidModeRequest(own.label, functions, mode, weight)
+      if (refused !== undefined) return alwaysFailing(refused)
+      const askWith =
+        (answers: ReadonlyArray<Answer>): Ask<Grant> =>
+        (fields) =>
+          Effect.flatMap(
+            send("lockMode", { name, modes, mode, weight, answers, ...fields }),
+            Result.match({
+              onSuccess: Effect.succeed,
+              onFailure: (question) => askWith([...answers, answer(functions, question)])(fields)
+            })
+          )
+      // A mode may be compatible only because of a holder, so that one must still hold.
+      const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
+      return anyLock(own, (fields) => afterReleases(askWith([answer(functions, free)])(fields)), options)
+    },
+    // The server refuses a lock that is in use with other modes.
+    status: afterReleases(send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
+  }
+}
+
+const barrier = ({ queue, send }: Calls, name: string, parties: number): C.Barrier<Remote> => {
+  const own = queue("barrier", `position at the barrier "${name}"`)
+  const arrive: Ask<C.Passage> = ({ id }) => Effect.asSome(send("arrive", { name, parties, id }))
+  return {
+    name,
+    parties: countOption("parties", name, parties),
+    await: Effect.uninterruptibleMask((restore) =>
+      Effect.flatMap(request(own, arrive, { ifFree: false, restore }), (passed) => {
+        const [passage, requester] = Option.getOrThrow(passed)
+        return Effect.as(release(own, requester), passage)
+      })
+    ),
+    waiting: send("waiting", { name, parties })
+  }
+}
+
+const election = ({ queue, send }: Calls, name: string): C.Election<Remote> => {
+  const elections = queue("lock", `lock tree "${electionTree}"`)
+  return {
+    name,
+    lead: (self, options = {}) =>
+      Effect.uninterruptibleMask((restore) =>
+        Effect.flatMap(
+          acquire(elections, (fields) => send("lead", { name, ...fields }), options, restore),
+          (held) =>
+            held.run(
+              Effect.suspend(() => self(held.grant.term)),
+              restore
+            )
+        )
+      ),
+    leader: afterReleases(send("leader", { name })),
+    terms: Stream.unfold(-1, (last: number) =>
+      Effect.map(
+        afterReleases(send("nextTerm", { name, last })),
+        (term) => [term, Option.getOrUndefined(term)?.number ?? 0] as const
+      )
+    )
+  }
+}
+
+const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
+  const { queue, send } = calls
+  const mutexes = queue("lock", `lock tree "${mutexTree}"`)
+  const lock = (name: string, isShared: boolean, options?: Lock.RequestOptions) =>
+    anyLock(mutexes, (fields) => send("lock", { name, isShared, ...fields }), options)
+  return {
+    mutex: (name, options) => lock(name, false, options),
+    readWriteLock: (name, options) => ({ name, read: lock(name, true, options), write: lock(name, false, options) }),
+    semaphore: (name, { permits }) => ({
+      name,
+      permits: countOption("permits", name, permits),
+      take: (weight = 1, options) =>
+        anyLock(
+          queue("modes", `semaphore "${name}"`),
+          (fields) => send("take", { name, permits, weight, ...fields }),
+          options
+        ),
+      available: afterReleases(send("available", { name, permits }))
+    }),
+    modes: (name, modes) => modeLock(calls, name, modes),
+    latch: (name, { count }) => ({
+      name,
+      countDown: (by = 1) => send("countDown", { name, count, by }),
+      count: send("count", { name, count: countOption("count", name, count) }),
+      await: send("awaitLatch", { name, count }),
+      reset: send("resetLatch", { name, count })
+    }),
+    barrier: (name, { parties }) => barrier(calls, name, parties),
+    election: (name) => election(calls, name)
+  }
+}
+
+const toolOf = (all: C.Coordination<Remote>, tool: Tool): unknown => {
+  switch (tool.kind) {
+    case "mutex":
+    case "readWriteLock":
+      return all[tool.kind](tool.name, tool.request)
+    case "semaphore":
+      return all.semaphore(tool.name, tool)
+    case "modes":
+      return all.modes(tool.name, tool.modes)
+    case "latch":
+      return all.latch(tool.name, tool)
+    case "barrier":
+      return all.barrier(tool.name, tool)
+    case "election":
+      return all.election(tool.name)
+  }
+}
+
+type Of<Handle, R> = [R] extends [never] ? never : Types<CoordinationTable, Handle, R>
+
+export interface CoordinationKind extends KindTypes {
+  readonly types: this["handle"] extends C.Coordination<infer R>
+    ? Of<C.Coordination<Remote>, R>
+    : this["handle"] extends C.ReadWriteLock<infer R>
+      ? Of<C.ReadWriteLock<Remote>, R>
+      : this["handle"] extends C.Semaphore<infer R>
+        ? Of<C.Semaphore<Remote>, R>
+        : this["handle"] extends C.ModeLock<infer M, infer R>
+          ? Of<C.ModeLock<M, Remote>, R>
+          : this["handle"] extends C.Latch<infer R>
+            ? Of<C.Latch<Remote>, R>
+            : this["handle"] extends C.Barrier<infer R>
+              ? Of<C.Barrier<Remote>, R>
+              : this["handle"] extends C.Election<infer R>
+                ? Of<C.Election<Remote>, R>
+                : // A lock on paths is no member. Its tree is.
+                  this["handle"] extends Lock.Lock<never, any>
+                  ? never
+                  : this["handle"] extends Lock.AnyLock<infer R>
+                    ? Of<Lock.AnyLock<Remote>, R>
+                    : never
+}
+
+/** Needs only the definition of the tool, and the key of the store. */
+export const coordinationMember = (description: CoordinationDescription): Member => {
+  const { store, tool } = description
+  return {
+    name: tool?.name ?? "coordination",
+    store,
+    table: coordinationTable(description),
+    client: ({ send }: Caller<CoordinationTable>) => {
+      const all = coordinationHandle({
+        send,
+        queue: (kind, label) => ({ store: store.key, kind, label, release: (payload) => send("release", payload) })
+      })
+      return tool === undefined ? all : toolOf(all, tool)
+    }
+  }
+}
+
+export const coordinationKind = kind<CoordinationKind>((handle) => {
+  const description = lockDescriptionOf(handle)
+  return description?.kind === "coordination" ? coordinationMember(description) : undefined
+})

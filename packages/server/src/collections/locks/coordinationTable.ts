@@ -1,0 +1,59 @@
+/**
+ * The operations of the coordination tools over RPC. Each call names its tool and says how it is defined. If the member
+ * is a single tool, the server accepts only that name, and uses its own definition.
+ */
+import * as Schema from "effect/Schema"
+import type { CoordinationDescription } from "@weft/domain/internal/client"
+import { rpc } from "../Kind.ts"
+import { Grant, requestFields, requesting, withOwnRights } from "./fields.ts"
+import { Answer, Question } from "./modeAnswers.ts"
+import { handlersIn, releaseCall } from "./sessionTable.ts"
+
+const name = Schema.String
+const semaphore = { name, permits: Schema.Number }
+const latch = { name, count: Schema.Number }
+const barrier = { name, parties: Schema.Number }
+
+/** A server works for each mode at each decision. */
+const maxModes = 256
+
+const modes = { name, modes: Schema.Array(Schema.String).check(Schema.isMaxLength(maxModes)) }
+
+const Term = Schema.Struct({ number: Schema.Int, leader: Schema.String, token: Schema.Int })
+
+const ModeStatus = Schema.Struct({
+  mode: Schema.String,
+  weight: Schema.Int,
+  owner: Schema.String,
+  state: Schema.Literals(["holds", "waits"]),
+  stamp: Schema.Int
+})
+
+const Granted = Schema.Option(Grant)
+const Elected = Schema.Option(Schema.Struct({ ...Grant.fields, term: Term }))
+const Passage = Schema.Struct({ generation: Schema.Int, index: Schema.Int })
+const modeRequest = { mode: Schema.String, weight: Schema.Number, answers: Schema.Array(Answer), ...requestFields }
+
+export const coordinationTable = (d: CoordinationDescription) => {
+  const by = handlersIn((locks) => locks.tools(d))
+  return {
+    lock: rpc("wait", { name, isShared: Schema.Boolean, ...requestFields }, Granted, by("lock"), requesting),
+    take: rpc("wait", { ...semaphore, weight: Schema.Number, ...requestFields }, Granted, by("take"), requesting),
+    available: rpc("read", semaphore, Schema.Int, by("available"), withOwnRights),
+    lockMode: rpc("wait", { ...modes, ...modeRequest }, Schema.Result(Granted, Question), by("lockMode"), requesting),
+    modeStatus: rpc("read", modes, Schema.Array(ModeStatus), by("modeStatus"), withOwnRights),
+    release: releaseCall(),
+    countDown: rpc("write", { ...latch, by: Schema.Number }, Schema.Void, by("countDown"), { right: "own" }),
+    resetLatch: rpc("write", latch, Schema.Void, by("resetLatch"), { right: "own" }),
+    count: rpc("read", latch, Schema.Int, by("count"), withOwnRights),
+    awaitLatch: rpc("wait", latch, Schema.Void, by("awaitLatch"), withOwnRights),
+    arrive: rpc("wait", { ...barrier, id: requestFields.id }, Passage, by("arrive"), requesting),
+    waiting: rpc("read", barrier, Schema.Int, by("waiting"), withOwnRights),
+    lead: rpc("wait", { name, ...requestFields }, Elected, by("lead"), requesting),
+    leader: rpc("read", { name }, Schema.Option(Term), by("leader"), withOwnRights),
+    /** Waits until the term is another one than `last`: a number, 0 for no leader, or -1. */
+    nextTerm: rpc("wait", { name, last: Schema.Int }, Schema.Option(Term), by("nextTerm"), withOwnRights)
+  }
+}
+
+export type CoordinationTable = ReturnType<typeof coordinationTable>

@@ -1,0 +1,30 @@
+/** The Schemas and options that the tables of lock trees and of coordination tools share. */
+import * as Schema from "effect/Schema"
+import { LockError } from "@weft/domain/internal/client"
+import { Name, RequestStamp } from "../../protocol/sessionHeaders.ts"
+
+export const RequestId = Schema.Struct({ series: Name, sequence: Schema.Int })
+
+/** Everybody who waits behind a request may read its owner. */
+const maxOwnerLength = 1_000
+
+/** A request for a lock. It is sent under a session, and any number of times with the same `id`. */
+export const requestFields = {
+  id: RequestId,
+  /** What the caller holds of the same tree or lock. */
+  holding: Schema.Array(RequestStamp),
+  owner: Schema.String.check(Schema.isMaxLength(maxOwnerLength)),
+  /** Whether to answer `None` at once if the lock is not free. */
+  ifFree: Schema.Boolean
+}
+
+export type LockRequest = Schema.Struct.Type<typeof requestFields>
+
+export const Grant = Schema.Struct({ stamp: RequestStamp, token: Schema.Int })
+export type Grant = typeof Grant.Type
+
+/** The options of a call that checks rights by itself, because they depend on its payload. */
+export const withOwnRights = { runs: "standalone", right: "own" } as const
+
+/** The options of a request. */
+export const requesting = { ...withOwnRights, error: LockError } as const

@@ -1,0 +1,56 @@
+/** The calls that open, renew and close the session of a client (`client/ClientSession.ts`). Each store has them. */
+import * as Schema from "effect/Schema"
+import { type Member, rpc, type ServerCall } from "../Kind.ts"
+import { Name, RecordKind, sessionsTag } from "../../protocol/sessionHeaders.ts"
+import { omittable } from "../../protocol/Wire.ts"
+import { RequestId } from "./fields.ts"
+
+/** These calls and releases are idempotent, check rights by themselves, and are not refused under overload. */
+export const upkeep = { runs: "standalone", right: "own", isUpkeep: true } as const
+
+const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite })
+const State = Schema.Literals(["open", "gone", "outdated"])
+
+const sessionTable = () => ({
+  /** See `protocol/storeIdentity.ts`. */
+  identity: rpc("read", {}, Schema.NullOr(Schema.String), (_, { sessions }) => sessions.identity, upkeep),
+  open: rpc(
+    "read",
+    { session: Name, leaseMillis: omittable(Schema.Number) },
+    Opened,
+    (p, { sessions }) => sessions.open(p.session, p.leaseMillis),
+    upkeep
+  ),
+  renew: rpc(
+    "read",
+    { session: Name, version: Schema.Int },
+    State,
+    (p, { sessions }) => sessions.renew(p.session, p.version),
+    upkeep
+  ),
+  close: rpc("read", { session: Name }, Schema.Void, (p, { sessions }) => sessions.close(p.session), upkeep)
+})
+
+/** Ends a request, whether it holds, waits, or has not come yet. The client sends it after every request. */
+export const releaseCall = () =>
+  rpc("read", { kind: RecordKind, id: RequestId }, Schema.Void, (p, { locks }) => locks.release(p.kind, p.id), upkeep)
+
+type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, server: ServerCall) => Result : never
+
+/** Returns a function that gives the server's handler with a name. A table can't import it, because browsers load tables. */
+export const handlersIn =
+  <H>(find: (locks: ServerCall["locks"]) => H) =>
+  <N extends keyof H>(name: N) =>
+    // `Handler<H[N]>` has the payload and the result of that function, and is `never` if the member is no function.
+    ((payload: unknown, { locks }: ServerCall) => (find(locks)[name] as any)(payload)) as Handler<H[N]>
+
+/** Returns a member without a handle for each store of some members. */
+export const sessionMembers = (
+  members: ReadonlyArray<readonly [tag: string, member: Member]>
+): ReadonlyArray<readonly [tag: string, member: Member]> => {
+  const stores = new Map(members.flatMap(([, { store }]) => (store === undefined ? [] : [[store.key, store] as const])))
+  return Array.from(stores, ([name, store]) => [
+    sessionsTag(name),
+    { name, store, table: sessionTable(), client: () => undefined }
+  ])
+}

@@ -1,0 +1,202 @@
+/** Lock trees (`Lock.make`) over RPC. A path travels as a key: its parts, encoded. */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Schema from "effect/Schema"
+import * as Semaphore from "effect/Semaphore"
+import { decode } from "@weft/domain/core/keys/KeyDecode"
+import {
+  chain,
+  LockError,
+  lockDescriptionOf,
+  alwaysFailing,
+  mapClaims,
+  type Restore,
+  type SessionLost,
+  type TreeDescription
+} from "@weft/domain/internal/client"
+import type * as Lock from "@weft/domain/Lock"
+import { StoreError } from "@weft/domain/StoreError"
+import { withinGrace } from "../../client/ClientSession.ts"
+import { outsideRemoteLocks } from "../../client/fences.ts"
+import { Remote } from "../../client/Remote.ts"
+import { type Caller, kind, type KindTypes, type Member, rpc, type Types } from "../Kind.ts"
+import type { CallId } from "../../protocol/callId.ts"
+import { RequestStamp } from "../../protocol/sessionHeaders.ts"
+import { omittable } from "../../protocol/Wire.ts"
+import { Grant, requestFields, RequestId, requesting, withOwnRights } from "./fields.ts"
+import {
+  afterReleases,
+  asLockLost,
+  type Failure,
+  holdingOf,
+  lockOf,
+  type Queue,
+  type RemoteHold
+} from "./RemoteHold.ts"
+import { handlersIn, releaseCall, upkeep } from "./sessionTable.ts"
+
+const pathFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
+type WirePaths = Schema.Struct.Type<typeof pathFields>
+
+/** `stamp` is that of the lock, `id` that of the change. */
+const changeFields = { ...pathFields, stamp: RequestStamp, id: RequestId }
+
+const Status = Schema.Struct({
+  path: Schema.String,
+  mode: Schema.Literals(["IS", "IX", "S", "SIX", "X"]),
+  owner: Schema.String,
+  state: Schema.Literals(["holds", "waits"]),
+  stamp: Schema.Int
+})
+
+const treeTable = (d: TreeDescription) => {
+  const by = handlersIn((locks) => locks.tree(d))
+  const downgrade = { ...changeFields, abandoned: omittable(RequestId) }
+  return {
+    acquire: rpc("wait", { ...pathFields, ...requestFields }, Schema.Option(Grant), by("acquire"), requesting),
+    upgrade: rpc("wait", { ...changeFields, holding: requestFields.holding }, Schema.Int, by("upgrade"), requesting),
+    downgrade: rpc("read", downgrade, Schema.Void, by("downgrade"), { ...upkeep, error: LockError }),
+    release: releaseCall(),
+    status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnRights)
+  }
+}
+
+type TreeTable = ReturnType<typeof treeTable>
+
+/** Whether a downgrade has changed nothing. */
+const isRefusal = (error: unknown): boolean =>
+  LockError.is(error) ||
+  (StoreError.is(error) && (error.reason._tag === "InvalidInput" || error.reason._tag === "LimitExceeded"))
+
+/** Upgrades and downgrades a held lock. A change begins only when the store has all earlier ones. */
+class Changes {
+  token: number
+  readonly #held: RemoteHold
+  readonly #send: Caller<TreeTable>["send"]
+  readonly #turn = Semaphore.makeUnsafe(1)
+  /** What the holder relies on. */
+  #claims: WirePaths
+  /** The last downgrade. It goes on if its caller is interrupted. */
+  #last: Effect.Effect<unknown> = Effect.void
+
+  constructor(held: RemoteHold, claims: WirePaths, send: Caller<TreeTable>["send"]) {
+    this.token = held.grant.token
+    this.#held = held
+    this.#claims = claims
+    this.#send = send
+  }
+
+  upgrade(more: WirePaths): Effect.Effect<void, Failure, Remote> {
+    const { name, queue, requester, session } = this.#held
+    return this.#inTurn((fiber, restore) => {
+      const id = session.requests.next()
+      const sent = this.#send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
+      const asked = session.run(outsideRemoteLocks(Effect.provideService(sent, Remote, requester.remote)))
+      return Effect.map(
+        Effect.onError(restore(asked), () => withinGrace(this.#reduce(this.#claims, id))),
+        (token) => {
+          session.requests.release(id)
+          this.token = token
+          this.#claims = { read: [...this.#claims.read, ...more.read], write: [...this.#claims.write, ...more.write] }
+        }
+      )
+    })
+  }
+
+  downgrade(less: WirePaths): Effect.Effect<void, Failure, Remote> {
+    return this.#inTurn((_, restore) => restore(Fiber.join(this.#reduce(less))))
+  }
+
+  #inTurn(
+    change: (fiber: Fiber.Fiber<unknown, unknown>, restore: Restore) => Effect.Effect<void, Failure | SessionLost>
+  ): Effect.Effect<void, Failure> {
+    const held = this.#held
+    const run = Effect.uninterruptibleMask((restore) =>
+      Effect.withFiber((fiber) => (held.isHeld() ? change(fiber, restore) : held.failAsLost()))
+    )
+    const afterLast = Effect.suspend(() => Effect.andThen(this.#last, run))
+    return asLockLost(held.queue, this.#turn.withPermit(afterLast))
+  }
+
+  /** Reduces the lock in the background. The same commit ends an upgrade that was `abandoned`. */
+  #reduce(claims: WirePaths, abandoned?: CallId) {
+    const { name, requester, session } = this.#held
+    const id = session.requests.next()
+    const sent = this.#send("downgrade", { ...claims, stamp: name.stamp, id, abandoned })
+    const reduced = Effect.map(Effect.provideService(sent, Remote, requester.remote), () => {
+      this.#claims = claims
+      session.requests.release(id)
+      if (abandoned !== undefined) session.requests.release(abandoned)
+    })
+    // If an upgrade can't be taken back, only the end of the lock or the session removes it.
+    const fiber = session.settle(reduced, (error) => (abandoned === undefined ? isRefusal(error) : LockError.is(error)))
+    this.#last = Fiber.await(fiber)
+    return fiber
+  }
+}
+
+const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeDescription): Lock.Tree<P, Remote> => {
+  const queue: Queue = {
+    store: store.key,
+    kind: "lock",
+    label: `lock tree "${name}"`,
+    release: (payload) => send("release", payload)
+  }
+  // Without a Schema, P is Lock.Path.
+  const encode = path === undefined ? (given: P) => given as Lock.Path : Schema.encodeSync(path)
+  const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given)).at(-1)!)
+  const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
+    const keys = keysOf(claims)
+    if (StoreError.is(keys)) return alwaysFailing(keys)
+    return lockOf(
+      { ...queue, nodes: [...keys.read, ...keys.write] },
+      (fields) => send("acquire", { ...keys, ...fields }),
+      options,
+      (held): Lock.Held<P, Remote> => {
+        const changes = new Changes(held, keys, send)
+        const change = (how: "upgrade" | "downgrade") => (next: Lock.Claims<P>) => {
+          const nextKeys = keysOf(next)
+          return StoreError.is(nextKeys) ? Effect.fail(nextKeys) : changes[how](nextKeys)
+        }
+        return {
+          get token() {
+            return changes.token
+          },
+          guard: (self) => held.guard(self),
+          upgrade: change("upgrade"),
+          downgrade: change("downgrade")
+        }
+      }
+    )
+  }
+  return {
+    name,
+    read: (...paths) => request({ read: paths }),
+    write: (...paths) => request({ write: paths }),
+    request,
+    status: Effect.map(afterReleases(send("status", {})), (all) =>
+      all.map((status) => ({ ...status, path: decode(status.path) }))
+    )
+  }
+}
+
+export interface TreeKind extends KindTypes {
+  readonly types: this["handle"] extends Lock.Tree<infer P, infer R>
+    ? [R] extends [never]
+      ? never
+      : Types<TreeTable, Lock.Tree<P, Remote>, R>
+    : never
+}
+
+/** Needs only the name, the Schema of the paths, and the key of the store. */
+export const treeMember = (description: TreeDescription): Member => ({
+  name: description.name,
+  store: description.store,
+  table: treeTable(description),
+  client: (caller) => treeHandle(caller, description)
+})
+
+export const treeKind = /* @__PURE__ */ kind<TreeKind>((handle) => {
+  const description = lockDescriptionOf(handle)
+  return description?.kind === "tree" ? treeMember(description) : undefined
+})

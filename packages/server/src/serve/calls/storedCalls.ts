@@ -1,0 +1,121 @@
+/** The entries in which a store keeps the outcomes of calls: one for each series, and one for each idempotency key. */
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import * as DMap from "@weft/domain/DMap"
+import { Operation, type StoreKey } from "@weft/domain/extension"
+import type { StoreError } from "@weft/domain/StoreError"
+import { reserved } from "../../auth/needs.ts"
+import { User } from "../../auth/Rights.ts"
+import { deduplicationMillis } from "../../protocol/callId.ts"
+import { digest } from "./secrets.ts"
+
+/** The last call of a series. */
+export interface LastCall {
+  readonly sequence: number
+  /** When the next call must prolong the life of this entry. */
+  readonly renewMillis: number
+  /** What the call took, and from which member. Empty if nothing. */
+  readonly taken: string
+  /** The text of `outcomes.ts`, or `left`. */
+  readonly outcome: string
+}
+
+/** Stored instead of the outcome if the caller was interrupted. */
+export const left = ""
+
+/** An entry is one text, because every call reads and writes one, and a struct takes several times as long. */
+const toText = ({ outcome, renewMillis, sequence, taken }: LastCall): string =>
+  `${sequence} ${renewMillis} ${taken.length} ${taken}${outcome}`
+
+const fromText = (text: string): LastCall => {
+  const [sequence, renewMillis, length] = text.split(" ", 3) as [string, string, string]
+  const start = sequence.length + renewMillis.length + length.length + 3
+  const end = start + Number(length)
+  return {
+    sequence: Number(sequence),
+    renewMillis: Number(renewMillis),
+    taken: text.slice(start, end),
+    outcome: text.slice(end)
+  }
+}
+
+type Entries = DMap.DMap<string, string, any>
+
+const maps = new Map<StoreKey<any>, Entries>()
+
+/** No user may reach this map: it has the results of others, and cells to put back. */
+export const lastCallsOf = (store: StoreKey<any>): Entries => {
+  let map = maps.get(store)
+  if (map === undefined) {
+    const timeToLive = 2 * deduplicationMillis
+    map = DMap.make(`${reserved}calls`, { key: Schema.String, value: Schema.String, store, timeToLive })
+    maps.set(store, map)
+  }
+  return map
+}
+
+/** Returns the key of an entry of the calling user. */
+export const entryOf = (fiber: Fiber.Fiber<unknown, unknown>, secret: string): string =>
+  heldFor(fiber.getRef(User), digest(secret))
+
+/**
+ * Ends each part of a long text but the last one. A text never ends with it, because neither JSON nor base64url does. A
+ * long text has what the call took twice, so it may be too long for one value.
+ */
+const more = "+"
+
+/** The key of a further part. No digest has a dot. */
+const keyOf = (entry: string, part: number): string => (part === 0 ? entry : `${entry}.${part}`)
+
+/** Splits a string into parts of about `length`, but never within a character. */
+const split = (text: string, length: number): ReadonlyArray<string> => {
+  const parts: Array<string> = []
+  let start = 0
+  while (text.length - start > length) {
+    const last = start + length - 1
+    const end = text.codePointAt(last)! > 0xffff ? last : last + 1
+    parts.push(text.slice(start, end) + more)
+    start = end
+  }
+  return [...parts, text.slice(start)]
+}
+
+/** The entries of one store. All methods join a transaction. */
+export const storedCalls = (store: StoreKey<any>) => {
+  const calls = lastCallsOf(store)
+
+  /** Returns an empty text if there is no entry. */
+  const read = (entry: string, part = 0): Effect.Effect<string, StoreError, any> =>
+    Effect.flatMap(calls.get(keyOf(entry, part)), (found) => {
+      const text = Option.getOrElse(found, () => "")
+      return text.endsWith(more)
+        ? Effect.map(read(entry, part + 1), (rest) => text.slice(0, -more.length) + rest)
+        : Effect.succeed(text)
+    })
+
+  /** `keep`: leaves the expiry time of the entry as it is. */
+  const write = (entry: string, text: string, life: "keep" | DMap.SetOptions = {}) =>
+    Effect.flatMap(store, ({ capabilities }): Effect.Effect<unknown, StoreError, any> => {
+      // A character has at most 3 bytes.
+      const [first, ...rest] = split(text, Math.ceil(capabilities.limits.valueBytes / 4) + 1)
+      const written = life === "keep" ? calls.modify(entry, () => first!) : calls.set(entry, first!, life)
+      if (rest.length === 0) return written
+      const parts = rest.map((part, i) => [keyOf(entry, i + 1), part] as const)
+      return Effect.andThen(written, calls.setMany(parts, life === "keep" ? {} : life))
+    })
+
+  return {
+    read,
+    write,
+    now: Operation.make(store, "calls.now", (tx) => tx.nowMillis()),
+    last: (entry: string) => Effect.map(read(entry), (text) => (text === "" ? undefined : fromText(text))),
+    /** Keeps the expiry time of the entry while it is far away, because a new one costs two more writes. */
+    replace: (entry: string, last: LastCall | undefined, next: Omit<LastCall, "renewMillis">, now: number) =>
+      last !== undefined && now < last.renewMillis
+        ? write(entry, toText({ ...next, renewMillis: last.renewMillis }), "keep")
+        : write(entry, toText({ ...next, renewMillis: now + deduplicationMillis }))
+  }
+}

@@ -1,0 +1,199 @@
+/**
+ * Bounds the calls that a server has accepted and not ended: in number, in bytes and in time, for each connection and each
+ * user. Each user has lanes of its own (`Lane.ts`), so the calls of one never wait in line behind those of another.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Stream from "effect/Stream"
+import { wholeOption } from "@weft/domain/extension"
+import { defaultMaxQueueMillis } from "@weft/domain/internal"
+import { overloaded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { defaultMaxCalls, tooManyCalls } from "../../protocol/callLimits.ts"
+import { Lane, type Policy, type Turn } from "./Lane.ts"
+import { refusals } from "../../auth/refusals.ts"
+
+export interface WorkLimits {
+  /** Calls, waits and streams that each connection may have in flight. The next one fails with `LimitExceeded`. Default 10,000. */
+  readonly maxCalls?: number | undefined
+  /**
+   * How long a call may wait for its turn under overload, in milliseconds. Then it fails with `Overloaded`. The calls of a
+   * burst may wait 20 times as long. Choose more than one commit of your store takes. Default 500.
+   */
+  readonly maxQueueMillis?: number | undefined
+  /**
+   * Bytes of the calls that each connection may have in flight. The next one fails with `Overloaded`. Reads, writes, waits
+   * and upkeep count separately. Default 64 MiB.
+   */
+  readonly maxQueueBytes?: number | undefined
+  /** The same for all connections of a user together. Default 256 MiB. */
+  readonly maxUserQueueBytes?: number | undefined
+}
+
+/**
+ * Reads and writes have separate lanes, because fast reads say nothing about how many writes a store can do. Upkeep keeps a
+ * session alive, or releases what it holds.
+ */
+export type LaneName = "read" | "write" | "wait" | "upkeep"
+
+const policies: Readonly<Record<LaneName, Policy>> = {
+  read: { limitsRunning: true, sheds: true },
+  write: { limitsRunning: true, sheds: true },
+  wait: { limitsRunning: false, sheds: false },
+  upkeep: { limitsRunning: true, sheds: false }
+}
+
+/** What a call takes in memory beside its payload: its fiber, its context and its transaction. */
+const callBytes = 2048
+
+/** A connection may always have one call of this size, whatever the other connections of its user have. */
+const smallCallBytes = 64 * 1024
+
+/** A connection with fewer calls in a lane is quiet. */
+const quietCalls = 4
+
+/** What one connection has in flight. */
+export class InFlight {
+  readonly calls: Record<LaneName, number> = { read: 0, write: 0, wait: 0, upkeep: 0 }
+  readonly bytes: Record<LaneName, number> = { read: 0, write: 0, wait: 0, upkeep: 0 }
+}
+
+export interface Work {
+  readonly name: string
+  readonly lane: LaneName
+  readonly connection: InFlight
+  /** `undefined` for an administrator. */
+  readonly user: string | undefined
+  /** Bytes of the payload. */
+  readonly bytes: number
+  /** How many calls it counts as. */
+  readonly weight: number
+}
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+export class Workload {
+  readonly limits: { readonly [Name in keyof WorkLimits]-?: number }
+  readonly #users = new Map<string | undefined, Partial<Record<LaneName, Lane>>>()
+  /** With so many users, idle ones are forgotten. */
+  #sweepAt = 1024
+  readonly #refused = refusals()
+
+  /** Throws `RangeError` if a limit is no whole number. */
+  constructor(limits: WorkLimits) {
+    this.limits = {
+      maxCalls: wholeOption("maxCalls", limits.maxCalls ?? defaultMaxCalls),
+      maxQueueMillis: wholeOption("maxQueueMillis", limits.maxQueueMillis ?? defaultMaxQueueMillis, 1),
+      maxQueueBytes: wholeOption("maxQueueBytes", limits.maxQueueBytes ?? 64 * 1024 * 1024),
+      maxUserQueueBytes: wholeOption("maxUserQueueBytes", limits.maxUserQueueBytes ?? 256 * 1024 * 1024)
+    }
+  }
+
+  /** The number of users that have lanes. */
+  get users(): number {
+    return this.#users.size
+  }
+
+  /**
+   * Runs a call when it is its turn. If the call is refused, `start` is never called. If the call begins to wait for others,
+   * it must call `yieldTurn`, because they may be in line behind it.
+   */
+  call<A, E, R>(
+    work: Work,
+    start: (yieldTurn: () => void) => Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E | StoreError, R> {
+    return Effect.withFiber((fiber) => {
+      let lane: Lane | undefined
+      const { connection, weight } = work
+      const isQuiet = connection.calls[work.lane] < quietCalls
+      const turn: Turn = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
+      // Nothing is counted before the finalizer is in place, because an interruption can come between the two.
+      const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
+        const own = this.#laneOf(work, fiber)
+        const error = this.#count(work, own)
+        if (error !== undefined) return this.refuse(work.user, error)
+        lane = own
+        const yieldTurn = () => own.leave(turn, fiber)
+        if (own.enter(turn)) return start(yieldTurn)
+        return Effect.flatMap(own.wait(turn, fiber), (isStarted): Effect.Effect<A, E | StoreError, R> =>
+          isStarted ? start(yieldTurn) : this.refuse(work.user, own.backlog.tooLate(work.name))
+        )
+      })
+      return Effect.onExitPrimitive(counted, () => {
+        if (lane === undefined) return undefined
+        add(work, lane, -1)
+        lane.leave(turn, fiber)
+        return undefined
+      })
+    })
+  }
+
+  /** Counts a stream until it ends. */
+  stream<A, R>(work: Work, self: Stream.Stream<A, StoreError, R>): Stream.Stream<A, StoreError, R> {
+    const counted = Effect.withFiber((fiber) => {
+      const lane = this.#laneOf(work, fiber)
+      const error = this.#count(work, lane)
+      return error === undefined ? Effect.succeed(lane) : this.refuse(work.user, error)
+    })
+    const opened = Effect.acquireRelease(counted, (lane) => Effect.sync(() => add(work, lane, -1)))
+    return Stream.unwrap(Effect.as(opened, self))
+  }
+
+  /** Counts and logs a refusal by a limit, and fails with it. */
+  refuse(user: string | undefined, error: StoreError): Effect.Effect<never, StoreError> {
+    const { reason } = error
+    const limit = "limit" in reason ? reason.limit : reason._tag
+    return Effect.andThen(
+      this.#refused({ what: "call", reason: limit, who: user, message: reason.message }),
+      Effect.fail(error)
+    )
+  }
+
+  #laneOf({ lane, user }: Work, fiber: AnyFiber): Lane {
+    let lanes = this.#users.get(user)
+    if (lanes === undefined) {
+      if (this.#users.size >= this.#sweepAt) this.#forgetIdleUsers()
+      this.#users.set(user, (lanes = {}))
+    }
+    return (lanes[lane] ??= new Lane(policies[lane], this.limits.maxQueueMillis, fiber.getRef(Clock.Clock)))
+  }
+
+  #forgetIdleUsers(): void {
+    for (const [user, lanes] of this.#users)
+      if (Object.values(lanes).every(({ bytes }) => bytes === 0)) this.#users.delete(user)
+    this.#sweepAt = Math.max(this.#sweepAt, 2 * this.#users.size)
+  }
+
+  /** Counts a call, or returns why it does not fit. One call always fits, however large it is. */
+  #count(work: Work, lane: Lane): StoreError | undefined {
+    const { maxCalls, maxQueueBytes, maxUserQueueBytes } = this.limits
+    const { connection, name } = work
+    const bytes = work.bytes + callBytes
+    const held = connection.bytes[work.lane]
+    if (callsBeside(work) >= maxCalls) return tooManyCalls(name, "maxCalls", maxCalls, "server")
+    if (held > 0 && held + bytes > maxQueueBytes)
+      return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
+    if (lane.bytes > 0 && lane.bytes + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
+      return tooManyBytes(name, "user", "maxUserQueueBytes", maxUserQueueBytes)
+    add(work, lane, 1)
+    return undefined
+  }
+}
+
+/** Upkeep counts by itself, so that other calls can't crowd it out. */
+const callsBeside = ({ connection: { calls }, lane }: Work): number =>
+  lane === "upkeep" ? calls.upkeep : calls.read + calls.write + calls.wait
+
+const add = (work: Work, lane: Lane, sign: 1 | -1): void => {
+  const bytes = sign * (work.bytes + callBytes)
+  work.connection.calls[work.lane] += sign
+  work.connection.bytes[work.lane] += bytes
+  lane.bytes += bytes
+}
+
+const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>
+  overloaded(
+    `${name} was not started: the calls of this ${owner} would have more than ${max} bytes in flight (${limit}). Nothing was changed. Retry later with a backoff, or raise ${limit} of the server`,
+    { limit, max }
+  )

@@ -1,0 +1,84 @@
+/**
+ * Bounds the memory for responses that a client does not read, because it is slow, paused or hostile. Beyond
+ * `maxUnreadBytes`, the server takes no more calls from the connection, and those that it has taken wait before they run.
+ *
+ * Calls and streams that are running by then keep their results back. Thousands may wake at the same commit, each with its
+ * own copy of a value. So beyond `maxUnreadBytes` of such results, the server interrupts the next ones. For their client
+ * that is a lost response: it asks again, and gets the stored outcome or the rest of the stream.
+ */
+import type { Duplex } from "node:stream"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Stream from "effect/Stream"
+import * as Socket from "effect/socket/Socket"
+import { payloadBytes } from "../../protocol/payloadBytes.ts"
+
+/** Bytes of responses that may wait for one client, besides the last response. */
+const maxUnreadBytes = 16 * 1024 * 1024
+
+/**
+ * Returns an effect that waits while too many responses wait for a client, or `undefined` if there is room now. `kept` is
+ * the result that waits with it.
+ */
+type UntilRead = (kept?: unknown) => Effect.Effect<void> | undefined
+
+export const UntilRead = Context.Reference<UntilRead>("@weft/server/UntilRead", { defaultValue: () => () => undefined })
+
+export const untilReadOf = (socket: Duplex): UntilRead => {
+  const hasRoom = () => socket.writableLength <= maxUnreadBytes || socket.destroyed
+  const changed = Latch.makeUnsafe()
+  const report = () => void changed.openUnsafe()
+  // Each response that waits has listeners of its own.
+  socket.setMaxListeners(0).on("drain", report).on("close", report)
+  const wait: Effect.Effect<void> = Effect.suspend(() => {
+    if (hasRoom()) return Effect.void
+    changed.closeUnsafe()
+    return Effect.andThen(changed.await, wait)
+  })
+  let keptBytes = 0
+  const keep = (result: unknown) =>
+    Effect.acquireUseRelease(
+      Effect.suspend(() => {
+        if (keptBytes > maxUnreadBytes) return Effect.interrupt
+        const bytes = payloadBytes(result, maxUnreadBytes)
+        keptBytes += bytes
+        return Effect.succeed(bytes)
+      }),
+      () => wait,
+      (bytes) => Effect.sync(() => void (keptBytes -= bytes))
+    )
+  return (kept) => (hasRoom() ? undefined : kept === undefined ? wait : keep(kept))
+}
+
+/** Returns the same connection. It gives the next calls only after `untilRead`. */
+export const readingAfter = (socket: Socket.Socket, untilRead: UntilRead): Socket.Socket =>
+  Socket.make({
+    reader: Effect.map(socket.reader, (reader) => ({
+      ...reader,
+      pull: Effect.suspend(() => Effect.andThen(untilRead() ?? Effect.void, reader.pull))
+    })),
+    writer: socket.writer
+  })
+
+/**
+ * Runs a call when its client has room for a response, and keeps the result back until it has room again. Many calls may
+ * have begun before the first response was written. So the result of a read is not kept: the read runs again.
+ */
+export const answerWhenRead = <A, E, R>(call: Effect.Effect<A, E, R>, isRead: boolean): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const untilRead = fiber.getRef(UntilRead)
+    const waiting = untilRead()
+    if (waiting !== undefined) return Effect.andThen(waiting, answerWhenRead(call, isRead))
+    return Effect.flatMap(call, (result) => {
+      const waiting = untilRead(result)
+      if (waiting === undefined) return Effect.succeed(result)
+      return isRead ? answerWhenRead(call, isRead) : Effect.as(waiting, result)
+    })
+  })
+
+const whenRead = (part?: unknown) => Effect.flatMap(UntilRead, (untilRead) => untilRead(part) ?? Effect.void)
+
+/** Begins a stream, and sends each of its parts, when the client has room. */
+export const partsWhenRead = <A, E, R>(parts: Stream.Stream<A, E, R>): Stream.Stream<A, E, R> =>
+  Stream.unwrap(Effect.as(whenRead(), Stream.flattenArray(Stream.tap(Stream.chunks(parts), whenRead))))

@@ -1,0 +1,184 @@
+/** The live queries of a server: its readers, and the queries that they share. docs/internals/LIVE.md has the design. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import type { StoreKey } from "@weft/domain/extension"
+import type { StoreError } from "@weft/domain/StoreError"
+import { requireRights } from "../../auth/permitted.ts"
+import { User } from "../../auth/Rights.ts"
+import type { Plan } from "../../collections/plan.ts"
+import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../../protocol/liveFrames.ts"
+import { protocolError } from "../../protocol/protocolError.ts"
+import { pusher } from "../../protocol/pushes.ts"
+import type { Call, Guards } from "../middleware.ts"
+import { Upgraded } from "../net/Upgraded.ts"
+import { type WithoutData, withoutData } from "../redactErrors.ts"
+import { behindError, JointRuns } from "./agreement.ts"
+import { Backlogs } from "./Backlogs.ts"
+import { Reader, type Surroundings } from "./Reader.ts"
+import { ServedQuery } from "./ServedQuery.ts"
+import { type Setting, SharedQuery } from "./SharedQuery.ts"
+
+/** No user has this name. Its lane takes the runs that several users share. */
+const severalUsers = "\0several users"
+
+/** The keys of Weft's and of Effect's own services. */
+const isKnownKey = (key: string): boolean => /^(@weft|[@~]?effect)\//.test(key)
+
+/**
+ * Middleware of the application may have given a connection another store, or services of its own such as a tenant. A
+ * shared run would not see them, so such a reader shares nothing.
+ */
+const mayShare = (reader: Context.Context<never>, server: Context.Context<never>, store: StoreKey<any>): boolean => {
+  for (const [key, service] of reader.mapUnsafe) {
+    if (!isKnownKey(key) && service !== server.mapUnsafe.get(key)) return false
+  }
+  return Context.getUnsafe(reader, store).capabilities === Context.getOrUndefined(server, store)?.capabilities
+}
+
+/** Fails if the store is behind the client. Only one whose reads may lag can catch up. Any other has lost commits. */
+const presentOf =
+  ({ engine: { backend } }: StoreKey<any>["Service"]): Surroundings["present"] =>
+  (minVersion, isAfterOthers) => {
+    const read = Effect.map(
+      Effect.suspend(() => backend.read({ keys: [], ranges: [] })),
+      ({ version }) => version
+    )
+    if (backend.capabilities.reads !== "local") return read
+    const atLeast = (min: number) =>
+      Effect.flatMap(read, (version) => (version >= min ? Effect.succeed(version) : Effect.fail(behindError(min))))
+    if (!isAfterOthers) return atLeast(minVersion)
+    // A commit without writes goes to the leader, and gets its version.
+    const committed = Effect.flatMap(read, (base) =>
+      backend.commit([{ id: undefined, resolvedBelow: 0, base, atMillis: 0, reads: [], ranges: [], writes: [] }])
+    )
+    return Effect.flatMap(committed, ([reply]) =>
+      reply?._tag === "Committed" ? atLeast(Math.max(minVersion, reply.version)) : Effect.fail(behindError(minVersion))
+    )
+  }
+
+export class LiveQueries {
+  readonly #guard: Guards
+  /** That of the handlers' Layer. It has nothing of any reader. */
+  readonly #context: Context.Context<never>
+  readonly #served = new Map<string, { readonly query: ServedQuery; readonly store: string }>()
+  readonly #readers = new Map<string, Reader>()
+  readonly #queries = new Map<string, SharedQuery>()
+  readonly #jointRuns = new JointRuns()
+  readonly #backlogs = new Backlogs()
+  readonly #shown: WithoutData
+  #opened = 0
+
+  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
+    this.#guard = guard
+    this.#context = context
+    this.#shown = hasEndUsers ? withoutData("live queries") : Effect.succeed
+    for (const [tag, { query, store }] of members)
+      if (query !== undefined)
+        this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })
+  }
+
+  /** Streams the frames of a new reader. */
+  open(store: StoreKey<any>, opening: Opening, call: Call): Stream.Stream<Frame, StoreError> {
+    const start = Effect.contextWith((context: Context.Context<never>) =>
+      Effect.sync(() => {
+        const reader = new Reader(opening, this.#surroundingsOf(store, call, context))
+        this.#readers.set(opening.name, reader)
+        return reader
+      })
+    )
+    const end = (reader: Reader) =>
+      Effect.sync(() => {
+        if (this.#readers.get(opening.name) === reader) this.#readers.delete(opening.name)
+        reader.close()
+      })
+    const pullOf = (reader: Reader) =>
+      Effect.map(Upgraded, (webSocket) => {
+        const push =
+          webSocket === undefined || call.requestId === undefined
+            ? () => false
+            : pusher(call.requestId, webSocket.sendNow)
+        return Effect.map(reader.next(push), (frame) => [frame] as const)
+      })
+    return Stream.scoped(Stream.fromPull(Effect.flatMap(Effect.acquireRelease(start, end), pullOf)))
+  }
+
+  /** Returns `false` if this server has no such reader. */
+  change(change: Change): Effect.Effect<boolean> {
+    return Effect.map(User, (user) => {
+      const reader = this.#readerOf(change.name, user)
+      reader?.change(change)
+      return reader !== undefined
+    })
+  }
+
+  /** Runs a call that writes, and lets the reader of its client report it. See `OwnCalls.run`. */
+  reporting<A, E, R>(
+    { headers }: Call,
+    handle: (onAttempt: Effect.Effect<void> | undefined) => Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E, R> {
+    const call = liveCallOf(headers[liveHeader])
+    if (call === undefined) return handle(undefined)
+    return Effect.flatMap(User, (user) => this.#readerOf(call.name, user)?.calls.run(call, handle) ?? handle(undefined))
+  }
+
+  #readerOf(name: string, user: string | undefined): Reader | undefined {
+    const reader = this.#readers.get(name)
+    return reader?.user === user ? reader : undefined
+  }
+
+  readonly #inCommonTurn: Setting["inCommonTurn"] = (label, query) => this.#guard.inTurn(label, query, severalUsers)
+
+  #surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
+    const user = Context.get(own, User)
+    const shares = mayShare(own, this.#context, store)
+    const context = shares ? this.#context : own
+    // With `audit`, each user has a `Store` of its own. One transaction can run the queries of only one.
+    const personal = Context.add(own, store, Context.getUnsafe(context, store))
+    const common = { store, context, inCommonTurn: this.#inCommonTurn }
+    const number = this.#opened++
+    const present = presentOf(Context.getUnsafe(own, store))
+    const inTurn = (label: string) => this.#guard.inTurn(label, call.client, user)
+    return {
+      user,
+      inTurn,
+      backlogs: this.#backlogs,
+      present: (...given) => Effect.catch(present(...given), (error) => Effect.flip(this.#shown(error))),
+      runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
+      checkOf: ({ name }) => (user === undefined ? undefined : requireRights([{ kind: "function", name }])),
+      admit: ({ payload, tag }, follow) => {
+        const served = this.#served.get(tag)
+        const admitted =
+          served?.store === store.key
+            ? this.#admitted(served.query, payload, call, follow)
+            : Effect.fail(protocolError(`${tag.slice(0, 200)}.live`, "the server has no such query"))
+        return Effect.runForkWith(own as Context.Context<any>)(admitted)
+      },
+      join: (follower, name, served, body, isPersonal) => {
+        const isAlone = isPersonal || !shares
+        const key = isAlone ? `${number} ${name}` : name
+        const query =
+          this.#queries.get(key) ??
+          new SharedQuery(key, served, body, { ...common, personal: isAlone ? personal : undefined })
+        this.#queries.set(key, query)
+        query.followers.add(follower)
+        query.forgetFailure()
+        return query
+      },
+      leave: (follower, query) => {
+        query.followers.delete(follower)
+        if (query.followers.size > 0) return
+        this.#queries.delete(query.key)
+        query.close()
+      }
+    }
+  }
+
+  #admitted(served: ServedQuery, payload: string, call: Call, follow: Parameters<Surroundings["admit"]>[1]) {
+    const { label, name } = served
+    const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
+    const followed = Effect.flatMap(served.bodyOf(payload), (body) => follow(served, body))
+    const guarded = this.#guard.call(label, target, (_, __, permit) => permit(followed))
+    return guarded(payload, call) as Effect.Effect<never, StoreError, any> // as `followed`
+  }
+}

@@ -1,0 +1,192 @@
+/**
+ * The result of a query as text, and its difference from an earlier one. The text is cut where the items of its lists
+ * and the fields of its objects end. So a list travels as a difference wherever it is in the result, and a client needs
+ * only to join strings.
+ */
+import type { Patch } from "../../protocol/liveFrames.ts"
+
+/** An item of a list is one piece, unless it has more characters than this. */
+const maxItemLength = 1024
+
+/** A shorter part of the earlier text costs more as two numbers than as a string. */
+const minCopyLength = 12
+
+const split = (json: unknown, pieces: Array<string>, texts?: Items["texts"]): void => {
+  if (typeof json !== "object" || json === null) return void pieces.push(JSON.stringify(json))
+  const isList = Array.isArray(json)
+  const start = pieces.push(isList ? "[" : "{")
+  if (isList) {
+    for (let i = 0; i < json.length; i++) {
+      if (pieces.length > start) pieces.push(",")
+      const text = texts?.[i] ?? JSON.stringify(json[i]) ?? "null"
+      if (text.length <= maxItemLength) pieces.push(text)
+      else split(json[i], pieces)
+    }
+  } else {
+    for (const [name, value] of Object.entries(json)) {
+      if (value === undefined) continue
+      if (pieces.length > start) pieces.push(",")
+      pieces.push(`${JSON.stringify(name)}:`)
+      split(value, pieces)
+    }
+  }
+  pieces.push(isList ? "]" : "}")
+}
+
+/** So many searches of a list cost less than an index of it. */
+const maxSearches = 8
+
+/** Returns a function that finds the index of a value, or -1 if the list has it more than once or not at all. */
+const finderOf = <A>(list: ReadonlyArray<A>): ((value: A) => number) => {
+  let searches = 0
+  let indexes: Map<A, number> | undefined
+  return (value) => {
+    if (++searches <= maxSearches) {
+      const index = list.indexOf(value)
+      return index < 0 || list.includes(value, index + 1) ? -1 : index
+    }
+    if (indexes === undefined) {
+      indexes = new Map()
+      for (const [i, each] of list.entries()) indexes.set(each, indexes.has(each) ? -1 : i)
+    }
+    return indexes.get(value) ?? -1
+  }
+}
+
+/** What is known of the items of a result that is a list. */
+export interface Items {
+  /** Each item before its encoding, or `undefined` if it could change. */
+  readonly values: ReadonlyArray<unknown>
+  /** The text of each item, or `undefined` if the JSON of the result has that item. */
+  readonly texts: ReadonlyArray<string | undefined>
+}
+
+/** Numbers the texts of this module. */
+let made = 0
+
+export class ResultText {
+  readonly #number = made++
+  /** Texts share the pieces of unchanged items. So a new text needs little memory, and is compared quickly. */
+  readonly #pieces: Array<string>
+  /** Where each piece begins, and then the length of the text. */
+  readonly #starts: Array<number> = [0]
+  /** `Items.values`, if each item is one piece. */
+  readonly #values: ReadonlyArray<unknown>
+  /** By the numbers of earlier texts. Readers that have the same earlier text share one patch. */
+  #patches: Map<number, Patch> | undefined
+
+  constructor(mark: string, json: unknown, items?: Items) {
+    const pieces = (this.#pieces = [mark])
+    split(json, pieces, items?.texts)
+    this.#values = items !== undefined && pieces.length === pieceOfItem(items.values.length) ? items.values : []
+    let length = 0
+    for (const piece of pieces) this.#starts.push((length += piece.length))
+  }
+
+  get mark(): string {
+    return this.#pieces[0]!
+  }
+
+  get length(): number {
+    return this.#starts.at(-1)!
+  }
+
+  /** Costs O(n) each time. */
+  get text(): string {
+    return this.#pieces.join("")
+  }
+
+  equals(other: ResultText | undefined): boolean {
+    if (other === undefined || other.length !== this.length) return false
+    return other === this || this.#pieces.every((piece, i) => piece === other.#pieces[i])
+  }
+
+  /** Returns the text of each object that is an item of this result, too. */
+  textsOf(values: ReadonlyArray<unknown>): Items["texts"] {
+    const own = this.#values
+    const find = finderOf(own)
+    let next = 0
+    return values.map((value) => {
+      const index = value === undefined ? -1 : own[next] === value ? next : find(value)
+      if (index < 0) return undefined
+      next = index + 1
+      return this.#pieces[pieceOfItem(index)]
+    })
+  }
+
+  /** Returns the patch that makes this text of an earlier one. It costs O(n) for n characters, once for each pair. */
+  patchFrom(earlier: ResultText | undefined): Patch {
+    if (earlier === undefined) return [this.text]
+    let patch = this.#patches?.get(earlier.#number)
+    if (patch === undefined) (this.#patches ??= new Map()).set(earlier.#number, (patch = this.#compare(earlier)))
+    return patch
+  }
+
+  /**
+   * Looks for each piece where its neighbour suggests. Only a piece that is unique may suggest a new place. Otherwise a
+   * list of a few different values, such as the states of seats, would fall into many short copies.
+   */
+  #compare(earlier: ResultText): Patch {
+    const [pieces, old] = [this.#pieces, earlier.#pieces]
+    const growth = pieces.length - old.length
+    let tail = pieces.length
+    while (tail > 0 && pieces[tail - 1] === old[tail - 1 - growth]) tail--
+    const builder = new PatchBuilder()
+    const find = finderOf(old)
+    let shift = 0
+    for (let i = 0; i < pieces.length; i++) {
+      const piece = pieces[i]!
+      const found = i >= tail ? i - growth : piece === old[i + shift] ? i + shift : find(piece)
+      if (found < 0) builder.add(piece)
+      else {
+        shift = found - i
+        builder.copy(piece, earlier.#starts[found]!)
+      }
+    }
+    return builder.end()
+  }
+}
+
+/** The mark and the bracket come first, and a comma or a bracket follows each item. */
+const pieceOfItem = (index: number): number => 2 + 2 * index
+
+/** Joins neighbouring copies, and neighbouring strings. */
+class PatchBuilder {
+  readonly #patch: Array<number | string> = []
+  #added = ""
+  /** The text of the present copy, while that is short. */
+  #copied = ""
+  #start = 0
+  #end = 0
+
+  add(piece: string): void {
+    this.#endCopy()
+    this.#added += piece
+  }
+
+  /** `start`: where the earlier text has the piece. */
+  copy(piece: string, start: number): void {
+    if (start !== this.#end) {
+      this.#endCopy()
+      this.#start = start
+    }
+    this.#end = start + piece.length
+    if (this.#end - this.#start < minCopyLength) this.#copied += piece
+  }
+
+  end(): Patch {
+    this.#endCopy()
+    return this.#added === "" ? this.#patch : [...this.#patch, this.#added]
+  }
+
+  #endCopy(): void {
+    if (this.#end - this.#start < minCopyLength) this.#added += this.#copied
+    else {
+      if (this.#added !== "") this.#patch.push(this.#added)
+      this.#patch.push(this.#start, this.#end)
+      this.#added = ""
+    }
+    this.#copied = ""
+    this.#start = this.#end
+  }
+}

@@ -1,0 +1,104 @@
+/** A query of the record, as the server of live queries sees it: it decodes payloads, and encodes results. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { JsonCodec, readOnly } from "@weft/domain/internal"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
+import { currentCaller, noticingIdentity } from "../../auth/identity.ts"
+import type { QueryBody } from "../../collections/Kind.ts"
+import { errorMark, valueMark } from "../../protocol/liveFrames.ts"
+import { maxFrameBytes } from "../../protocol/messageSize.ts"
+import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
+import { wire } from "../../protocol/Wire.ts"
+import { reportingDefects } from "../defects.ts"
+import { withoutData } from "../redactErrors.ts"
+import { type Encoder, encoderOf } from "./encodeResult.ts"
+import type { ResultText } from "./ResultText.ts"
+
+/** How a run has ended. `None`: it would wait, by `Tx.retry`. */
+export type Outcome = Exit.Exit<Option.Option<unknown>, unknown>
+
+/** A frame escapes the text, which can double it. A frame that is too long would end all queries of its client. */
+const maxTextLength = maxFrameBytes / 2
+
+/** The text of an error that every query can have. */
+export const failureText: (error: unknown) => Effect.Effect<ResultText> = encoderOf(
+  "error",
+  errorMark,
+  failuresOf(undefined)
+)
+
+export const isOutage = (error: unknown): error is StoreError => StoreError.is(error) && error.isRetryable
+
+export class ServedQuery {
+  /** For logs and errors. */
+  readonly label: string
+  /** The name by which users have the right. */
+  readonly name: string
+  readonly #query: QueryBody<unknown, unknown, unknown>
+  readonly #decode: (json: string) => Effect.Effect<unknown, Schema.SchemaError>
+  readonly #valueText: Encoder
+  readonly #errorText: (error: unknown) => Effect.Effect<ResultText>
+
+  /** `hasEndUsers`: any result may be shared with one of them. */
+  constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, hasEndUsers: boolean) {
+    this.label = `${tag}.live`
+    this.name = query.name
+    this.#query = query
+    this.#decode = Schema.decodeUnknownEffect(Schema.fromJsonString(JsonCodec.of(wire(Schema.Struct(query.payload)))))
+    this.#valueText = encoderOf("result", valueMark, query.success)
+    const errorText = encoderOf("error", errorMark, failuresOf(query.error))
+    const shown = withoutData(this.label)
+    this.#errorText = hasEndUsers ? (error) => Effect.flatMap(shown(error), errorText) : errorText
+  }
+
+  /**
+   * Returns the body of a transaction that runs the query for a payload. The transaction neither waits nor fails with
+   * the query, so each outcome has a version and a read set. Only an outage fails it.
+   */
+  bodyOf(payload: string): Effect.Effect<Effect.Effect<Outcome, StoreError, any>, StoreError> {
+    // The Schema may have put the caller into the input. The body then asks for the caller, too, so nobody shares it.
+    let isPersonal = false
+    const decoded = noticingIdentity(this.#decode(payload), () => (isPersonal = true))
+    return Effect.mapBoth(decoded, {
+      onFailure: (error) => protocolError(this.label, error),
+      onSuccess: (input) => {
+        const body = this.#query.body(input)
+        const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(currentCaller, body) : body, this.name))
+        return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
+          const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
+          return isOutage(error) ? Effect.fail(error) : Effect.succeed(outcome)
+        })
+      }
+    })
+  }
+
+  /** Returns `undefined` for a query that would wait. Logs a defect. `earlier` is an earlier text of this query. */
+  textOf(outcome: Outcome, earlier: ResultText | undefined): Effect.Effect<ResultText | undefined> {
+    const encoded = Exit.isSuccess(outcome)
+      ? Option.match(outcome.value, {
+          onNone: () => Effect.undefined,
+          onSome: (value) => this.#valueText(value, earlier)
+        })
+      : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
+        ? this.#errorText(Cause.squash(outcome.cause))
+        : Effect.die(Cause.squash(outcome.cause))
+    return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, encoded), {
+      onFailure: failureText,
+      onSuccess: (result) =>
+        result !== undefined && result.length > maxTextLength
+          ? failureText(tooLong(this.label, result.length))
+          : Effect.succeed(result)
+    })
+  }
+}
+
+const tooLong = (label: string, length: number): StoreError =>
+  limitExceeded(
+    `The result of ${label} has ${length} characters, more than the ${maxTextLength} of a live query. It was not sent. Read with a limit`,
+    { limit: "maxFrameBytes", max: maxTextLength, actual: length }
+  )

@@ -1,0 +1,219 @@
+/**
+ * One query with one payload, and its newest result, for all readers that follow it. It runs when a reader needs a
+ * result and the last one is outdated. So slow readers cause no runs, and nothing piles up for them.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Schedule from "effect/Schedule"
+import type { StoreKey } from "@weft/domain/extension"
+import {
+  hasExpired,
+  holdsAt,
+  type InTurn,
+  isUntouched,
+  type QueryResult,
+  runQuery,
+  untilOutdated
+} from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
+import { withoutIdentity } from "../../auth/identity.ts"
+import { errorMark, maxHoldMillis } from "../../protocol/liveFrames.ts"
+import type { ResultText } from "./ResultText.ts"
+import { isOutage, type Outcome, type ServedQuery } from "./ServedQuery.ts"
+
+/** What a query gives at each version from `from` to `until`. */
+export class Result {
+  from: number
+  until: number
+  /** The store's time as the run has read it, or -1. Entries expire without a commit. */
+  readonly atMillis: number
+  /** `undefined`: the query would wait. */
+  readonly text: ResultText | undefined
+  /** Whether a commit after `until` has changed what the run has read. */
+  isOutdated = false
+  /** Has the read set. `undefined` if `until` can't rise any more. */
+  run: QueryResult<unknown> | undefined
+  /** Closed while the store is asked whether the result still holds. */
+  asked: Latch.Latch | undefined
+
+  /** `version` is -1 if the result does not depend on the store. */
+  constructor(text: ResultText | undefined, version: number, atMillis = -1, run?: QueryResult<unknown>) {
+    this.text = text
+    this.atMillis = atMillis
+    this.from = version
+    this.until = version < 0 ? Number.POSITIVE_INFINITY : version
+    this.run = run
+  }
+
+  hasExpired(millis: number): boolean {
+    return this.run !== undefined && hasExpired(this.run, millis)
+  }
+}
+
+export interface Follower {
+  readonly user: string | undefined
+  /** Lets a run wait among the reads of this follower's user. */
+  readonly inTurn: (label: string) => InTurn
+  /** Called when the query may have another result. */
+  readonly wake: () => void
+}
+
+export interface Setting {
+  readonly store: StoreKey<any>
+  /** The context of the transactions. */
+  readonly context: Context.Context<never>
+  /** The context of the one reader for which the query runs. `undefined`: it runs for many, and for no identity. */
+  readonly personal: Context.Context<never> | undefined
+  /** For the runs of several users. One of them must not be able to delay the others by filling its own lane. */
+  readonly inCommonTurn: (label: string, query: object) => InTurn
+}
+
+const backoff = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
+
+export class SharedQuery {
+  readonly key: string
+  readonly served: ServedQuery
+  readonly followers = new Set<Follower>()
+  readonly setting: Setting
+  /** The body of a run. */
+  readonly body: Effect.Effect<Outcome, StoreError, any>
+  result: Result | undefined
+  /** Whether a shared run has asked for the identity. It then has no results, and each reader must run it alone. */
+  readsIdentity = false
+  /** What the body and the encoding see beside the context of the transaction. */
+  readonly #identity: Context.Context<never>
+  /** Runs the query, and then waits until its result is outdated. */
+  #fiber: Fiber.Fiber<unknown, unknown> | undefined
+  /** Only during a run. It opens at the end of the run, or after `maxHoldMillis`. */
+  #inTime: Latch.Latch | undefined
+
+  constructor(key: string, served: ServedQuery, body: SharedQuery["body"], setting: Setting) {
+    this.key = key
+    this.served = served
+    this.setting = setting
+    // The body may catch the defect, so only the flag counts.
+    const abort = Effect.suspend(() => ((this.readsIdentity = true), Effect.die("A shared query has no identity")))
+    this.#identity = setting.personal ?? withoutIdentity(abort)
+    this.body = Effect.provideContext(body, this.#identity)
+  }
+
+  /** Whether a run has taken too long. Readers go on without it, and are woken when it ends. */
+  get isLate(): boolean {
+    return this.#inTime?.isOpen() === true
+  }
+
+  /** Starts a run if the result is outdated. Returns the wait for that run, or `undefined` if there is no need to wait. */
+  refresh(): Effect.Effect<void> | undefined {
+    if (this.#inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.#start()
+    return this.isLate ? undefined : this.#inTime?.await
+  }
+
+  /** A new reader must not get an error whose cause was outside of the store, and may have passed. */
+  forgetFailure(): void {
+    if (this.result?.text?.mark === errorMark) this.#outdate(this.result)
+  }
+
+  /**
+   * Finds out whether a result of this query holds at a later version and time. Returns the wait for the store's response,
+   * or `undefined` if this process knows the answer. All readers share one question. The store answers only for its present
+   * version, so `from` may rise beyond `version`.
+   */
+  extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {
+    if (result.hasExpired(millis)) return void this.#outdate(result)
+    const { run } = result
+    if (run === undefined || result.asked !== undefined) return result.asked?.await
+    const hasChanged = () => {
+      result.run = undefined
+      this.#outdate(result)
+    }
+    const holds = isUntouched(run, result.until, version)
+    if (holds !== undefined) return void (holds ? (result.until = version) : hasChanged())
+    const learn = (exit: Exit.Exit<number | undefined, StoreError>) => {
+      if (Exit.isFailure(exit) || exit.value === undefined) hasChanged()
+      else if (exit.value > result.until) result.from = result.until = exit.value
+    }
+    const answer = holdsAt(run)
+    if (Exit.isExit(answer)) return (learn(answer as Exit.Exit<number | undefined>), undefined) // it can't have failed
+    const asked = (result.asked = Latch.makeUnsafe())
+    this.#fork(answer).addObserver((exit) => {
+      result.asked = undefined
+      learn(exit)
+      asked.openUnsafe()
+    })
+    return asked.await
+  }
+
+  textOf(outcome: Outcome): Effect.Effect<ResultText | undefined> {
+    return this.readsIdentity
+      ? Effect.undefined
+      : Effect.provideContext(this.served.textOf(outcome, this.result?.text), this.#identity)
+  }
+
+  /** Called when the last reader has left. */
+  close(): void {
+    this.#fiber?.interruptUnsafe()
+    this.#inTime?.openUnsafe()
+  }
+
+  #fork<A, E>(effect: Effect.Effect<A, E, any>): Fiber.Fiber<A, E> {
+    return Effect.runForkWith(this.setting.context as Context.Context<any>)(effect)
+  }
+
+  #outdate(result: Result): void {
+    if (result.isOutdated) return
+    result.isOutdated = true
+    if (result === this.result) this.#wakeAll()
+  }
+
+  #wakeAll(): void {
+    for (const follower of this.followers) follower.wake()
+  }
+
+  #turn(): InTurn {
+    const { label } = this.served
+    let first: Follower | undefined
+    for (const follower of this.followers) {
+      if (follower.user !== (first ??= follower).user) return this.setting.inCommonTurn(label, this)
+    }
+    return first?.inTurn(label) ?? this.setting.inCommonTurn(label, this)
+  }
+
+  #start(): void {
+    this.#fiber?.interruptUnsafe()
+    const inTime = (this.#inTime = Latch.makeUnsafe())
+    let timer: Fiber.Fiber<unknown> | undefined
+    const once = Effect.suspend(() =>
+      this.#turn()(runQuery(this.body, this.setting.store, { label: this.served.name }))
+    )
+    const retried = Effect.catchIf(once, isOutage, () => Effect.retry(once, { schedule: backoff, while: isOutage }))
+    const ended = Effect.flatMap(Effect.exit(retried), (exit) => {
+      const run = Exit.isSuccess(exit) ? exit.value : undefined
+      const outcome = Exit.isSuccess(exit) ? exit.value.value : Exit.failCause(exit.cause)
+      return Effect.flatMap(this.textOf(outcome), (text) => {
+        timer?.interruptUnsafe()
+        // The readers of an equal text keep sharing their patches.
+        const earlier = this.result?.text
+        const result = new Result(
+          text?.equals(earlier) === true ? earlier : text,
+          run?.version ?? -1,
+          run?.attempt.clockMillis,
+          run
+        )
+        this.result = this.readsIdentity ? undefined : result
+        this.#inTime = undefined
+        if (!inTime.openUnsafe()) this.#wakeAll()
+        if (run === undefined || this.readsIdentity) return Effect.void
+        // If the wait fails, the next run shows whether that lasts.
+        const changed = Effect.catch(untilOutdated(run), () => Effect.sleep(maxHoldMillis))
+        return Effect.map(changed, () => this.#outdate(result))
+      })
+    })
+    // A run in memory ends before the fork returns, and its readers may have begun the next one by then.
+    const fiber = this.#fork(Effect.withFiber((own) => ((this.#fiber = own), ended)))
+    if (this.#inTime === inTime && fiber.pollUnsafe() === undefined)
+      timer = this.#fork(Effect.delay(inTime.open, maxHoldMillis))
+  }
+}

@@ -1,0 +1,134 @@
+/**
+ * Finds one version of the store at which a result of each query of a reader holds. Queries run independently, for
+ * many readers, and not every store can read at an earlier version. So there are three steps, each rarer than the last:
+ *
+ * 1. Take the newest results, and extend the older ones to the version of the newest.
+ * 2. Run those again that don't hold there.
+ * 3. Beside busy writers that might never end. So run those that keep changing in one transaction.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import { type InTurn, runQuery } from "@weft/domain/internal"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { maxHoldMillis } from "../../protocol/liveFrames.ts"
+import { Result, type SharedQuery } from "./SharedQuery.ts"
+
+export interface Agreement {
+  readonly version: number
+  /** A query that is late has no result, or one that does not hold at `version`. */
+  readonly results: ReadonlyMap<SharedQuery, Result>
+  /** The queries whose results don't hold at `version`. */
+  readonly behind: ReadonlyArray<SharedQuery>
+  /** Whether some query is outdated and not running, so it won't tell when its result changes again. */
+  readonly isOutdated: boolean
+}
+
+type Results = ReadonlyArray<Result>
+
+/** The transactions that run several queries at the moment. Readers with the same busy queries share one. */
+export class JointRuns {
+  readonly #running = new Map<string, Fiber.Fiber<Results | undefined>>()
+
+  /** Returns a result for each of the sorted queries, or `undefined` if that takes too long or the store fails. */
+  run(queries: ReadonlyArray<SharedQuery>, inTurn: InTurn): Effect.Effect<Results | undefined> {
+    const key = JSON.stringify(queries.map((query) => query.key))
+    const known = this.#running.get(key)
+    if (known !== undefined) return Fiber.join(known)
+    const { context, store } = queries[0]!.setting
+    const bodies = Effect.forEach(queries, ({ body }) => body, { concurrency: "unbounded" })
+    const results = Effect.flatMap(
+      inTurn(runQuery(bodies, store, { label: "live queries" })),
+      ({ attempt, value, version }) =>
+        Effect.forEach(queries, (query, i) =>
+          Effect.map(query.textOf(value[i]!), (text) => new Result(text, version, attempt.clockMillis))
+        )
+    )
+    const limited = Effect.catchCause(Effect.timeout(results, maxHoldMillis), () => Effect.undefined)
+    const fiber = Effect.runForkWith(context as Context.Context<any>)(limited)
+    this.#running.set(key, fiber)
+    fiber.addObserver(() => this.#running.delete(key))
+    return Fiber.join(fiber)
+  }
+}
+
+const byKey = (a: SharedQuery, b: SharedQuery): number => (a.key < b.key ? -1 : 1)
+
+/** Rounds beyond one for each query. Only a store whose version goes back needs them all. */
+const spareRounds = 8
+
+/** Begins all waits before the first one, so that their reads travel together. */
+const waitsOf = (queries: Iterable<SharedQuery>, begin: (query: SharedQuery) => Effect.Effect<void> | undefined) => {
+  const waits: Array<Effect.Effect<void>> = []
+  for (const query of queries) {
+    const wait = begin(query)
+    if (wait !== undefined) waits.push(wait)
+  }
+  return waits
+}
+
+/** Returns results at a version that is not below `minVersion`, which the store must have reached. */
+export function* agree(
+  queries: ReadonlySet<SharedQuery>,
+  minVersion: number,
+  runJointly: (queries: ReadonlyArray<SharedQuery>) => Effect.Effect<Results | undefined>
+): Effect.fn.Return<Agreement, StoreError> {
+  const results = new Map<SharedQuery, Result>()
+  const all = [...queries]
+  const late: Array<SharedQuery> = []
+  let busy: Array<SharedQuery> = []
+  let missing: Iterable<SharedQuery> = queries
+  let version = minVersion
+  let millis = -1
+  let hasFailed = false
+  const isBehind = (query: SharedQuery) => {
+    const result = results.get(query)
+    return result !== undefined && (result.until < version || result.hasExpired(millis))
+  }
+  const moveToNewest = () => {
+    for (const { atMillis, from } of results.values()) {
+      version = Math.max(version, from)
+      millis = Math.max(millis, atMillis)
+    }
+  }
+  for (let round = 0; round < queries.size + spareRounds; round++) {
+    if (round < 2) {
+      for (const wait of waitsOf(missing, (query) => query.refresh())) yield* wait
+      for (const query of missing) {
+        if (query.result !== undefined) results.set(query, query.result)
+        if (query.isLate) late.push(query)
+      }
+    } else {
+      busy = [...new Set([...busy, ...missing])].toSorted(byKey)
+      const joint = yield* runJointly([...busy])
+      hasFailed ||= joint === undefined
+      if (joint === undefined) late.push(...busy.splice(0))
+      else for (const [i, query] of busy.entries()) results.set(query, joint[i]!)
+    }
+    moveToNewest()
+    const wanted = version
+    // A question that another reader has asked earlier may get an older version. The second one can't.
+    for (let asks = 0; asks < 2 && all.some(isBehind); asks++) {
+      const extend = (query: SharedQuery) =>
+        isBehind(query) ? query.extend(results.get(query)!, version, millis) : undefined
+      for (const wait of waitsOf(queries, extend)) yield* wait
+      moveToNewest()
+    }
+    const behind = all.filter(isBehind)
+    if (behind.every((query) => late.includes(query))) {
+      const isOutdated = hasFailed || busy.some(({ result }) => result?.isOutdated !== false)
+      return { version, results, behind, isOutdated }
+    }
+    // A result that the store had to compare would outrun the others again, so its query joins them.
+    missing = all.filter(
+      (query) => !late.includes(query) && (behind.includes(query) || (results.get(query)?.from ?? -1) > wanted)
+    )
+  }
+  return yield* behindError(version)
+}
+
+export const behindError = (version: number): StoreError =>
+  unavailable(
+    `The store of this server has not reached version ${version}, which the client's live queries need. No older result was sent. Try again`
+  )

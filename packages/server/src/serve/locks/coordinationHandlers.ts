@@ -1,0 +1,159 @@
+/** The server's side of the coordination tools. A user needs the right `coordination` for the name of a tool. */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import * as Coordination from "@weft/domain/Coordination"
+import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { KeyError } from "@weft/domain/core/keys/Key"
+import { ClientLocks, outsideTransactions } from "@weft/domain/internal"
+import { type CoordinationDescription, type Tool } from "@weft/domain/internal/client"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Lock from "@weft/domain/Lock"
+import { requireRights, whileAllowed } from "../../auth/permitted.ts"
+import type { CallId } from "../../protocol/callId.ts"
+import type { LockRequest } from "../../collections/locks/fields.ts"
+import { type Answer, modesFrom, type Question } from "../../collections/locks/modeAnswers.ts"
+import { grantOf, type Served } from "./requestHandlers.ts"
+
+export interface Named {
+  readonly name: string
+}
+type Semaphore = Named & { readonly permits: number }
+type Modes = Named & { readonly modes: ReadonlyArray<string> }
+type Latch = Named & { readonly count: number }
+type Barrier = Named & { readonly parties: number }
+
+/** A member, and the tools that the server defines as members of their own in the same store. */
+interface Described extends CoordinationDescription {
+  readonly defined: ReadonlyArray<Tool>
+}
+
+/**
+ * Runs a call of a tool, if the user has the right. `use` gets the server's definition of the tool, if it has one. A
+ * call that `waits` ends when the user loses the right.
+ */
+const callsOf =
+  ({ defined, tool }: Described) =>
+  <K extends Tool["kind"], A, E>(
+    kinds: ReadonlyArray<K>,
+    { name }: Named,
+    waits: boolean,
+    use: (own: (Tool & { readonly kind: K }) | undefined) => Effect.Effect<A, E, any>
+  ): Effect.Effect<A, E | StoreError, any> => {
+    const isOwn = (given: Tool): given is Tool & { readonly kind: K } =>
+      given.name === name && kinds.some((kind) => kind === given.kind)
+    const call = Effect.suspend((): Effect.Effect<A, E | StoreError, any> => {
+      if (tool !== undefined && !isOwn(tool)) {
+        const message = `The server has another tool under this member than the ${kinds[0]} ${JSON.stringify(name)}. Nothing was done. Use the same record on both sides`
+        return Effect.fail(invalidInput(message))
+      }
+      try {
+        // A member that offers all tools must not let a client redefine one of the server's.
+        return use(tool ?? defined.find(isOwn))
+      } catch (cause) {
+        // A client checks the numbers of its tools itself, but a server can't rely on that.
+        if (cause instanceof RangeError) return Effect.fail(invalidInput(`${cause.message}. Nothing was done`))
+        if (!KeyError.is(cause)) throw cause
+        return Effect.fail(invalidInput(`The name of a ${kinds[0]} is invalid: ${cause.message}. Nothing was done`))
+      }
+    })
+    const needs = [{ kind: "coordination", name }] as const
+    return waits ? whileAllowed(needs, call) : Effect.andThen(outsideTransactions(requireRights(needs)), call)
+  }
+
+const lockHandlers = (description: Described, all: Coordination.Coordination<any>) => {
+  const { store } = description
+  const call = callsOf(description)
+  return {
+    lock: (p: Named & LockRequest & { readonly isShared: boolean }) =>
+      call(["mutex", "readWriteLock"], p, true, () => {
+        const { read, write } = all.readWriteLock(p.name, { owner: p.owner })
+        return grantOf(store, mutexTree, p, p.isShared ? read : write)
+      }),
+    take: (p: Semaphore & LockRequest & { readonly weight: number }) =>
+      call(["semaphore"], p, true, (own) =>
+        grantOf(store, undefined, p, all.semaphore(p.name, own ?? p).take(p.weight, { owner: p.owner }))
+      ),
+    available: (p: Semaphore) => call(["semaphore"], p, false, (own) => all.semaphore(p.name, own ?? p).available),
+    lockMode: (
+      p: Modes &
+        LockRequest & { readonly mode: string; readonly weight: number; readonly answers: ReadonlyArray<Answer> }
+    ) =>
+      call(["modes"], p, true, (own) =>
+        untilQuestion((ask) => {
+          const lock = all.modes(p.name, own?.modes ?? modesFrom(p.modes, p.answers, ask))
+          return grantOf(store, undefined, p, lock.lock(p.mode, { owner: p.owner, weight: p.weight }))
+        })
+      ),
+    modeStatus: (p: Modes) =>
+      call(["modes"], p, false, (own) => all.modes(p.name, own?.modes ?? modesFrom(p.modes, [], () => {})).status)
+  }
+}
+
+/** Runs a request until it needs an answer of the client. What it decides after that may be wrong, and is dropped. */
+const untilQuestion = <A>(
+  request: (ask: (question: Question) => void) => Served<A>
+): Served<Result.Result<A, Question>> => {
+  const asked = Deferred.makeUnsafe<void>()
+  let first: Question | undefined
+  const decided = request((question) => {
+    first ??= question
+    Deferred.doneUnsafe(asked, Effect.void)
+  })
+  // The question comes within an operation, which must not be interrupted.
+  const stopped = Effect.andThen(Effect.andThen(Deferred.await(asked), Effect.yieldNow), Effect.interrupt)
+  return Effect.flatMap(Effect.exit(Effect.raceFirst(decided, stopped)), (exit): Served<Result.Result<A, Question>> =>
+    first === undefined ? Effect.map(exit, Result.succeed) : Effect.succeed(Result.fail(first))
+  )
+}
+
+const synchronizerHandlers = (description: Described, all: Coordination.Coordination<any>) => {
+  const { maxWaiters, store } = description
+  const call = callsOf(description)
+  const elections = Lock.make(electionTree, { store, maxWaiters })
+  const ofLatch = <A>(
+    p: Latch,
+    waits: boolean,
+    use: (latch: Coordination.Latch<any>) => Effect.Effect<A, StoreError, any>
+  ) => call(["latch"], p, waits, (own) => use(all.latch(p.name, own ?? p)))
+  return {
+    countDown: (p: Latch & { readonly by: number }) => ofLatch(p, false, (latch) => latch.countDown(p.by)),
+    resetLatch: (p: Latch) => ofLatch(p, false, (latch) => latch.reset),
+    count: (p: Latch) => ofLatch(p, false, (latch) => latch.count),
+    awaitLatch: (p: Latch) => ofLatch(p, true, (latch) => latch.await),
+    arrive: (p: Barrier & { readonly id: CallId }) =>
+      call(["barrier"], p, true, (own) =>
+        ClientLocks.request(store, undefined, { id: p.id, holding: [] }, all.barrier(p.name, own ?? p).await)
+      ),
+    waiting: (p: Barrier) => call(["barrier"], p, false, (own) => all.barrier(p.name, own ?? p).waiting),
+    lead: (p: Named & LockRequest) =>
+      call(["election"], p, true, () => {
+        const options = { owner: p.owner }
+        const elected = all
+          .election(p.name)
+          .lead((term) => Effect.map(ClientLocks.grant, (grant) => ({ ...grant, term })), options)
+        const lead = Effect.asSome(ClientLocks.request(store, electionTree, p, elected))
+        if (!p.ifFree) return lead
+        // With the same id, the second request finds the lock of the first.
+        const free = grantOf(store, electionTree, p, elections.request({ write: [[p.name]] }, options))
+        return Effect.flatMap(free, (found) => (Option.isNone(found) ? Effect.succeedNone : lead))
+      }),
+    leader: (p: Named) => call(["election"], p, false, () => all.election(p.name).leader),
+    nextTerm: (p: Named & { readonly last: number }) =>
+      call(["election"], p, true, () =>
+        all.election(p.name).terms.pipe(
+          Stream.filter((term) => (Option.getOrUndefined(term)?.number ?? 0) !== p.last),
+          Stream.runHead,
+          Effect.map(Option.flatten)
+        )
+      )
+  }
+}
+
+export const coordinationHandlers = (description: Described) => {
+  const all = Coordination.make(description)
+  return { ...lockHandlers(description, all), ...synchronizerHandlers(description, all) }
+}

@@ -1,0 +1,24 @@
+/** What the servers of lock trees and of coordination tools share. */
+import * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import type { StoreKey } from "@weft/domain/extension"
+import { ClientLocks } from "@weft/domain/internal"
+import type * as Lock from "@weft/domain/Lock"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Grant, LockRequest } from "../../collections/locks/fields.ts"
+
+export type Served<A> = Effect.Effect<A, Lock.LockError | StoreError, any>
+
+/** Takes a lock for a client. `tree` is the name of its tree, if it is in one. */
+export const grantOf = (
+  store: StoreKey<any>,
+  tree: string | undefined,
+  request: LockRequest,
+  lock: Lock.AnyLock<any>
+): Served<Option.Option<Grant>> =>
+  ClientLocks.request(
+    store,
+    tree,
+    request,
+    request.ifFree ? lock.withLockIfFree(ClientLocks.grant) : Effect.asSome(lock.withLock(ClientLocks.grant))
+  )

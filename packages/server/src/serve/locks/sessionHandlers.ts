@@ -1,0 +1,146 @@
+/** The server's side of the sessions of clients, and of the locks that fence their calls. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { Headers } from "effect/http/Headers"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { prefixEnd, successor } from "@weft/domain/core/keys/Key"
+import { encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
+import { cleanupPrefix, existsKey, heldFor, prefixes } from "@weft/domain/core/sessions/SessionCells"
+import { Operation, type StoreKey } from "@weft/domain/extension"
+import { ClientLocks, ClientSessions, type Fence, Fences } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { mayHold } from "../../auth/heldNeeds.ts"
+import { noRights } from "../../auth/needs.ts"
+import { maxSessions, tooManySessions } from "../../auth/ownCells.ts"
+import { requireAnyRight, rightsOf } from "../../auth/permitted.ts"
+import { User } from "../../auth/Rights.ts"
+import * as Header from "../../protocol/sessionHeaders.ts"
+import { digest } from "../calls/secrets.ts"
+
+/** The stores that a server's members are in, by the keys of their services. */
+export type Stores = ReadonlyMap<string, StoreKey<any>>
+
+/** Cleanup actions to read at once. */
+const actionsPerRead = 1024
+
+/**
+ * Returns the id of a session in the store. Others see it, for example as the worker of a job. Callers without a token
+ * are all the same user, and could end a session whose name they know. So the id has only the hash of the name.
+ */
+export const sessionId = (user: string | undefined, name: string): string => heldFor(user, digest(name))
+
+const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreError, any>) =>
+  Effect.flatMap(User, (user) => use(sessionId(user, name)))
+
+/** Every process reads all sessions to find the dead ones, so a user must not open any number of them. */
+const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void, StoreError, any> =>
+  Effect.flatMap(User, (user) => {
+    if (user === undefined) return Effect.void
+    const start = prefixes.exists + encodeStringPrefix(heldFor(user, ""))
+    return Operation.make(store, "session.count", (tx) => {
+      const open = tx.peek({ start, end: prefixEnd(start), limit: maxSessions })
+      if (open.length === maxSessions && tx.get(existsKey(id)) === undefined) throw storeError(tooManySessions(user))
+    })
+  })
+
+/**
+ * Ends a session that holds something to which its user has lost the right. `superviseUsers` is faster, but only a store
+ * server has it, only for its own store, and a request in flight can overtake it.
+ */
+const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: string) {
+  const user = yield* User
+  if (user === undefined) return
+  const prefix = cleanupPrefix(id)
+  for (let start = prefix; ;) {
+    const range = { start, end: prefixEnd(prefix), limit: actionsPerRead }
+    const page = yield* Operation.make(store, "session.actions", (tx) => tx.peek(range))
+    // Reads them second, so they are not older than what the session holds.
+    const rights = Option.getOrElse(yield* rightsOf(user), () => noRights)
+    if (!page.every(({ value }) => mayHold(rights, value))) return yield* ClientSessions.close(store, id)
+    if (page.length < actionsPerRead) return
+    start = successor(page.at(-1)!.key)
+  }
+})
+
+/** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
+export const sessionsIn = (store: StoreKey<any>) => ({
+  identity: Effect.map(store, ({ capabilities }) => capabilities.identity ?? null),
+  open: (name: string, leaseMillis: number | undefined) =>
+    withId(name, (id) =>
+      ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyRight, belowMaxSessions(store, id)))
+    ),
+  renew: (name: string, version: number) =>
+    withId(name, (id) =>
+      requireAnyRight.pipe(
+        Effect.andThen(closeIfForbidden(store, id)),
+        Effect.andThen(ClientSessions.renew(store, id, version))
+      )
+    ),
+  close: (name: string) => withId(name, (id) => ClientSessions.close(store, id))
+})
+
+export type Sessions = ReturnType<typeof sessionsIn>
+
+const decodeSession = Schema.decodeOption(Header.SessionHeader)
+const decodeFences = Schema.decodeOption(Header.FencesHeader)
+
+const malformed = (header: string): Effect.Effect<never, StoreError> =>
+  Effect.fail(
+    invalidInput(`The header ${header} is malformed, or names a store that this server does not have. Nothing was done`)
+  )
+
+/** Returns the context in which `Sessions.current` is the session of a header. */
+const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Context<never>, StoreError> => {
+  const name = Option.getOrUndefined(decodeSession(text))
+  const store = name && stores.get(name.store)
+  if (name === undefined || store === undefined) return malformed(Header.sessionHeader)
+  return Effect.map(User, (user) => ClientSessions.contextOf(store, sessionId(user, name.session)))
+}
+
+/** Lets every transaction of a call read the records of its locks, as under a lock of this process. */
+const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<A, E, R>) =>
+  Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
+    const names = Option.getOrUndefined(decodeFences(text))
+    if (!names?.every(({ store }) => stores.has(store))) return malformed(Header.fencesHeader)
+    let lost: number | undefined
+    const fences = names.map(({ kind, session, stamp, store }, index): Fence => ({
+      engine: Context.getUnsafe(fiber.context, stores.get(store)!).engine,
+      recordKey: ClientLocks.recordKey(sessionId(fiber.getRef(User), session), kind, stamp),
+      isReleased: () => false,
+      markLost: () => void (lost = index)
+    }))
+    const outdated = fences.findIndex(({ engine }, index) => ClientLocks.isOutdated(engine, names[index]!.stamp))
+    if (outdated >= 0) return Effect.fail(Header.fenceLost(outdated))
+    return Effect.catchCause(Effect.provideService(call, Fences, fences), (cause): Effect.Effect<A, E | StoreError> =>
+      lost !== undefined && Cause.hasInterruptsOnly(cause)
+        ? Effect.fail(Header.fenceLost(lost))
+        : Effect.failCause(cause)
+    )
+  })
+
+/** Runs a call under the session and the locks that its headers name. */
+export const underHeaders = <A, E, R>(
+  stores: Stores,
+  headers: Headers,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> => {
+  const { [Header.fencesHeader]: fences, [Header.sessionHeader]: session } = headers
+  const fenced = fences === undefined ? call : underFences(stores, fences, call)
+  return session === undefined
+    ? fenced
+    : Effect.flatMap(sessionContext(stores, session), (context) => Effect.provideContext(fenced, context))
+}
+
+/** Runs a stream under the session that its headers name. */
+export const streamUnderHeaders = <A, E, R>(
+  stores: Stores,
+  { [Header.sessionHeader]: session }: Headers,
+  stream: Stream.Stream<A, E, R>
+): Stream.Stream<A, E | StoreError, R> =>
+  session === undefined
+    ? stream
+    : Stream.unwrap(Effect.map(sessionContext(stores, session), (context) => Stream.provideContext(stream, context)))

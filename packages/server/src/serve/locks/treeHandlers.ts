@@ -1,0 +1,97 @@
+/** The server's side of a lock tree. A user needs a right for each path that it locks or sees. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { type Key, KeyError, type Part } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { decode } from "@weft/domain/core/keys/KeyDecode"
+import { ClientLocks } from "@weft/domain/internal"
+import { mapClaims, type TreeDescription } from "@weft/domain/internal/client"
+import { denied, limitExceeded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import * as Lock from "@weft/domain/Lock"
+import { covers, missingRight, type Need, stepsOf } from "../../auth/needs.ts"
+import { rightsOf, whileAllowed } from "../../auth/permitted.ts"
+import { User } from "../../auth/Rights.ts"
+import type { CallId } from "../../protocol/callId.ts"
+import type { LockRequest } from "../../collections/locks/fields.ts"
+import { grantOf, type Served } from "./requestHandlers.ts"
+
+export interface Claims<P> {
+  readonly read: ReadonlyArray<P>
+  readonly write: ReadonlyArray<P>
+}
+
+export interface Change extends Claims<Key> {
+  readonly stamp: Key
+  readonly id: CallId
+}
+
+/**
+ * Each ancestor of a path gets a ticket with its own path. So a short request can be much work: its depth times its
+ * length, in bytes.
+ */
+const maxTicketBytes = 2 ** 22
+
+/** What a ticket counts beside its path. So a request has at most about 10,000. */
+const bytesPerTicket = 400
+
+const tooDeep = (actual: number): StoreError =>
+  limitExceeded(
+    `The paths of this request are too many or too deep: their tickets would have ${actual} bytes (maxTicketBytes is ${maxTicketBytes}). Nothing was locked. Lock a common ancestor`,
+    { limit: "maxTicketBytes", max: maxTicketBytes, actual }
+  )
+
+const partsOf = (key: Key): ReadonlyArray<Part> => {
+  const path = decode(key)
+  if (encode(path) !== key) throw new KeyError("BadPart", "it is no key")
+  return path
+}
+
+export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
+  const tree = Lock.make(name, { store, maxWaiters })
+  const needOf = (path: ReadonlyArray<Part>): Need => ({ kind: "lock", tree: name, path })
+
+  const withPaths = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => Served<A>): Served<A> => {
+    let bytes = 0
+    const claims = mapClaims(name, keys, (key) => {
+      const path = bytes > maxTicketBytes || key.length > maxTicketBytes ? [null] : partsOf(key)
+      bytes += (path.length + 1) * (key.length + bytesPerTicket)
+      return path
+    })
+    if (StoreError.is(claims)) return Effect.fail(claims)
+    return bytes > maxTicketBytes ? Effect.fail(tooDeep(bytes)) : use(claims)
+  }
+
+  const ifAllowed = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => Served<A>): Served<A> =>
+    withPaths(keys, (claims) =>
+      whileAllowed(
+        [...claims.read, ...claims.write].map(needOf),
+        Effect.suspend(() => use(claims))
+      )
+    )
+
+  /** Returns whether the calling user may see a path. Fails if it may see none. */
+  const visibility = Effect.gen(function* () {
+    const user = yield* User
+    if (user === undefined) return () => true
+    const rights = Option.getOrUndefined(yield* rightsOf(user))
+    const mayLock = (path: ReadonlyArray<Part>) => rights !== undefined && covers(rights, needOf(path))
+    if (rights?.locks?.some(({ path }) => mayLock(stepsOf(path)))) return mayLock
+    return yield* denied(missingRight(user, needOf([])))
+  })
+
+  return {
+    acquire: (request: Claims<Key> & LockRequest) =>
+      ifAllowed(request, (claims) => grantOf(store, name, request, tree.request(claims, { owner: request.owner }))),
+    upgrade: (change: Change & Pick<LockRequest, "holding">) =>
+      ifAllowed(change, (claims) => ClientLocks.upgrade(store, { tree: name, stamp: change.stamp, claims }, change)),
+    // It gives up a part of a lock of the caller's own session, which needs no right.
+    downgrade: ({ abandoned, id, stamp, ...keys }: Change & { readonly abandoned?: CallId | undefined }) =>
+      withPaths(keys, (claims) => ClientLocks.downgrade(store, { tree: name, stamp, claims }, id, abandoned)),
+    status: Effect.flatMap(visibility, (isVisible) =>
+      Effect.map(tree.status, (all) =>
+        all.filter(({ path }) => isVisible(path)).map((status) => ({ ...status, path: encode(status.path) }))
+      )
+    )
+  }
+}

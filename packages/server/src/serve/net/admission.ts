@@ -1,0 +1,198 @@
+/**
+ * Accepts the clients of a store server: limits their number, and reads no message before a client has said who it is.
+ */
+import type * as net from "node:net"
+import type { Duplex } from "node:stream"
+import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Metric from "effect/Metric"
+import * as Socket from "effect/socket/Socket"
+import * as SocketServer from "effect/socket/SocketServer"
+import * as StoreError from "@weft/domain/StoreError"
+import type { Unauthenticated } from "@weft/raft/internal"
+import type { Identity } from "../../auth/Authenticator.ts"
+import { type Caller, contextOfCaller } from "../../auth/identity.ts"
+import { batchWrites } from "../../protocol/batchWrites.ts"
+import { greet, type ServerState, refuse } from "../../protocol/handshake.ts"
+import { type Claims, hasEndedEarly } from "../../protocol/introduction.ts"
+import type { TokenCheck } from "../../protocol/tokenProof.ts"
+import { ConnectionSlots } from "./ConnectionSlots.ts"
+import type { Refused } from "../../auth/refusals.ts"
+import { readingAfter, UntilRead, untilReadOf } from "../limits/backpressure.ts"
+import { ChunkPace, measuredPace } from "../limits/ChunkPace.ts"
+import { certificateKey } from "./tls.ts"
+import { Upgraded } from "./Upgraded.ts"
+import { WebSocketStream } from "./webSockets.ts"
+
+export interface Options {
+  /** Clients that may be connected at once. */
+  readonly maxConnections: number
+  /** Time that a client has to say who it is, in milliseconds. */
+  readonly handshakeMillis: number
+  /** It has each connection from its start, until the client has said who it is. */
+  readonly unauthenticated: Unauthenticated
+  /**
+   * Returns who a client is, or why it may not connect. `knowsToken` tells whether the client knows the token that it is
+   * given. It is `undefined` if the client has no token.
+   */
+  readonly identify: (
+    socket: net.Socket,
+    knowsToken: TokenCheck | undefined,
+    claims: Claims
+  ) => Effect.Effect<Caller, StoreError.Reason>
+  /** Most bytes of a call of an end user. */
+  readonly maxRequestBytes: number
+  /** Returns the context of a client's calls, besides its caller. */
+  readonly contextOf: (caller: Caller) => Context.Context<never>
+  readonly refused: Refused
+  readonly state: () => ServerState
+  /** See `signsOfLife`. */
+  readonly withSignsOfLife: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
+}
+
+const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
+
+/** Returns a function that gives an authenticated connection a slot until it closes, or fails if there is none. */
+const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
+  const slots = new ConnectionSlots<net.Socket>(maxConnections)
+  return (socket: net.Socket, user: Identity, context: Context.Context<never>) => {
+    if (socket.destroyed) return Effect.void
+    const evicted = slots.add(user, socket)
+    if (evicted === "full") return Effect.fail(full(maxConnections))
+    unauthenticated.authenticated(socket)
+    connections.updateUnsafe(slots.size, context)
+    socket.once("close", () => {
+      slots.remove(user, socket)
+      connections.updateUnsafe(slots.size, context)
+    })
+    if (evicted === undefined) return Effect.void
+    evicted.connection.destroy()
+    const message = "it had the most connections of a full server, and lost one to another user"
+    return refused({ what: "client", reason: "maxConnections", who: evicted.user, message })
+  }
+}
+
+/** Returns what the server tells a client of its login. */
+const loginOf = ({ endUser }: Caller, maxRequestBytes: number, nowMillis: number): Pick<ServerState, "login"> => {
+  if (endUser === undefined) return {}
+  const { expiresAtMillis: atMillis = Number.POSITIVE_INFINITY, user = "" } = endUser.identity ?? {}
+  const expiry = { atMillis, inMillis: atMillis - nowMillis }
+  return { login: { user, maxRequestBytes, ...(Number.isFinite(atMillis) && { expiry }) } }
+}
+
+/** Closes a connection when its login expires. Its calls and streams end with it. */
+const untilExpiry = <A, E, R>({ endUser }: Caller, socket: net.Socket, served: Effect.Effect<A, E, R>) => {
+  const expiresAtMillis = endUser?.identity?.expiresAtMillis
+  if (expiresAtMillis === undefined) return served
+  const expired = Effect.flatMap(Clock.currentTimeMillis, (now) => Effect.sleep(expiresAtMillis - now))
+  // It also interrupts the work, which would go on with calls that have arrived already.
+  return Effect.raceFirst(
+    served,
+    Effect.map(expired, () => void socket.destroy())
+  )
+}
+
+/** Returns a function that does the handshake of a connection, and gives it a slot. */
+const admitter = (options: Options) => {
+  const { handshakeMillis, identify, maxRequestBytes, state } = options
+  const enter = entrance(options)
+  return (socket: net.Socket, stream: Duplex, context: Context.Context<never>) =>
+    greet(
+      stream,
+      (knowsToken, claims) =>
+        Effect.tap(identify(socket, knowsToken, claims), ({ endUser, user }) => {
+          if (endUser !== undefined) Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
+          return enter(socket, user, context)
+        }),
+      (caller) => ({
+        ...state(),
+        ...loginOf(caller, maxRequestBytes, Context.get(context, Clock.Clock).currentTimeMillisUnsafe())
+      })
+    ).pipe(Effect.timeoutOrElse({ duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }))
+}
+
+/** Returns a server that passes only connections of clients that may use it. */
+export const admitClients = (
+  server: SocketServer.SocketServer["Service"],
+  options: Options
+): SocketServer.SocketServer["Service"] => {
+  const { contextOf, refused, unauthenticated, withSignsOfLife } = options
+  const admit = admitter(options)
+  return SocketServer.SocketServer.of({
+    address: server.address,
+    run: (handler) =>
+      server.run((connection) =>
+        Effect.contextWith((context: Context.Context<never>) => {
+          const socket = Context.getUnsafe(context, NodeSocket.NetSocket)
+          if (socket.destroyed) return Effect.void
+          const stream = Context.get(context, WebSocketStream) ?? socket
+          return Effect.matchEffect(
+            Effect.onInterrupt(admit(socket, stream, context), () => Effect.sync(() => socket.destroy())),
+            {
+              onFailure: (reason) => {
+                // `unauthenticated` has closed it, and has reported why.
+                if (unauthenticated.hasClosed(socket)) return Effect.void
+                // The client has left, as a page does at a login. The server has refused nothing.
+                if (hasEndedEarly(reason)) return Effect.sync(() => void socket.destroy())
+                const who = socket.remoteAddress ?? "a client that has left"
+                refuse(stream, reason)
+                return refused({
+                  what: "client",
+                  reason: labelOf(reason),
+                  who,
+                  message: reason.message
+                })
+              },
+              // Clients may leave at any time, or be killed.
+              onSuccess: (caller) => {
+                const pace = measuredPace(Context.get(context, Clock.Clock))
+                const services = Context.add(Context.merge(contextOf(caller), contextOfCaller(caller)), ChunkPace, pace)
+                const untilRead = untilReadOf(stream)
+                return handler(
+                  readingAfter(
+                    withSignsOfLife(
+                      batchWrites(connection, () => stream),
+                      socket,
+                      stream
+                    ),
+                    untilRead
+                  )
+                ).pipe(
+                  (served) => untilExpiry(caller, socket, served),
+                  Effect.provideContext(Context.add(services, UntilRead, untilRead)),
+                  // Effect's RPC server reports a connection that was reset as a defect.
+                  Effect.catchCauseIf(
+                    (cause) => Socket.isSocketError(Cause.squash(cause)),
+                    () => Effect.void
+                  )
+                )
+              }
+            }
+          )
+        })
+      )
+  })
+}
+
+const labelOf = (reason: StoreError.Reason): string => {
+  if (reason._tag === "Denied" && reason.key === certificateKey) return "Tls"
+  return "limit" in reason ? reason.limit : reason._tag
+}
+
+const full = (max: number): StoreError.Reason =>
+  new StoreError.Overloaded({
+    message: `The server has ${max} connections already (maxConnections). Nothing was read or written. Try again later, or raise maxConnections`,
+    limit: "maxConnections",
+    max
+  })
+
+const late = (millis: number): StoreError.Reason =>
+  new StoreError.LimitExceeded({
+    message: `The client did not say who it is within ${millis} ms (handshakeMillis). Nothing was read or written`,
+    limit: "handshakeMillis",
+    max: millis,
+    actual: millis
+  })

@@ -1,0 +1,83 @@
+/** The tokens and certificates of a server, and how they change while it runs. */
+import * as Effect from "effect/Effect"
+import * as Metric from "effect/Metric"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { Authenticator } from "../../auth/Authenticator.ts"
+import { tokenProblem } from "../../auth/safety.ts"
+import type * as Tokens from "../../auth/Tokens.ts"
+import { type ServerCertificates, TlsTerminator } from "./tls.ts"
+
+export interface Credentials {
+  /** Clients with one of these tokens may do everything. */
+  readonly token?: Tokens.Accepted | undefined
+  /** The tokens of each user. Users may do what `Rights.rights` says, at first nothing. An empty list needs `token`. */
+  readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined
+  /** PEM strings. With `ca`, clients need a certificate that this authority has signed. */
+  readonly tls?: ServerCertificates | undefined
+}
+
+export interface CredentialOptions extends Credentials {
+  /** Address to listen on. Default `127.0.0.1`, which only processes of this machine can reach. */
+  readonly host?: string | undefined
+  /**
+   * Common name in the certificate of the administrator. All other certificates are those of users, by their common
+   * names. Without it, all certificates may do everything. It needs `tls.ca`, and no tokens.
+   */
+  readonly admin?: string | undefined
+  /**
+   * Changes credentials while the server runs. Each element replaces the options that it has, which the server must have
+   * had at its start. Connections end if their token or authority is gone. An unusable element is logged, and changes
+   * nothing.
+   */
+  readonly updates?: Stream.Stream<Credentials> | undefined
+}
+
+const reloads = Metric.counter("weft_server_credential_updates_total", {
+  description: "Changes of tokens or certificates, by outcome",
+  incremental: true
+})
+
+/** Says that new credentials were not taken. */
+export const reportUnusable = (why: string): Effect.Effect<void> =>
+  Effect.andThen(
+    Metric.update(Metric.withAttributes(reloads, { outcome: "failed" }), 1),
+    Effect.logError(`${why}. The server goes on with the credentials that it had, so nothing was revoked`)
+  )
+
+const names = ["token", "users", "tls"] as const
+
+const unusable = (cause: unknown) => `The certificates can't be used: ${String(cause)}`
+
+/** Follows `updates` until the scope ends. Fails with `InvalidInput` if Node can't use the certificates. */
+export const openCredentials = Effect.fnUntraced(function* (options: CredentialOptions, handshakeMillis = 10_000) {
+  const authenticator = new Authenticator(options)
+  const terminator = yield* Effect.try({
+    try: () => options.tls && new TlsTerminator(options.tls, handshakeMillis),
+    catch: (cause) => invalidInput(`${unusable(cause)}. The server was not started`)
+  })
+  let current = options
+  const apply = (update: Credentials): Effect.Effect<void> => {
+    const given = names.filter((name) => update[name] !== undefined)
+    const { tls, token = current.token, users = current.users } = update
+    // The server has decided at its start whether it encrypts, and whether it checks rights.
+    const added = given.find((name) => options[name] === undefined)
+    if (added !== undefined) return reportUnusable(`\`${added}\` can be added only at the start`)
+    if (tls !== undefined && (tls.ca === undefined) !== (options.tls?.ca === undefined))
+      return reportUnusable("`tls.ca` can be added or left out only at the start")
+    const problem = tokenProblem({ ...current, token, users })
+    if (problem !== undefined) return reportUnusable(problem.danger)
+    const distrusted = Result.try(() => (tls && terminator?.replace(tls)) ?? 0)
+    if (Result.isFailure(distrusted)) return reportUnusable(unusable(distrusted.failure))
+    current = { ...current, token, users }
+    const closed = distrusted.success + authenticator.replace(current)
+    return Effect.andThen(
+      Metric.update(Metric.withAttributes(reloads, { outcome: "applied" }), 1),
+      Effect.logInfo(`Took new credentials (${given.join(", ")}). Connections that were closed: ${closed}`)
+    )
+  }
+  if (options.updates !== undefined)
+    yield* Effect.forkScoped(Stream.runForEach(options.updates, apply), { startImmediately: true })
+  return { authenticator, terminator }
+})

@@ -1,0 +1,78 @@
+/** Tells clients whether their server is worth waiting for. They look for another one if it is silent. */
+import type * as net from "node:net"
+import type { Duplex } from "node:stream"
+import * as Effect from "effect/Effect"
+import { constPing, constPong } from "effect/rpc/RpcMessage"
+import * as Socket from "effect/socket/Socket"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import type { ServerState } from "../../protocol/handshake.ts"
+import { frameOf } from "../../protocol/pings.ts"
+import { layerSerialization } from "../../protocol/StoreRpcs.ts"
+import { layerJsonLines } from "../../protocol/webSocketFrames.ts"
+import type { MessageStream } from "./webSockets.ts"
+
+/** A connection, and its bytes at the last look. */
+interface Counted {
+  readonly socket: net.Socket
+  readonly stream: Duplex
+  read: number
+  written: number
+}
+
+/**
+ * Returns a function for each connection. While the store is late, the connection answers no pings. If it sends other
+ * things, such as results from memory, it adds a ping of its own, which tells the client not to count them.
+ *
+ * Otherwise it answers all bytes that arrive, because a ping may wait behind a long message for minutes. `stream` is the
+ * socket, or the WebSocket on it.
+ */
+export const signsOfLife = Effect.fnUntraced(function* (state: () => ServerState) {
+  const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
+  const jsonPong = yield* frameOf(constPong, layerJsonLines)
+  const pings = [yield* frameOf(constPing, layerSerialization), yield* frameOf(constPing, layerJsonLines)] as const
+  const all = new Set<Counted>()
+  /** All but the WebSockets on which nothing has arrived. A look at 1,000 idle pages would take 10 ms of each second. */
+  const watched = new Set<Counted>()
+  const acknowledge = Effect.sync(() => {
+    const isLate = state().isLate === true
+    if (isLate) for (const counted of all) watched.add(counted)
+    for (const before of watched) {
+      const { socket, stream } = before
+      if (stream !== socket && !isLate) watched.delete(before)
+      const hasWritten = socket.bytesWritten > before.written
+      if (stream.writable && isLate && hasWritten) stream.write(pings[stream === socket ? 0 : 1])
+      if (stream.writable && !isLate && !hasWritten && socket.bytesRead > before.read)
+        stream.write(stream === socket ? pong : jsonPong)
+      before.read = socket.bytesRead
+      before.written = socket.bytesWritten
+    }
+  })
+  yield* Effect.forkScoped(Effect.forever(Effect.delay(acknowledge, timeoutsOf(state().failoverMillis).checkMillis)))
+  const isWithheld = (chunk: unknown) =>
+    (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&
+    state().isLate === true
+  // Each idle page pings. With many pages, the way through `effect/rpc` would be most of the work.
+  const [jsonPing, response] = [Buffer.from(pings[1]), String(jsonPong)]
+  const respondAtOnce = (message: Buffer) =>
+    jsonPing.equals(message) && state().isLate !== true ? response : undefined
+  return (connection: Socket.Socket, socket: net.Socket, stream: MessageStream): Socket.Socket => {
+    const counted = { socket, stream, read: socket.bytesRead, written: socket.bytesWritten }
+    for (const set of socket.closed ? [] : [all, watched]) set.add(counted)
+    socket.once("close", () => (all.delete(counted), watched.delete(counted)))
+    if (stream !== socket) {
+      stream.respondAtOnce = respondAtOnce
+      socket.prependListener("data", () => {
+        if (watched.has(counted) || !all.has(counted)) return
+        counted.written = socket.bytesWritten
+        watched.add(counted)
+      })
+    }
+    return Socket.make({
+      reader: connection.reader,
+      writer: Effect.map(connection.writer, ({ write, writeAll }) => ({
+        write: (chunk) => (isWithheld(chunk) ? Effect.void : write(chunk)),
+        writeAll
+      }))
+    })
+  }
+})

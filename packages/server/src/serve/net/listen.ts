@@ -1,0 +1,134 @@
+/** Listens for clients, finds out who each one is, and lets in those that may use the server. */
+import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import * as NodeSocketServer from "@effect/platform-node/NodeSocketServer"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import * as SocketServer from "effect/socket/SocketServer"
+import { wholeOption } from "@weft/domain/extension"
+import { invalidInput, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { ServerState } from "../../protocol/handshake.ts"
+import { admitClients } from "./admission.ts"
+import {
+  type ConnectionLimits,
+  defaultHandshakeMillis,
+  defaultMaxConnections,
+  keepAliveMillis,
+  unauthenticatedOf
+} from "./connectionLimits.ts"
+import { signsOfLife } from "./keepAlive.ts"
+import type { Identity } from "../../auth/Authenticator.ts"
+import type { AnyLogin } from "../../auth/identity.ts"
+import { logInBy } from "../../auth/logIn.ts"
+import { ReachesRawStore, reachesRawStore } from "../../auth/rawStore.ts"
+import { type CredentialOptions, openCredentials } from "./credentials.ts"
+import { refusals } from "../../auth/refusals.ts"
+import { Upgraded } from "./Upgraded.ts"
+import { acceptWebSockets, type WebSocketOptions } from "./webSockets.ts"
+
+export interface ListenOptions extends CredentialOptions, ConnectionLimits {
+  /** Listens beyond this machine although anyone may connect. */
+  readonly allowAnyone?: boolean | undefined
+}
+
+export interface LoginOptions<R = unknown> {
+  /** Lets the end users of your application connect by WebSockets. A client without a token of the server is never more. */
+  readonly login?: AnyLogin<R> | undefined
+  /** Most bytes of one call of an end user, as JSON. A longer one fails with `LimitExceeded`. Default 1 MiB. */
+  readonly maxRequestBytes?: number | undefined
+}
+
+/** Each open page of an application has a connection. */
+const maxConnectionsWithLogin = 10_000
+
+/** Opens a port. A simulation replaces it. Each handler must get its connection as `NodeSocket.NetSocket`, too. */
+export const OpenPort: Context.Reference<typeof NodeSocketServer.make> = Context.Reference("@weft/server/OpenPort", {
+  defaultValue: () => NodeSocketServer.make
+})
+
+/**
+ * Listens on a port. `contextOf` returns the services for the calls of each client. Fails with `Unavailable` if the port
+ * is taken, and with `InvalidInput` if there is no such port. `state` tells clients how the server is.
+ */
+export const listen = Effect.fnUntraced(function* (
+  options: ListenOptions &
+    LoginOptions & {
+      /** Has the connections in place of a port (`mount.ts`). */
+      readonly mount?: SocketServer.SocketServer["Service"] | undefined
+      readonly port: number
+      readonly rawStore?: boolean | undefined
+      readonly webSockets?: WebSocketOptions | undefined
+    },
+  contextOf: (identity: Identity) => Context.Context<never>,
+  state: () => ServerState = () => ({})
+): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError, Scope.Scope> {
+  const {
+    handshakeMillis = defaultHandshakeMillis,
+    host = "127.0.0.1",
+    login,
+    maxConnections = login === undefined ? defaultMaxConnections : maxConnectionsWithLogin,
+    mount,
+    port
+  } = options
+  yield* checkPort(port)
+  // Without `noDelay`, a message can wait 40 ms for the acknowledgement of the one before.
+  const at = { host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay: keepAliveMillis }
+  const { authenticator, terminator } = yield* openCredentials(options, handshakeMillis)
+  const plain =
+    mount ??
+    (yield* Effect.mapError((yield* OpenPort)(at), ({ cause }) =>
+      unavailable(portProblem("server", host, port, cause), { cause })
+    ))
+  const refused = refusals()
+  // Its time is a little longer, so that a client is told why it has to leave.
+  const unauthenticated = yield* unauthenticatedOf({ maxConnections, handshakeMillis: handshakeMillis + 1000 }, refused)
+  const bounded = SocketServer.SocketServer.of({
+    address: plain.address,
+    run: (handler) =>
+      plain.run((connection) =>
+        Effect.contextWith((context: Context.Context<never>) => {
+          unauthenticated.add(Context.getUnsafe(context, NodeSocket.NetSocket))
+          return handler(connection)
+        })
+      )
+  })
+  const secured = terminator?.secure(bounded, refused) ?? bounded
+  // A browser sends its cookies also if the page of another site opens the WebSocket.
+  const defaultOrigins = (login ?? mount) !== undefined ? "same" : authenticator.needsToken ? "all" : "loopback"
+  const webSockets = options.webSockets && ({ ...options.webSockets, defaultOrigins, refused } as const)
+  const logIn = login && logInBy(login["~login"], refused)
+  return admitClients(webSockets === undefined ? secured : acceptWebSockets(secured, webSockets), {
+    refused,
+    state,
+    withSignsOfLife: yield* signsOfLife(state),
+    unauthenticated,
+    handshakeMillis,
+    maxConnections,
+    maxRequestBytes: wholeOption("maxRequestBytes", options.maxRequestBytes ?? 1024 * 1024, 4096),
+    identify: (socket, knowsToken, claims) =>
+      Effect.flatMap(Upgraded, (upgraded) => {
+        const refusal = terminator?.refusalOf(socket)
+        if (refusal !== undefined) return Effect.fail(refusal)
+        if (logIn !== undefined && upgraded !== undefined && knowsToken === undefined)
+          return logIn(upgraded.request, claims)
+        return Effect.map(authenticator.identify(socket, knowsToken), (user) => ({ user }))
+      }),
+    contextOf: ({ endUser, user }) =>
+      Context.add(contextOf(user), ReachesRawStore, endUser === undefined && reachesRawStore(options, user))
+  })
+})
+
+/** Fails with `InvalidInput` if there is no such port. */
+export const checkPort = (port: number): Effect.Effect<void, StoreError> => {
+  if (Number.isInteger(port) && port >= 0 && port <= 65_535) return Effect.void
+  const message = `A port is a whole number from 0 to 65535, not ${port}. The server was not started`
+  return Effect.fail(invalidInput(message))
+}
+
+/** Says why a port can't be used. `what` wants to listen on it. */
+export const portProblem = (what: string, host: string, port: number, cause: unknown): string => {
+  const isTaken = (cause as NodeJS.ErrnoException | undefined)?.code === "EADDRINUSE"
+  const why = isTaken ? "another process uses it. Choose another port" : String(cause)
+  return `The ${what} cannot listen on ${host}, port ${port}: ${why}. Nothing was served`
+}

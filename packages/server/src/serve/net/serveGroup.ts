@@ -1,0 +1,52 @@
+/** Serves an RPC group to the clients of one port: in the binary format over TCP, and as JSON over WebSockets. */
+import type * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import type { RpcSerialization } from "effect/rpc/RpcSerialization"
+import * as RpcServer from "effect/rpc/RpcServer"
+import type * as Socket from "effect/socket/Socket"
+import { SocketServer } from "effect/socket/SocketServer"
+import { layerSerialization } from "../../protocol/StoreRpcs.ts"
+import { layerJsonLines } from "../../protocol/webSocketFrames.ts"
+import { WebSocketStream } from "./webSockets.ts"
+
+type Handler = (socket: Socket.Socket) => Effect.Effect<unknown, unknown, any>
+
+/** Runs until the scope ends. `around` wraps the work for each connection. */
+export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
+  group: RpcGroup.RpcGroup<R>,
+  server: SocketServer["Service"],
+  options: {
+    /** `effect/rpc` copies the context of a connection for each kind of call, and keeps the copy. So they are not in there. */
+    readonly handlers: Context.Context<Rpc.ToHandler<R> | Rpc.Middleware<R> | Rpc.ServicesServer<R>>
+    readonly disableTracing: boolean
+    readonly around: <A, E>(connection: Effect.Effect<A, E>) => Effect.Effect<A, unknown>
+  }
+) {
+  // An `RpcServer` has one format. Each gets the connections in its own.
+  const start = Effect.fnUntraced(function* (serialization: Layer.Layer<RpcSerialization>) {
+    const handler = yield* Deferred.make<Handler>()
+    const part = SocketServer.of({
+      address: server.address,
+      run: (given) => Effect.andThen(Deferred.succeed(handler, given), Effect.never)
+    })
+    const protocol = Layer.provide(RpcServer.layerProtocolSocketServer, [
+      serialization,
+      Layer.succeed(SocketServer, part)
+    ])
+    yield* Layer.build(
+      Layer.fresh(Layer.provide(RpcServer.layer(group, options), [protocol, Layer.succeedContext(options.handlers)]))
+    )
+    // The handler of `layerProtocolSocketServer` needs no services.
+    return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
+  })
+  const [binary, json] = [yield* start(layerSerialization), yield* start(layerJsonLines)]
+  yield* Effect.forkScoped(
+    server.run((socket) =>
+      Effect.flatMap(WebSocketStream, (stream) => options.around((stream === undefined ? binary : json)(socket)))
+    )
+  )
+})

@@ -1,0 +1,208 @@
+/**
+ * Lets clients use WebSockets on the port of a server. The first byte of a connection tells them from others. So TLS,
+ * tokens and the limits of connections are the same for both.
+ */
+import * as http from "node:http"
+import type * as net from "node:net"
+import { Duplex } from "node:stream"
+import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import { type WebSocket, WebSocketServer } from "@effect/platform-node/NodeWS"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as SocketServer from "effect/socket/SocketServer"
+import { isLoopback } from "@weft/raft/internal"
+import { chunksOf, maxChunkBytes, maxResponseChunkBytes } from "../../protocol/webSocketFrames.ts"
+import type { Refused } from "../../auth/refusals.ts"
+import { Upgraded } from "./Upgraded.ts"
+
+/** The bytes of the present connection, if it is a WebSocket. */
+export const WebSocketStream = Context.Reference<Duplex | undefined>("@weft/server/WebSocketStream", {
+  defaultValue: () => undefined
+})
+
+/** The request of the present connection, if an HTTP server of the application has read it already (`mount.ts`). */
+export const PendingUpgrade = Context.Reference<Upgrade | undefined>("@weft/server/PendingUpgrade", {
+  defaultValue: () => undefined
+})
+
+interface Upgrade {
+  readonly request: http.IncomingMessage
+  readonly head: Buffer
+}
+
+export interface WebSocketOptions {
+  /**
+   * The web pages that may connect, such as `https://shop.example`. Otherwise any page could use the cookies, the network
+   * and the certificate of its visitor. Default with a `login`, or in your own HTTP server: only pages of the same host
+   * and port, by HTTPS or from this machine. Otherwise: all if clients need a token, else those of this machine.
+   */
+  readonly origins?: ReadonlyArray<string> | undefined
+}
+
+interface Options extends WebSocketOptions {
+  /** Which pages may connect without `origins`. */
+  readonly defaultOrigins: "all" | "loopback" | "same"
+  readonly refused: Refused
+}
+
+/** Clients that are no browsers name no origin. */
+const isAllowed = ({ host, origin }: http.IncomingHttpHeaders, { defaultOrigins, origins }: Options): boolean => {
+  if (origin === undefined) return true
+  if (origins !== undefined) return origins.includes(origin)
+  const page = URL.parse(origin)
+  const isLocal = isLoopback(page?.hostname.replace(/^\[|\]$/g, "") || "none")
+  if (defaultOrigins !== "same") return defaultOrigins === "all" || isLocal
+  // Anybody on the network can forge a page without HTTPS, and its WebSocket would have the secure cookies, too.
+  return page !== null && page.host === host && (page.protocol === "https:" || isLocal)
+}
+
+/** Closes a WebSocket when a line gets too long. It counts whole messages, so a line may exceed the limit by one of them. */
+const limitLines = (webSocket: WebSocket, maxBytes: number, onExcess: () => void): void => {
+  let pending = 0
+  webSocket.prependListener("message", (bytes: Buffer) => {
+    const end = bytes.lastIndexOf("\n")
+    pending = end < 0 ? pending + bytes.length : bytes.length - end - 1
+    if (pending > maxBytes) onExcess()
+  })
+}
+
+/** The readers of one query get the same line one after the other, and share its bytes. */
+let lastSent = { line: "", bytes: Buffer.alloc(0) }
+
+/** See `Upgraded`. */
+const sendNow = (webSocket: WebSocket, line: string): boolean => {
+  if (webSocket.readyState !== webSocket.OPEN || webSocket.bufferedAmount > 0) return false
+  if (line !== lastSent.line) lastSent = { line, bytes: Buffer.from(line) }
+  webSocket.send(lastSent.bytes)
+  return true
+}
+
+const newline = "\n".charCodeAt(0)
+
+/** The bytes of a WebSocket. */
+export interface MessageStream extends Duplex {
+  /** May return the response to a message, which then passes no stream and no fiber. It overtakes nothing. */
+  respondAtOnce?: (message: Buffer) => string | undefined
+}
+
+const streamOf = (webSocket: WebSocket): MessageStream => {
+  const stream: MessageStream = new Duplex({
+    allowHalfOpen: false,
+    read: () => webSocket.resume(),
+    writev: (writes, done) => {
+      const chunks = [...chunksOf(Buffer.concat(writes.map(({ chunk }) => chunk)), maxResponseChunkBytes)]
+      if (chunks.length === 0) done()
+      for (const [i, chunk] of chunks.entries()) webSocket.send(chunk, i === chunks.length - 1 ? done : undefined)
+    },
+    final: (done) => {
+      webSocket.close()
+      done()
+    },
+    destroy: (error, done) => {
+      webSocket.terminate()
+      done(error)
+    }
+  })
+  // A message within a line must reach the parser. Otherwise the line would go on, and `limitLines` would count anew.
+  let isWithinLine = false
+  webSocket.on("message", (bytes: Buffer) => {
+    const isIdle = !isWithinLine && stream.readableLength + stream.writableLength === 0
+    const response = isIdle ? stream.respondAtOnce?.(bytes) : undefined
+    if (bytes.length > 0) isWithinLine = bytes.at(-1) !== newline
+    if (response !== undefined && sendNow(webSocket, response)) return
+    if (!stream.push(bytes)) webSocket.pause()
+  })
+  webSocket.on("error", (error) => stream.destroy(error)).on("close", () => stream.destroy())
+  // An error that nobody listens to ends the process.
+  return stream.on("error", () => {})
+}
+
+/** Waits for the first byte, and leaves it in the socket. Returns whether it is that of `GET`. */
+const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
+  Effect.callback((resume) => {
+    const stop = (): void => void socket.off("readable", look).off("close", look)
+    const look = (): void => {
+      const bytes: Buffer | null = socket.read()
+      if (bytes === null && !socket.destroyed) return
+      stop()
+      if (bytes !== null) socket.unshift(bytes)
+      // Node looks at the listeners again in the next tick.
+      process.nextTick(() => resume(Effect.succeed(bytes?.[0] === "G".charCodeAt(0))))
+    }
+    socket.on("readable", look).on("close", look)
+    if (socket.destroyed) look()
+    return Effect.sync(stop)
+  })
+
+const notUpgraded = "This is the port of a Weft server. It takes WebSockets, but no other HTTP requests\n"
+
+/** Returns a function that waits for the WebSocket of a connection, or for the reason why there is none. */
+const upgrader = (options: Options) => {
+  type Result =
+    | { readonly webSocket: WebSocket; readonly stream: Duplex; readonly request: http.IncomingMessage }
+    | string
+  const waiting = new WeakMap<Duplex, (result: Result) => void>()
+  const webSockets = new WebSocketServer({ noServer: true, clientTracking: false, maxPayload: maxChunkBytes })
+  const upgrade = (request: http.IncomingMessage, socket: Duplex, head: Buffer): void => {
+    const finish = waiting.get(socket)!
+    if (isAllowed(request.headers, options))
+      return webSockets.handleUpgrade(request, socket, head, (webSocket) =>
+        finish({ webSocket, stream: streamOf(webSocket), request })
+      )
+    const origin = JSON.stringify(request.headers.origin?.slice(0, 200))
+    socket.on("error", () => {}).end("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n")
+    finish(`its page is from ${origin}, which is not among the origins (--origin)`)
+  }
+  // It does not listen.
+  const parser = http.createServer((_, response) => response.writeHead(426, { connection: "close" }).end(notUpgraded))
+  parser.on("upgrade", upgrade)
+  return (socket: net.Socket, pending: Upgrade | undefined) =>
+    Effect.callback<Result>((resume) => {
+      const finish = (result: Result) => resume(Effect.succeed(result))
+      waiting.set(socket, finish)
+      if (socket.destroyed) return finish("it has left")
+      socket.once("close", () => finish("it sent an HTTP request that opens no WebSocket"))
+      if (pending !== undefined) return upgrade(pending.request, socket, pending.head)
+      parser.emit("connection", socket)
+      socket.resume()
+    })
+}
+
+/** Returns a server that passes the connections of `server`, WebSockets after their upgrade. */
+export const acceptWebSockets = (
+  server: SocketServer.SocketServer["Service"],
+  options: Options
+): SocketServer.SocketServer["Service"] => {
+  const upgrade = upgrader(options)
+  return SocketServer.SocketServer.of({
+    address: server.address,
+    run: (handler) =>
+      server.run(
+        Effect.fnUntraced(function* (connection) {
+          const socket = Context.getUnsafe(yield* Effect.context<never>(), NodeSocket.NetSocket)
+          const close = () => Effect.sync(() => socket.destroy())
+          const pending = yield* PendingUpgrade
+          if (pending === undefined && !(yield* Effect.onInterrupt(beginsWithGet(socket), close)))
+            return yield* handler(connection)
+          const who = socket.remoteAddress
+          const result = yield* Effect.onInterrupt(upgrade(socket, pending), close)
+          if (typeof result === "string") {
+            socket.destroySoon()
+            return yield* options.refused({ what: "client", reason: "WebSocket", who, message: result })
+          }
+          const { request, stream, webSocket } = result
+          const limit = (maxBytes: number) => limitLines(webSocket, maxBytes, () => stream.destroy())
+          const upgraded = yield* NodeSocket.fromDuplex(Effect.succeed(stream), { disableReconnects: true })
+          return yield* handler(upgraded).pipe(
+            Effect.provideService(WebSocketStream, stream),
+            Effect.provideService(Upgraded, {
+              request,
+              limitLines: limit,
+              sendNow: (line) => sendNow(webSocket, line)
+            }),
+            Effect.ensuring(Effect.sync(() => stream.end(() => stream.destroy())))
+          )
+        })
+      )
+  })
+}

@@ -1,0 +1,174 @@
+/** Handles the RPCs of a store: reads, commits and streams of changes. */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Layer from "effect/Layer"
+import * as Stream from "effect/Stream"
+import type { Headers } from "effect/http/Headers"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { Backend } from "@weft/domain/Backend"
+import type { CacheRequest, CacheUpdate } from "@weft/domain/BackendKit"
+import type { ChangesRequest, CommitRequest, ReadRequest } from "@weft/domain/core/commits/Commit"
+import type { Version } from "@weft/domain/core/commits/Version"
+import { cacheUpdateOf, storeMillis } from "@weft/domain/internal"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
+import { make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { inMessages, repliesInOneMessage } from "../../protocol/messageSize.ts"
+import { agree } from "../../protocol/protocols.ts"
+import { fitsOneChunk, type ReadResponse } from "../../protocol/readChunks.ts"
+import { otherStoreError } from "../../protocol/storeIdentity.ts"
+import { StoreRpcs } from "../../protocol/StoreRpcs.ts"
+import { isChanges, isCommit, isId, isRead, isVersion } from "../../protocol/wellFormed.ts"
+import { changeCodec, readCodec, replyCodec, requestCodec } from "../../protocol/wireValues.ts"
+import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
+import { ChunkPace } from "../limits/ChunkPace.ts"
+import { streamWithoutDefects, withoutDefects } from "../defects.ts"
+import * as HeldResponses from "./HeldResponses.ts"
+import { share } from "../privateStores.ts"
+import { changesWithRareProgress } from "./rareProgress.ts"
+import { recentKeysOf } from "../../auth/ServedStore.ts"
+
+/** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
+export const ConnectionStore = Context.Reference<Backend["Service"] | undefined>("@weft/server/ConnectionStore", {
+  defaultValue: () => undefined
+})
+
+/** Serves the store of the context. */
+export const layerHandlers: Layer.Layer<
+  Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>,
+  never,
+  Backend
+> = StoreRpcs.toLayer(
+  Effect.map(Effect.all([Backend, HeldResponses.make]), ([shared, held]) => {
+    share(shared)
+    const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
+      if (!isWellFormed) return Effect.fail(malformed)
+      const error = otherStoreError(headers, shared.capabilities)
+      return error === undefined ? Effect.map(ConnectionStore, (own) => own ?? shared) : Effect.fail(error)
+    }
+    return StoreRpcs.of({
+      "Store.open": ({ oldest, protocol: newest }) =>
+        Effect.map(
+          Effect.all([
+            Effect.mapError(agree({ oldest: oldest ?? newest, newest }), storeError),
+            ConnectionStore,
+            timeOf(shared)
+          ]),
+          ([protocol, own, nowMillis]) => ({ ...(own ?? shared).capabilities, protocol, nowMillis })
+        ),
+      "Store.read": ({ request, cache }, call) =>
+        withoutDefects(
+          "Store.read",
+          Effect.flatMap(storeFor(call, isRead(request) && hasKeysAsChannels(cache)), (own) =>
+            answerWhenRead(
+              Effect.zipWith(read(own, request, cache), ChunkPace, (whole, { bytes }) =>
+                fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
+              ),
+              true
+            )
+          )
+        ),
+      "Store.readInChunks": ({ request, cache, ticket }, call) =>
+        streamWithoutDefects(
+          "Store.readInChunks",
+          Effect.flatMap(storeFor(call, isRead(request) && hasKeysAsChannels(cache)), (own) => {
+            const whole = held.take(call.client, ticket)
+            return whole === undefined ? read(own, request, cache) : Effect.succeed(whole)
+          }).pipe(
+            Effect.zipWith(ChunkPace, (whole, { chunksOf }) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
+            Stream.unwrap,
+            Stream.map((chunk) => readCodec.encode(chunk)),
+            partsWhenRead
+          )
+        ),
+      "Store.commit": ({ requests: sent, cache }, call) => {
+        const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
+        return withoutDefects(
+          "Store.commit",
+          Effect.flatMap(storeFor(call, areCommits(requests, cache)), (own) => commit(own, requests, cache)),
+          requests.find(({ id }) => id !== undefined)?.id
+        )
+      },
+      "Store.outcome": ({ id }, call) =>
+        withoutDefects(
+          "Store.outcome",
+          Effect.flatMap(storeFor(call, isId(id)), (own) => own.outcome(id))
+        ),
+      "Store.raiseEpoch": ({ above }, call) =>
+        withoutDefects(
+          "Store.raiseEpoch",
+          Effect.flatMap(storeFor(call, isVersion(above)), (own) => own.raiseEpoch?.(above) ?? Effect.fail(noNewEpoch))
+        ),
+      "Store.changes": ({ request }, call) =>
+        streamWithoutDefects("Store.changes", encodedChanges(storeFor(call, isChanges(request)), request))
+    })
+  })
+)
+
+const encodedChanges = (store: Effect.Effect<Backend["Service"], StoreError>, request: ChangesRequest) => {
+  const changes = Stream.unwrap(Effect.map(store, (own) => changesWithRareProgress(own, request)))
+  return Stream.map(inMessages(partsWhenRead(changes)), (change) => changeCodec.encode(change))
+}
+
+/** What a client needs to bring its read cache to `version`. Its own commits come after `missedUpTo`. */
+const updateOf = (
+  store: Backend["Service"],
+  cache: CacheRequest | undefined,
+  version: Version,
+  missedUpTo = version
+): CacheUpdate => {
+  if (cache === undefined || !isVersion(cache.since) || cache.since >= version) return { version }
+  const recentKeys = recentKeysOf(store)
+  const commits = recentKeys(cache.since, version, cache.channels)
+  // The cache of this server may itself have heard only some channels of the last commits.
+  const hasAllKeys = missedUpTo < version && recentKeys(Math.max(missedUpTo, cache.since), version).length > 0
+  return cacheUpdateOf(cache.channels, commits, version, hasAllKeys ? missedUpTo : version)
+}
+
+const hasKeysAsChannels = (cache: CacheRequest | undefined): boolean =>
+  cache === undefined || isRead({ keys: cache.channels, ranges: [] })
+
+const areCommits = (requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined): boolean =>
+  requests.every(isCommit) && hasKeysAsChannels(cache)
+
+/** Returns the store's time without a round trip. The server hears from its store all the time. */
+const timeOf = ({ capabilities }: Backend["Service"]) =>
+  Clock.clockWith((clock) => Effect.succeed(storeMillis(capabilities, clock)))
+
+const read = (
+  store: Backend["Service"],
+  request: ReadRequest,
+  cache: CacheRequest | undefined
+): Effect.Effect<ReadResponse, StoreError> =>
+  Effect.zipWith(store.read(request), timeOf(store), (reply, nowMillis) => ({
+    ...reply,
+    ...updateOf(store, cache, reply.version),
+    nowMillis
+  }))
+
+const relayed = (request: CommitRequest): CommitRequest => ({ ...request, isRelayed: true })
+
+const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined) =>
+  Effect.zipWith(store.commit(requests.map(relayed)), timeOf(store), (replies, nowMillis) => {
+    const version = replies.reduce(
+      (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
+      -1
+    )
+    const sent = repliesInOneMessage(replies).map((reply) => replyCodec.encode(reply))
+    // A request that writes nothing has the version of an earlier commit, which may be another client's.
+    const missedUpTo = replies.reduce(
+      (last, reply, i) =>
+        reply._tag === "Committed" && requests[i]!.writes.length > 0 ? Math.min(last, reply.version - 1) : last,
+      version
+    )
+    return { replies: sent, nowMillis, ...updateOf(store, cache, version, missedUpTo) }
+  })
+
+const malformed = invalidInput(
+  "The request has a character that is no byte, or a number that is no version or limit. Nothing was read or written. Use the client of @weft/server"
+)
+
+const noNewEpoch = denied(
+  "Only an administrator may begin a new epoch, and only on a store that supports it. Nothing was changed. Use the administrator's token"
+)

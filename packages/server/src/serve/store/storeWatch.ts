@@ -1,0 +1,89 @@
+/**
+ * Notices that a server has lost its store, or the majority of its Raft cluster. Clients would not notice it soon
+ * enough: streams of changes are silent, and calls wait. So their sessions would end, and with them all their locks.
+ *
+ * The server closes no connection for that, because the store may only be busy with a long call.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { Replica } from "@weft/backends/internal"
+import { Backend } from "@weft/domain/Backend"
+import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Timeouts"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { lostStoreName } from "../../protocol/protocolError.ts"
+
+export interface StoreWatch {
+  /** Whether the store is late with a response. Clients should prefer another server then. */
+  readonly isLate: () => boolean
+  /** Returns the error for new calls, while the store has been silent for `silenceMillis`. */
+  readonly lost: () => StoreError | undefined
+  /** Returns a store that fails with that error at once. */
+  readonly refusing: (backend: Backend["Service"]) => Backend["Service"]
+}
+
+/** Asks the store of the context for its version and for a commit, twice in `silenceMillis`, until the scope ends. */
+export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
+  const backend = yield* Backend
+  const replica = yield* Effect.serviceOption(Replica)
+  const read = Effect.suspend(() => backend.read({ keys: [], ranges: [] }))
+  // A node may answer reads from its own memory, without a majority.
+  const probe = Option.isSome(replica) ? Effect.andThen(Effect.ignore(replica.value.node.read()), read) : read
+  const hasLeader = () => Option.isNone(replica) || replica.value.node.driver.raft.leader !== undefined
+  const refusal = lostStore(Option.isSome(replica), timeouts.silenceMillis)
+  let hasStopped = false
+  const reads = yield* missedChecksOf(
+    Effect.match(probe, {
+      onSuccess: hasLeader,
+      onFailure: (error) => {
+        hasStopped = error.endsWaits
+        return !error.isRetryable
+      }
+    }),
+    timeouts
+  )
+  // A store may still answer reads, from a cache or a replica, while its commits hang. This one writes nothing.
+  const emptyCommit = Effect.flatMap(read, ({ version }) =>
+    backend.commit([{ id: undefined, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes: [] }])
+  )
+  const commits = yield* missedChecksOf(Effect.as(Effect.ignore(emptyCommit), true), timeouts)
+  const lost = () => (reads() >= checksPerSilence ? refusal : undefined)
+  const unlessLost = <A>(call: () => Effect.Effect<A, StoreError>) =>
+    lost() === undefined ? call() : Effect.fail(refusal)
+  return {
+    // Commits queue under load, so they get more time.
+    isLate: () => reads() > 0 || commits() >= checksPerSilence / 2 || hasStopped,
+    lost,
+    refusing: (store) => ({
+      ...store,
+      read: (request) => unlessLost(() => store.read(request)),
+      commit: (requests) => unlessLost(() => store.commit(requests)),
+      outcome: (id) => unlessLost(() => store.outcome(id))
+    })
+  } satisfies StoreWatch as StoreWatch
+})
+
+/** Repeats a probe. Returns the function that says for how many checks the present one has been without an answer. */
+const missedChecksOf = (isAnswered: Effect.Effect<boolean>, { checkMillis, silenceMillis }: Timeouts) => {
+  let missedChecks = 0
+  const count = Effect.forever(
+    Effect.delay(
+      Effect.sync(() => void missedChecks++),
+      checkMillis
+    )
+  )
+  const untilAnswered: Effect.Effect<void> = Effect.flatMap(isAnswered, (yes) =>
+    yes ? Effect.void : Effect.delay(untilAnswered, checkMillis)
+  )
+  const round = Effect.map(Effect.raceFirst(untilAnswered, count), () => void (missedChecks = 0))
+  const rounds = Effect.forever(Effect.delay(Effect.ignoreCause(round), silenceMillis / 2))
+  return Effect.as(Effect.forkScoped(rounds), () => missedChecks)
+}
+
+const lostStore = (isRaft: boolean, millis: number): StoreError => {
+  const message = isRaft
+    ? `The server has had no leader for more than ${millis} ms. Nothing was read or written. Check that it reaches a majority of its cluster`
+    : `The store of the server has not answered for more than ${millis} ms. Nothing was read or written. Check that the store runs, and that the server reaches it`
+  const cause = Object.assign(new Error(message), { name: lostStoreName })
+  return unavailable(message, { cause })
+}

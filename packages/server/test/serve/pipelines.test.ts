@@ -1,0 +1,95 @@
+/** The order of a line when a call fails, and its client sends it again while later calls still run. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Latch } from "effect"
+import { ServerClient } from "effect/rpc/Rpc"
+import { unavailable } from "@weft/domain/internal/errors"
+import { Lines } from "../../src/serve/calls/Pipelines.ts"
+
+/**
+ * Returns a function that starts call `number` of one line. The call is checked when `ready` has ended, and with `inTurn`
+ * only after the calls before it. Without `ready`, it has a stored result, which is not checked.
+ */
+const lineOf = (line: string) => {
+  const [lines, client] = [new Lines(), new ServerClient(1)]
+  return (number: number, ready?: Effect.Effect<unknown, unknown>, inTurn = false) =>
+    lines
+      .call(client, { line, number, previous: number - 1, followsUnknown: false }, (place) => {
+        if (ready === undefined) return Effect.void
+        const checked = place.checkedInMemory(Effect.void)
+        return Effect.andThen(ready, inTurn ? place.afterEarlier(checked) : checked)
+      })
+      .pipe(Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }), (call) =>
+        // The check in memory needs no service.
+        Effect.forkChild(call as Effect.Effect<string>, { startImmediately: true })
+      )
+}
+
+const outage = Effect.fail(unavailable("the store does not answer"))
+
+it.effect("a call behind a failed one is refused, although a new copy of that one has arrived", () =>
+  Effect.gen(function* () {
+    const [call, first, second] = [lineOf("arrived"), Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const failing = yield* call(1, Effect.andThen(first.await, outage))
+    const behind = yield* call(2, second.await)
+    yield* Effect.andThen(first.open, Fiber.join(failing))
+    yield* call(1, Effect.never)
+    yield* second.open
+    assert.strictEqual(yield* Fiber.join(behind), "refused")
+  })
+)
+
+it.effect("a new copy of the first call does not let the third pass the second", () =>
+  Effect.gen(function* () {
+    const call = lineOf("passes")
+    for (const number of [1, 2]) yield* Fiber.join(yield* call(number, outage))
+    assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void)), "ran")
+    assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
+    for (const number of [2, 3]) assert.strictEqual(yield* Fiber.join(yield* call(number, Effect.void)), "ran")
+  })
+)
+
+it.effect("a new copy of the first call does not hide the second, which still runs, from the third", () =>
+  Effect.gen(function* () {
+    const [call, second] = [lineOf("hides"), Latch.makeUnsafe()]
+    yield* Fiber.join(yield* call(1, outage))
+    yield* call(2, second.await)
+    assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void, true)), "ran")
+    const third = yield* call(3, Effect.void, true)
+    yield* second.open
+    assert.strictEqual(yield* Fiber.join(third), "refused")
+  })
+)
+
+it.effect("a call with a stored result does not let the third pass a first that has failed", () =>
+  Effect.gen(function* () {
+    const call = lineOf("stored")
+    yield* Fiber.join(yield* call(1, outage))
+    assert.strictEqual(yield* Fiber.join(yield* call(2)), "ran")
+    assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
+  })
+)
+
+it.effect("if a whole burst fails, each failure is told only to the next call", () =>
+  Effect.gen(function* () {
+    const [lines, client, lost] = [new Lines(), new ServerClient(1), Latch.makeUnsafe()]
+    let told = 0
+    const call = (previous: number) =>
+      lines.call(client, { line: "burst", number: previous + 1, previous, followsUnknown: false }, (place) => {
+        place.noteFailure = () => void told++
+        return Effect.andThen(lost.await, outage)
+      }) as Effect.Effect<never, unknown>
+    const burst = Array.from({ length: 100 }, (_, previous) => Effect.ignore(call(previous)))
+    const calls = yield* Effect.forEach(burst, (each) => Effect.forkChild(each, { startImmediately: true }))
+    yield* Effect.andThen(lost.open, Fiber.joinAll(calls))
+    assert.strictEqual(told, 99)
+  })
+)
+
+it.effect("a connection that never sends its failed calls again holds a bounded number of them", () =>
+  Effect.gen(function* () {
+    const call = lineOf("owes")
+    // No call is the first of its line, so nothing else lets the server forget one.
+    for (let i = 1; i <= 40_000; i++) yield* Fiber.join(yield* call(2 * i, outage))
+    assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "ran")
+  })
+)
