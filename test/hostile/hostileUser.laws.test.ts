@@ -87,7 +87,7 @@ const ofVictims = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
     .filter((cell) => !isHers(cell) && !cell.key.includes(" busy") && !cell.key.startsWith(SystemKeys.shared.priority))
     .filter(
       ({ key }) =>
-        !["weft.calls", "weft.lines"].some((name) => key.includes(`${name}\0\b`) || key.includes(`${name}\0\x02`))
+        !["weft.calls", "weft.pipelines"].some((name) => key.includes(`${name}\0\b`) || key.includes(`${name}\0\x02`))
     )
     .filter(({ key }) => !key.includes(" waiters\0"))
     .map(({ cell, key }) => `${format(key)} ${key.startsWith(Cells.prefixes.heartbeat) ? "" : cell.version}`)

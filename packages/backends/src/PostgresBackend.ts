@@ -24,7 +24,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { maxKeyBytes } from "./internal/postgres/columns.ts"
-import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
+import { MakeCircuitBreaker } from "./internal/postgres/fastPath/CircuitBreaker.ts"
 import { callOf } from "./internal/postgres/inboxSql.ts"
 import { dropStore, hasStore, install } from "./internal/postgres/install.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
@@ -179,7 +179,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   if (!(yield* MayCreate) && !(yield* hasStore(server, schema, namespace, label))) return yield* noStore(label)
   if (temporary) yield* Effect.addFinalizer(() => dropStore(server, schema, namespace, label))
   const { announce } = notifier
-  const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeBackoff)() }
+  const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeCircuitBreaker)() }
   const clock = yield* StoreClock.make(`the server of ${place}`)
   yield* checkEffectKeys
   const store = new PostgresStore({ server, announce, schema, clock, ...own })

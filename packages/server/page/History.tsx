@@ -1,5 +1,5 @@
 /** Shows what all processes have reported: plots for up to a week, and the columns of a table with their figures. */
-import { type Figures, type NameFigures, Span, type WorkKind } from "../src/protocol/ReportAnswers.ts"
+import { type Stats, type NameStats, Span, type WorkKind } from "../src/protocol/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
 import { shortNumber, time } from "./format.ts"
 import { type Column, When } from "./parts.tsx"
@@ -15,7 +15,7 @@ const spans: Record<Span, { readonly title: string; readonly step: string }> = {
 
 export const spanOf = (params: Params): Span => Span.literals.find((span) => span === params.span) ?? "hour"
 
-export const useFigures = (kind: WorkKind, params: Params, name?: string): Figures | undefined => {
+export const useStats = (kind: WorkKind, params: Params, name?: string): Stats | undefined => {
   const question = { span: spanOf(params), kind, name }
   return usePoll(question, (admin) => admin["Admin.figures"](question)).value
 }
@@ -23,7 +23,7 @@ export const useFigures = (kind: WorkKind, params: Params, name?: string): Figur
 interface Props {
   readonly view: View
   readonly params: Params
-  readonly figures: Figures | undefined
+  readonly figures: Stats | undefined
 }
 
 export const Spans = ({ params, view }: Omit<Props, "figures">) => (
@@ -36,7 +36,7 @@ export const Spans = ({ params, view }: Omit<Props, "figures">) => (
   </nav>
 )
 
-export const timesOf = (figures: Figures | undefined): ReadonlyArray<number> =>
+export const timesOf = (figures: Stats | undefined): ReadonlyArray<number> =>
   figures?.calls.map((_, step) => (figures.startMillis + step * figures.stepMillis) / 1000) ?? []
 
 /** Says since when the name with most errors has had them. */
@@ -86,12 +86,8 @@ const roughly = (millis: number | undefined) =>
       ? `${Number(millis.toPrecision(2))} ms`
       : `${Number((millis / 1000).toPrecision(2))} s`
 
-export const figureColumns = <A,>(figuresOf: (row: A) => NameFigures | undefined) => {
-  const column = (
-    title: string,
-    more: string,
-    show: (row: NameFigures) => ReturnType<Column<A>["cell"]>
-  ): Column<A> => ({
+export const figureColumns = <A,>(figuresOf: (row: A) => NameStats | undefined) => {
+  const column = (title: string, more: string, show: (row: NameStats) => ReturnType<Column<A>["cell"]>): Column<A> => ({
     title,
     class: `number ${more}`,
     cell: (row) => {

@@ -1,10 +1,10 @@
 /** The view "Jobs" of the web page: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
 import { JobList, type Queue, type Status } from "../src/protocol/AdminAnswers.ts"
-import type { Figures } from "../src/protocol/ReportAnswers.ts"
+import type { Stats } from "../src/protocol/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, duration, summary, time } from "./format.ts"
-import { figureColumns, RunsPlot, useFigures } from "./History.tsx"
+import { figureColumns, RunsPlot, useStats } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
 import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
 import { Named } from "./Named.tsx"
@@ -28,7 +28,7 @@ export const Queues = ({
   queues
 }: {
   queues: ReadonlyArray<Queue>
-  figures: Figures | undefined
+  figures: Stats | undefined
   params?: Params
 }) => {
   const counted = (state: JobList, more = ""): Column<Queue> => ({
@@ -84,7 +84,7 @@ export const Queues = ({
 }
 
 const AllQueues = ({ params, queues }: Pick<Status, "queues"> & { readonly params: Params }) => {
-  const figures = useFigures("queue", params)
+  const figures = useStats("queue", params)
   return (
     <>
       <Heading title="Jobs" />
@@ -136,7 +136,7 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
       <Heading title={name} note={<Controls queue={queue} />}>
         {mayWrite && <PauseButton queue={queue} />}
       </Heading>
-      <RunsPlot view="jobs" params={here} figures={useFigures("queue", params, name)} />
+      <RunsPlot view="jobs" params={here} figures={useStats("queue", params, name)} />
       <Card>
         <Tabs tabs={[...tabs, tab("schedules")]} />
         {state === "schedules" ? (

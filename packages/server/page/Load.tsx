@@ -26,13 +26,13 @@ export const Load = () => {
     <>
       <Heading title="Load" note={store && `${store.name}, ${store.durability}`} />
       <Loaded answer={answer}>
-        {(history) => (history.length < 2 ? <Empty>Measuring…</Empty> : <Figures history={history} />)}
+        {(history) => (history.length < 2 ? <Empty>Measuring…</Empty> : <Stats history={history} />)}
       </Loaded>
     </>
   )
 }
 
-const Figures = ({ history }: { readonly history: History }) => {
+const Stats = ({ history }: { readonly history: History }) => {
   const now = history.at(-1)!
   const times = history.slice(1).map(({ atMillis }) => atMillis / 1000)
   // Also those of other processes, for which the store's own number counts.

@@ -2,7 +2,7 @@
 import type { ExecutionState, Problem, Status } from "../src/protocol/AdminAnswers.ts"
 import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"
-import { RunsPlot, useFigures } from "./History.tsx"
+import { RunsPlot, useStats } from "./History.tsx"
 import { Queues } from "./Jobs.tsx"
 import { Card, Heading } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
@@ -71,7 +71,7 @@ const Problems = ({ status }: { readonly status: Status }) => {
 }
 
 export const Overview = ({ params, status }: { readonly status: Status; readonly params: Params }) => {
-  const figures = useFigures("queue", params)
+  const figures = useStats("queue", params)
   return (
     <>
       <Heading title="Overview" />

@@ -1,16 +1,16 @@
 /** The view "Transactions" of the web page: the figures of each named transaction, function and query, in all processes. */
-import type { NameFigures } from "../src/protocol/ReportAnswers.ts"
+import type { NameStats } from "../src/protocol/ReportAnswers.ts"
 import { count } from "./format.ts"
-import { CallsPlot, figureColumns, timesOf, useFigures } from "./History.tsx"
+import { CallsPlot, figureColumns, timesOf, useStats } from "./History.tsx"
 import { Card, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"
 import { Plot } from "./Plot.tsx"
 import { link, type Params } from "./route.ts"
 
-const columns = figureColumns((row: NameFigures) => row)
+const columns = figureColumns((row: NameStats) => row)
 
-const lastError: Column<NameFigures> = { title: "last error", class: "wide extra", cell: ({ error }) => error }
+const lastError: Column<NameStats> = { title: "last error", class: "wide extra", cell: ({ error }) => error }
 
-const All = ({ params, rows }: { readonly params: Params; readonly rows: ReadonlyArray<NameFigures> }) => (
+const All = ({ params, rows }: { readonly params: Params; readonly rows: ReadonlyArray<NameStats> }) => (
   <Table
     rows={rows}
     columns={[
@@ -25,7 +25,7 @@ const All = ({ params, rows }: { readonly params: Params; readonly rows: Readonl
 )
 
 /** A phone has no room for most columns of the table, so this is where it shows them. */
-const One = ({ row }: { readonly row: NameFigures | undefined }) =>
+const One = ({ row }: { readonly row: NameStats | undefined }) =>
   row === undefined ? (
     <Empty>No process has reported this transaction in this time.</Empty>
   ) : (
@@ -43,7 +43,7 @@ const One = ({ row }: { readonly row: NameFigures | undefined }) =>
   )
 
 export const Transactions = ({ params }: { readonly params: Params }) => {
-  const figures = useFigures("transaction", params, params.name)
+  const figures = useStats("transaction", params, params.name)
   const { calls = [], conflicts = [], errors = [], p50 = [], p99 = [] } = figures ?? {}
   return (
     <>

@@ -20,7 +20,7 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { foldReports } from "@weft/domain/internal"
+import { rollUpReports } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -276,7 +276,7 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: Al
   if ((admin ?? users ?? login) !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
   // The processes of users may not read the history, so they can't add their reports to it.
   if (users !== undefined)
-    yield* Effect.forkScoped(Effect.schedule(Effect.ignore(foldReports(store.engine)), Schedule.spaced("1 minute")))
+    yield* Effect.forkScoped(Effect.schedule(Effect.ignore(rollUpReports(store.engine)), Schedule.spaced("1 minute")))
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined
   const refused = refusals()
   return (identity: Identity) => {

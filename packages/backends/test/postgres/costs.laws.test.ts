@@ -5,7 +5,7 @@ import { type Context, Effect, Layer, Schema, Stream } from "effect"
 import { DJobs, Store } from "@weft/domain"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import { until } from "@weft/domain/testing/until"
-import { Backoff, MakeBackoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
+import { CircuitBreaker, MakeCircuitBreaker } from "../../src/internal/postgres/fastPath/CircuitBreaker.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { textOf, value } from "../file/support.ts"
 import { onPostgres, withPostgres } from "../services/onPostgres.ts"
@@ -73,7 +73,9 @@ withPostgres("what PostgreSQL does for Weft", () => {
         // A worker's second round leaves the idle workers, and any round may share its batch with a read of a range.
         assert.isAbove(run.fastInserts, count / 2)
       }
-    }).pipe(Effect.provideService(MakeBackoff, () => Object.assign(new Backoff(), { isOpen: () => true })))
+    }).pipe(
+      Effect.provideService(MakeCircuitBreaker, () => Object.assign(new CircuitBreaker(), { isOpen: () => true }))
+    )
   )
 
   it.live("a round of 200 cells is a few statements, and the pages of a take don't grow with its batch", () =>

@@ -11,7 +11,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
-import { Backoff, MakeBackoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
+import { CircuitBreaker, MakeCircuitBreaker } from "../../src/internal/postgres/fastPath/CircuitBreaker.ts"
 import { type DriverConnection, senderOf } from "../../src/internal/postgres/withSql/JointConnection.ts"
 import { storeInDatabase } from "../../src/internal/postgres/withSql/StoreInDatabase.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
@@ -29,7 +29,7 @@ const steps = process.env["WEFT_SCALE"] === "full" ? 50_000 : 3000
 const probed = () => {
   let tries = { succeeded: 0, failed: 0 }
   let isAlwaysOpen = false
-  class Counting extends Backoff {
+  class Counting extends CircuitBreaker {
     override isOpen(): boolean {
       return super.isOpen() || isAlwaysOpen
     }
@@ -42,7 +42,7 @@ const probed = () => {
       super.failed()
     }
   }
-  const watch = Effect.provideService(MakeBackoff, () => new Counting())
+  const watch = Effect.provideService(MakeCircuitBreaker, () => new Counting())
   return {
     watch,
     open: (...args: Parameters<typeof open>) => watch(open(...args)),

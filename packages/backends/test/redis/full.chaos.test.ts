@@ -3,7 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Clock, Deferred, Effect, Fiber, Option, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import { DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
-import { foldReports, InspectHistory } from "@weft/domain/internal"
+import { rollUpReports, InspectHistory } from "@weft/domain/internal"
 import { maxMoveBytes, reserveBytes } from "../../src/internal/redis/luaFull.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { value } from "../file/support.ts"
@@ -55,7 +55,7 @@ withRedis("a full Redis server", () => {
       const { steps } = yield* inProcess(
         Effect.gen(function* () {
           yield* report("later")
-          yield* foldReports((yield* Store).engine)
+          yield* rollUpReports((yield* Store).engine)
           return yield* InspectHistory.reader()("hour")
         })
       )

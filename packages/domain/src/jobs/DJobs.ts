@@ -38,8 +38,8 @@ import { JobsImpl } from "./JobsImpl.ts"
 import type { DJobs } from "./types/JobTypes.ts"
 import { Backoffs, defaultRetry } from "./worker/Backoffs.ts"
 import { finiteMillis } from "./stored/newJob.ts"
-import type { ReportKind } from "./stored/ReportPlaces.ts"
-import { makeReports } from "./stored/Reports.ts"
+import type { OutputKind } from "./stored/OutputCells.ts"
+import { makeOutputs } from "./stored/Outputs.ts"
 import { KeyOf } from "../schema/Key.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 
@@ -151,10 +151,10 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const label = `job queue ${JSON.stringify(name)}`
   const ids = new KeyOf<string>(Schema.String, label)
   const value = codecOf(options.value)
-  const reportsOf = (kind: ReportKind) =>
-    makeReports<any>(options[kind], { name, store, kind, migrations: options[`${kind}Migrations`] })
-  const reports = { result: reportsOf("result"), error: reportsOf("error"), checkpoint: reportsOf("checkpoint") }
-  const parts = Object.values(reports).flatMap((each) => each?.part ?? [])
+  const outputsOf = (kind: OutputKind) =>
+    makeOutputs<any>(options[kind], { name, store, kind, migrations: options[`${kind}Migrations`] })
+  const outputs = { result: outputsOf("result"), error: outputsOf("error"), checkpoint: outputsOf("checkpoint") }
+  const parts = Object.values(outputs).flatMap((each) => each?.part ?? [])
   const base: Collection<S["Type"]> = new Collection(
     { name, kind: "DJobs", key: ids, value, store, migrations, parts },
     { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items) }
@@ -175,7 +175,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     backoffs: new Backoffs(retry),
     rows: new RowCodec(options.value, migrations),
-    ...reports,
+    ...outputs,
     keepMillis: {
       completed: millisOption(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
       dead: millisOption(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),

@@ -37,7 +37,7 @@ import type { Completion, JobStates } from "./stored/JobStates.ts"
 import type { JobLimits } from "./stored/JobLimits.ts"
 import type * as JobTypes from "./types/JobTypes.ts"
 import type { JobRecord } from "./stored/JobValue.ts"
-import { optionOf, reportOf, type Reports } from "./stored/Reports.ts"
+import { optionOf, outputOf, type Outputs } from "./stored/Outputs.ts"
 import { unreadableCheckpoint } from "./stored/checkpoints.ts"
 import { invalidJobInput, startMillis } from "./stored/newJob.ts"
 import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
@@ -84,15 +84,15 @@ export interface Settings<A, B> {
   readonly backoffs: Backoffs
   readonly rows: RowCodec<A>
   /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
-  readonly error: Reports<any> | undefined
+  readonly error: Outputs<any> | undefined
   /** How long the jobs in each finished state are kept, in milliseconds. */
   readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
   /** How many finished jobs are kept, for each state that has such a limit. */
   readonly keepCounts: KeepCounts
   readonly timeoutMillis: number | undefined
   /** Converts results to JSON and back. `undefined`: results are not kept. */
-  readonly result: Reports<B> | undefined
-  readonly checkpoint: Reports<any> | undefined
+  readonly result: Outputs<B> | undefined
+  readonly checkpoint: Outputs<any> | undefined
 }
 
 /** What a server does for the workers of its clients (`ClientLeases.ts`). */
@@ -413,7 +413,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       // If the store has begun a new epoch during the run, it may have lost what the handler has committed. The job
       // must then run again. The read above may be what reveals the new epoch, so the session is checked after it.
       if (stored === undefined || job.session.isOutdated()) return true
-      completions.push({ job: stored, result: results && reportOf(tx, results, job.id, result) })
+      completions.push({ job: stored, result: results && outputOf(tx, results, job.id, result) })
       return false
     })
     this.#cells.complete(tx, completions, this.#settings.keepMillis.completed > 0)

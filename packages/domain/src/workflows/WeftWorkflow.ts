@@ -38,7 +38,7 @@ import { Executions, type Halt, type Ref } from "./Executions.ts"
 import { expire } from "./expiry.ts"
 import { handleJob } from "./handleJob.ts"
 import { decodeExit, defects, despiteOutages, encodeExit, forever, jsonCodec } from "./outcomes.ts"
-import { CurrentRun, type Run, type Shared } from "./Run.ts"
+import { CurrentRun, type WorkflowRun, type Shared } from "./WorkflowRun.ts"
 import { runStep, suspended } from "./steps.ts"
 
 export { Transact, type Transactor } from "./steps.ts"
@@ -65,10 +65,13 @@ export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
 type Engine = WorkflowEngine.WorkflowEngine["Service"]
 
 /** Returns the run of this engine in which the caller is, if any. */
-const runOf = (shared: Shared): Effect.Effect<Run | undefined> =>
+const runOf = (shared: Shared): Effect.Effect<WorkflowRun | undefined> =>
   CurrentRun.useSync((run) => (run?.shared === shared ? run : undefined))
 
-const inRun = <A, R>(shared: Shared, use: (run: Run) => Effect.Effect<A, never, R>): Effect.Effect<A, never, R> =>
+const inRun = <A, R>(
+  shared: Shared,
+  use: (run: WorkflowRun) => Effect.Effect<A, never, R>
+): Effect.Effect<A, never, R> =>
   Effect.flatMap(runOf(shared), (run) =>
     run === undefined ? Effect.die(new Error("Activities and durable waits work only inside a workflow")) : use(run)
   )

@@ -12,11 +12,11 @@ import * as Tx from "../transaction/Tx.ts"
 import { quietTurns } from "./ArrivalOrder.ts"
 import { childSignal, type Entry, labelOf, now, type Outcome, type Ref } from "./Executions.ts"
 import { despiteOutages, type Schemas } from "./outcomes.ts"
-import type { Run } from "./Run.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
 import { decodeOrStall, suspended } from "./steps.ts"
 
 /** Returns when the clock with this name ends, if there is one. */
-export const dueOf = (run: Run, name: string): number | undefined => run.entry("clock", name)?.value as number
+export const dueOf = (run: WorkflowRun, name: string): number | undefined => run.entry("clock", name)?.value as number
 
 /**
  * Returns a signal that the run has read, or the end of a clock that was due by then.
@@ -24,7 +24,7 @@ export const dueOf = (run: Run, name: string): number | undefined => run.entry("
  * A compensation may suspend, so an interrupted execution may be replayed many times. If its body got what has arrived
  * since the interrupt, a later replay could go further, and even succeed. So only the compensations get these.
  */
-const known = (run: Run, name: string): Entry | undefined => {
+const known = (run: WorkflowRun, name: string): Entry | undefined => {
   const due = dueOf(run, name)
   const signal = run.entry("signal", name)
   if (signal !== undefined && !(run.refusesWork && signal.isLate === true)) return signal
@@ -36,25 +36,25 @@ const known = (run: Run, name: string): Entry | undefined => {
  * Reads all signals again. If it read only one, that one could pass an earlier one. It reads the control, too. Otherwise
  * the run could pass an interrupt, and make a step whose compensation no replay reaches.
  */
-const readSignals = Effect.fnUntraced(function* (run: Run) {
+const readSignals = Effect.fnUntraced(function* (run: WorkflowRun) {
   const millis = yield* now
   // The kinds are in alphabetical order, so one range has both.
   const range = { from: [...run.ref, "control", ""], until: [...run.ref, "start", ""] } as const
   run.learn(yield* run.shared.executions.journal.entries(range), millis)
 })
 
-const hasSignal = (run: Run, name: string) => run.shared.executions.journal.has([...run.ref, "signal", name])
+const hasSignal = (run: WorkflowRun, name: string) => run.shared.executions.journal.has([...run.ref, "signal", name])
 
-const untilSignal = (run: Run, name: string) =>
+const untilSignal = (run: WorkflowRun, name: string) =>
   run.guard(despiteOutages(Tx.transact(Effect.flatMap(hasSignal(run, name), Tx.check)), () => run.broken !== undefined))
 
 /** Waits until the store's time has reached `dueMillis`. */
-const untilDue = (run: Run, dueMillis: number): Effect.Effect<void> =>
+const untilDue = (run: WorkflowRun, dueMillis: number): Effect.Effect<void> =>
   Effect.flatMap(run.guard(now), (millis) =>
     millis >= dueMillis ? Effect.void : Effect.andThen(Effect.sleep(dueMillis - millis), untilDue(run, dueMillis))
   )
 
-const untilArrival = Effect.fnUntraced(function* (run: Run, name: string) {
+const untilArrival = Effect.fnUntraced(function* (run: WorkflowRun, name: string) {
   yield* run.saveClocks
   const due = dueOf(run, name)
   yield* due === undefined ? untilSignal(run, name) : Effect.raceFirst(untilDue(run, due), untilSignal(run, name))
@@ -64,7 +64,7 @@ const untilArrival = Effect.fnUntraced(function* (run: Run, name: string) {
 const maxSleepInRunMillis = 1_000
 
 /** Waits for an arrival as long as the run should stay for it. Returns whether it has come. */
-const waitInRun = Effect.fnUntraced(function* (run: Run, name: string) {
+const waitInRun = Effect.fnUntraced(function* (run: WorkflowRun, name: string) {
   const due = dueOf(run, name)
   if (due !== undefined && due - (yield* run.guard(now)) <= maxSleepInRunMillis)
     return yield* Effect.as(run.asStepInFlight(untilDue(run, due)), true)
@@ -74,7 +74,7 @@ const waitInRun = Effect.fnUntraced(function* (run: Run, name: string) {
 })
 
 /** Returns an arrival when it is its turn, or `undefined` if the branch must suspend. */
-const receive = (run: Run, name: string) =>
+const receive = (run: WorkflowRun, name: string) =>
   run.order.asking(
     labelOf("signal", name),
     Effect.gen(function* () {
@@ -90,7 +90,7 @@ const receive = (run: Run, name: string) =>
  * A branch that has suspended can't go on. If another branch keeps the run alive, the arrival ends the run, as in Effect's
  * engines, and the next run delivers it.
  */
-const preemptOnArrival = Effect.fnUntraced(function* (run: Run, name: string) {
+const preemptOnArrival = Effect.fnUntraced(function* (run: WorkflowRun, name: string) {
   // Most runs suspend within these turns, and so never ask the store.
   yield* quietTurns
   yield* quietTurns
@@ -98,7 +98,10 @@ const preemptOnArrival = Effect.fnUntraced(function* (run: Run, name: string) {
   yield* run.preemption.deferredDone(run.ref[1], name)
 })
 
-export const deferredResult = Effect.fnUntraced(function* (run: Run, deferred: Schemas & { readonly name: string }) {
+export const deferredResult = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  deferred: Schemas & { readonly name: string }
+) {
   const { name } = deferred
   const { awaitedDeferreds } = yield* WorkflowInstance
   // `DurableDeferred.raceAll` only looks whether its winner is stored, and a transaction may run many times.
@@ -119,7 +122,7 @@ export const deferredResult = Effect.fnUntraced(function* (run: Run, deferred: S
 })
 
 /** Stores a signal that a run sends to its own execution, such as the winner of a race. */
-export const signalItself = (run: Run, name: string, outcome: Outcome) =>
+export const signalItself = (run: WorkflowRun, name: string, outcome: Outcome) =>
   run.checkpoint(
     Effect.flatMap(run.shared.executions.journal.get([...run.ref, "signal", name]), (found) =>
       Option.isSome(found) ? Effect.void : run.recordNow("signal", name, outcome)
@@ -129,7 +132,7 @@ export const signalItself = (run: Run, name: string, outcome: Outcome) =>
 /** The latest time that a `Date` can have, in milliseconds. */
 const endOfTime = 8.64e15
 
-export const scheduleClock = Effect.fnUntraced(function* (run: Run, clock: DurableClock.DurableClock) {
+export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
   const { name } = clock.deferred
   if (!isInTransaction(yield* Effect.context())) yield* run.noteName("clock", name, clock.name)
   if (run.entry("clock", name) !== undefined) return
@@ -142,7 +145,12 @@ export const scheduleClock = Effect.fnUntraced(function* (run: Run, clock: Durab
  * Starts a child, unless the journal says that this was done. A child's last commit stores its outcome as a signal of its
  * parents. So a replay reads no children, and they may expire first.
  */
-const startChild = Effect.fnUntraced(function* (run: Run, child: Ref, payload: Schema.Json, isAwaited: boolean) {
+const startChild = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  child: Ref,
+  payload: Schema.Json,
+  isAwaited: boolean
+) {
   const mark = `${child.join("/")}${isAwaited ? "" : " (not awaited)"}`
   run.order.touch()
   run.failures.asks(mark)
@@ -159,11 +167,16 @@ const startChild = Effect.fnUntraced(function* (run: Run, child: Ref, payload: S
   return true
 })
 
-export const detachChild = Effect.fnUntraced(function* (run: Run, child: Ref, payload: Schema.Json) {
+export const detachChild = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
   if (!(yield* startChild(run, child, payload, false))) return yield* Workflow.suspend(yield* WorkflowInstance)
 })
 
-export const awaitChild = Effect.fnUntraced(function* (run: Run, schemas: Schemas, child: Ref, payload: Schema.Json) {
+export const awaitChild = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  schemas: Schemas,
+  child: Ref,
+  payload: Schema.Json
+) {
   if (!(yield* startChild(run, child, payload, true))) return suspended
   const name = childSignal(child)
   const entry = yield* receive(run, name)

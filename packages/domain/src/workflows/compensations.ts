@@ -6,7 +6,7 @@ import * as Exit from "effect/Exit"
 import * as Workflow from "effect/workflow/Workflow"
 import { now } from "./Executions.ts"
 import { encodeExit, stalls } from "./outcomes.ts"
-import type { Run } from "./Run.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
 import { decodeOrStall } from "./steps.ts"
 
 type AnyExit = Exit.Exit<unknown, unknown>
@@ -15,7 +15,7 @@ const isInterruption = (exit: AnyExit | undefined): boolean =>
   exit?._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)
 
 /** Effect only adds the defect of a compensation to the result. A resume must know which steps have caused it. */
-const watchFinalizers = (run: Run): void => {
+const watchFinalizers = (run: WorkflowRun): void => {
   const { state } = run.instance.scope
   if (state._tag !== "Open") return
   const note = (cause: Cause.Cause<never>) => {
@@ -36,14 +36,14 @@ const watchFinalizers = (run: Run): void => {
  * Stores that the compensations begin. One of them may wait or fail, and mended code may then replay the function. If that
  * went on, the order would be shipped after its refund.
  */
-const beginUndo = Effect.fnUntraced(function* (run: Run, exit: AnyExit) {
+const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   if (run.control.undo !== undefined || run.instance.scope.state._tag !== "Open") return
   const undo = { at: yield* run.guard(now), outcome: yield* encodeExit(run.instance.workflow, exit) }
   yield* run.checkpoint(run.shared.executions.changeControl(run.ref, (control) => ({ undo, ...control })))
 })
 
 /** Takes the exit of the function, and ends with the one that Effect gives to the compensations. */
-export const afterBody = Effect.fnUntraced(function* (run: Run, exit: AnyExit) {
+export const afterBody = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit) {
   const { instance } = run
   const { annotations } = instance.workflow
   const { interrupt, undo } = run.control

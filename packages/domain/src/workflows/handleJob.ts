@@ -16,7 +16,7 @@ import { afterBody } from "./compensations.ts"
 import type { Watcher } from "./DataWaits.ts"
 import { type Halt, labelOf, now, type Suspension, together, WorkflowFailed } from "./Executions.ts"
 import { defects, encodeExit, jsonCodec, stalls } from "./outcomes.ts"
-import { CurrentRun, Run, type Shared } from "./Run.ts"
+import { CurrentRun, WorkflowRun, type Shared } from "./WorkflowRun.ts"
 import { awaited, resultOf } from "./timeline.ts"
 
 /** A workflow that this process runs. */
@@ -37,7 +37,7 @@ const durations = Metric.histogram("weft_workflow_millis", {
 })
 
 /** Reads the journal into the run. Only a run after a failure, an early signal or a wait for data also writes. */
-const load = Effect.fnUntraced(function* (run: Run, { wait }: Suspension) {
+const load = Effect.fnUntraced(function* (run: WorkflowRun, { wait }: Suspension) {
   const { dataWaits, executions } = run.shared
   const { journal } = executions
   const millis = yield* now
@@ -64,7 +64,7 @@ const load = Effect.fnUntraced(function* (run: Run, { wait }: Suspension) {
 })
 
 /** Runs the workflow until it ends or suspends. Fails if the run is broken. */
-const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: Run, payload: object) {
+const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: WorkflowRun, payload: object) {
   const { instance } = run
   const running = body(payload, run.ref[1]).pipe(
     (self) => run.preemption.trackRun(instance, self),
@@ -102,7 +102,11 @@ const replay = Effect.fnUntraced(function* ({ body, engine }: Registered, run: R
   return yield* Effect.ensuring(outcome, release)
 })
 
-const end = Effect.fnUntraced(function* ({ workflow }: Registered, run: Run, exit: Exit.Exit<unknown, unknown>) {
+const end = Effect.fnUntraced(function* (
+  { workflow }: Registered,
+  run: WorkflowRun,
+  exit: Exit.Exit<unknown, unknown>
+) {
   const outcome = yield* Effect.catchDefect(encodeExit(workflow, exit), (defect) =>
     Effect.die(
       new Error(
@@ -120,7 +124,7 @@ const end = Effect.fnUntraced(function* ({ workflow }: Registered, run: Run, exi
   return ending
 })
 
-const halt = Effect.fnUntraced(function* (run: Run, cause: Cause.Cause<unknown>) {
+const halt = Effect.fnUntraced(function* (run: WorkflowRun, cause: Cause.Cause<unknown>) {
   const error = Cause.squash(cause)
   const isInCompensation = run.isEnding
   const forget = isInCompensation ? run.failedCompensations.flatMap((it) => it.forget) : run.failures.entries(error)
@@ -140,7 +144,7 @@ const halt = Effect.fnUntraced(function* (run: Run, cause: Cause.Cause<unknown>)
  * Replaces the job by one that is due with the first clock. If a signal has come during the run, the job can start at
  * once. A signal that comes later finds the delayed job, and wakes it.
  */
-const suspend = Effect.fnUntraced(function* ({ watch }: Registered, run: Run) {
+const suspend = Effect.fnUntraced(function* ({ watch }: Registered, run: WorkflowRun) {
   const { job, probes, ref, shared } = run
   const names = [...run.missed].flatMap(([name, isAwaited]) => (isAwaited() ? [name] : []))
   const dueMillis = names.reduce((first, name) => Math.min(first, dueOf(run, name) ?? first), Infinity)
@@ -160,9 +164,13 @@ const suspend = Effect.fnUntraced(function* ({ watch }: Registered, run: Run) {
   else yield* watch(ref, [...probes.values()], (wait) => replaceJob({ waitsFor, wait }))
 })
 
-export const handleJob = Effect.fnUntraced(function* (registered: Registered, last: Suspension, job: Run["job"]) {
+export const handleJob = Effect.fnUntraced(function* (
+  registered: Registered,
+  last: Suspension,
+  job: WorkflowRun["job"]
+) {
   const { shared, workflow } = registered
-  const run = new Run(shared, workflow, job, last.waitsFor ?? [])
+  const run = new WorkflowRun(shared, workflow, job, last.waitsFor ?? [])
   yield* Effect.annotateCurrentSpan("weft.workflow", workflow._tag)
   yield* load(run, last)
   const start = run.entry("start")

@@ -14,7 +14,7 @@ import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { type Entry, labelOf, now, type Outcome, together } from "./Executions.ts"
 import { decodeExit, encodeExit, type Schemas, stalls } from "./outcomes.ts"
-import type { Instance, Run } from "./Run.ts"
+import type { Instance, WorkflowRun } from "./WorkflowRun.ts"
 
 type Step = Activity.Activity<any, any, any>
 
@@ -38,7 +38,7 @@ const IsTransactional = Context.Reference<boolean>("@weft/domain/WeftWorkflow/Is
 export const suspended: Workflow.Suspended = new Workflow.Suspended({})
 
 /** Decodes an entry for a run. Effect would turn an entry that new code can't read into a defect, and compensate. */
-export const decodeOrStall = (run: Run, what: string, schemas: Schemas, { value }: Pick<Entry, "value">) =>
+export const decodeOrStall = (run: WorkflowRun, what: string, schemas: Schemas, { value }: Pick<Entry, "value">) =>
   Effect.catch(decodeExit(schemas, value), ({ message }) => {
     const text = `${run.label} has stalled, because this code can't read the stored outcome of ${what}. Nothing is lost. Deploy code whose Schema reads it. ${message}`
     return run.abandon(Cause.fail(new Error(text)))
@@ -53,7 +53,7 @@ const succeed = (activity: Step) =>
  * Runs a step in one transaction with its entry. Returns `"waits"` if the step has called `Tx.retry`, and `"refused"` if
  * the execution was interrupted.
  */
-const commitStep = Effect.fnUntraced(function* (run: Run, activity: Step, key: string, began: number) {
+const commitStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: Step, key: string, began: number) {
   // The same step may have run beside this one, or may have committed although it was interrupted.
   const stored = run.shared.executions.journal.get([...run.ref, "step", key])
   const [, found] = yield* Effect.all([run.fence, stored], together)
@@ -67,7 +67,7 @@ const commitStep = Effect.fnUntraced(function* (run: Run, activity: Step, key: s
 })
 
 const runTransactional = Effect.fnUntraced(function* (
-  run: Run,
+  run: WorkflowRun,
   activity: Step,
   key: string,
   transactor: Transactor,
@@ -100,7 +100,7 @@ const runTransactional = Effect.fnUntraced(function* (
  * may fail after its commit. The step has then succeeded.
  */
 const storeOutcome = Effect.fnUntraced(function* (
-  run: Run,
+  run: WorkflowRun,
   key: string,
   value: Outcome,
   began: number,
@@ -116,7 +116,7 @@ const storeOutcome = Effect.fnUntraced(function* (
 })
 
 /** Runs a step that has no entry. Returns its entry, or how it has suspended. */
-const runNew = Effect.fnUntraced(function* (run: Run, activity: Step, key: string, outer: Instance) {
+const runNew = Effect.fnUntraced(function* (run: WorkflowRun, activity: Step, key: string, outer: Instance) {
   const { annotations } = activity
   const transactor =
     Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
@@ -149,7 +149,7 @@ const runNew = Effect.fnUntraced(function* (run: Run, activity: Step, key: strin
   return yield* transactor ? stored : run.asStepInFlight(stored)
 })
 
-export const runStep = Effect.fnUntraced(function* (run: Run, activity: Step, attempt: number) {
+export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: Step, attempt: number) {
   const { name } = activity
   const context = yield* Effect.context<WorkflowInstance>()
   if (isInTransaction(context)) {

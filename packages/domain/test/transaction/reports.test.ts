@@ -25,13 +25,13 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { CommitRequest, Reply } from "../../src/core/commits/Commit.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
-import * as Figures from "../../src/core/reports/Figures.ts"
+import * as Stats from "../../src/core/reports/Stats.ts"
 import * as Cells from "../../src/core/reports/ReportCells.ts"
-import * as Times from "../../src/core/reports/Times.ts"
+import * as Histogram from "../../src/core/reports/Histogram.ts"
 import { shared } from "../../src/core/SystemKeys.ts"
 import { DJobs, DMap, Store, Tx } from "../../src/index.ts"
 import * as Lock from "../../src/locks/Lock.ts"
-import { fold } from "../../src/transaction/reports/fold.ts"
+import { rollUp } from "../../src/transaction/reports/rollUp.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 
@@ -59,7 +59,7 @@ const inTime = <A, E, R>(self: Effect.Effect<A, E, R>) =>
 
 const reported = (server: Service, span: Cells.Span = "hour") =>
   Effect.flatMap(openProcess(server), ({ run }) => run(InspectHistory.reader()(span))).pipe(
-    Effect.map(({ steps }) => new Map(Figures.sumByName(steps.flat()).map((each) => [each.name, each])))
+    Effect.map(({ steps }) => new Map(Stats.sumByName(steps.flat()).map((each) => [each.name, each])))
   )
 
 const isReport = ({ writes: [first] }: CommitRequest) =>
@@ -85,11 +85,11 @@ describe("a report", () => {
       const interfere = yield* Effect.cached(Effect.promise(() => Effect.runPromise(near.run(stock.set("apples", 5)))))
       yield* inTime(far.run(buy("apples", Effect.andThen(interfere, Effect.sleep(50)))))
       yield* TestClock.adjust(2 * reportMillis)
-      const { times, ...figures } = (yield* reported(server)).get("buy")!
-      assert.deepInclude(figures, { calls: 3, errors: 1, detail: "NoItem", conflicts: 1, roundTrips: 4 })
-      assert.deepStrictEqual(figures.lost, [[encode(["stock", true, "apples"]), 1]])
-      assert.isBelow(Times.percentile(times, 0.5)!, 0.01)
-      assert.closeTo(Times.percentile(times, 0.99)!, 110, 30)
+      const { times, ...stats } = (yield* reported(server)).get("buy")!
+      assert.deepInclude(stats, { calls: 3, errors: 1, detail: "NoItem", conflicts: 1, roundTrips: 4 })
+      assert.deepStrictEqual(stats.lost, [[encode(["stock", true, "apples"]), 1]])
+      assert.isBelow(Histogram.percentile(times, 0.5)!, 0.01)
+      assert.closeTo(Histogram.percentile(times, 0.99)!, 110, 30)
     })
   )
 
@@ -106,9 +106,9 @@ describe("a report", () => {
       const handle = Effect.exit(mails.process((n) => (n === 2 ? Effect.die(new RangeError("secret")) : Effect.void)))
       yield* run(Effect.replicateEffect(handle, 3)).pipe(Effect.provide(Logger.layer([])))
       yield* TestClock.adjust(reportMillis)
-      const figures = yield* reported(server)
-      assert.isBelow(Times.percentile(figures.get("wait")!.times, 1)!, 1)
-      assert.deepInclude(figures.get("mails"), { kind: "queue", calls: 3, errors: 1, detail: "RangeError" })
+      const stats = yield* reported(server)
+      assert.isBelow(Histogram.percentile(stats.get("wait")!.times, 1)!, 1)
+      assert.deepInclude(stats.get("mails"), { kind: "queue", calls: 3, errors: 1, detail: "RangeError" })
     })
   )
 
@@ -164,7 +164,7 @@ describe("a report", () => {
             isReport(each) ? Effect.succeed<Reply>(refusal) : Effect.map(server.commit([each]), ([reply]) => reply!)
           )
         }
-        // A fold has a round trip of its own, so this process never gets its turn.
+        // A rollup has a round trip of its own, so this process never gets its turn.
         const { run, stats } = yield* openProcess(remote({ ...server, commit }), { reportMillis: millis }).pipe(
           Effect.provideService(Random.Random, { nextDoubleUnsafe: () => 0.5, nextIntUnsafe: () => 0 })
         )
@@ -214,7 +214,7 @@ describe("a report", () => {
 })
 
 describe("the history", () => {
-  it.effect("counts each report once, although processes fold at the same time, and few stay unfolded", () =>
+  it.effect("counts each report once, although processes roll up at the same time, and few are left", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const processes = yield* Effect.replicateEffect(open(remote(server)), 4)
@@ -223,7 +223,9 @@ describe("the history", () => {
         for (const { run } of processes) yield* run(visit)
         yield* TestClock.adjust(2 * reportMillis)
         if (round === 5)
-          yield* inTime(Effect.forEach(processes, ({ engine }, i) => Effect.delay(fold(engine), i), { concurrency: 4 }))
+          yield* inTime(
+            Effect.forEach(processes, ({ engine }, i) => Effect.delay(rollUp(engine), i), { concurrency: 4 })
+          )
       }
       for (const span of ["hour", "day", "week"] as const)
         assert.strictEqual((yield* reported(server, span)).get("visit")?.calls, 120)
@@ -231,7 +233,7 @@ describe("the history", () => {
     }).pipe(Random.withSeed(1))
   )
 
-  it.effect("has each report of 64 processes, whose transactions lose no attempt to reports or folds", () =>
+  it.effect("has each report of 64 processes, whose transactions lose no attempt to reports or rollups", () =>
     Effect.gen(function* () {
       const server = MemoryBackend.make()
       const processes = yield* Effect.replicateEffect(open(remote(server)), 64)
@@ -248,11 +250,11 @@ describe("the history", () => {
     Effect.gen(function* () {
       const { engine, run } = yield* open(MemoryBackend.make())
       const read = InspectHistory.reader()
-      const calls = Effect.map(run(read("week")), ({ steps }) => Figures.sumByName(steps.flat())[0]?.calls)
+      const calls = Effect.map(run(read("week")), ({ steps }) => Stats.sumByName(steps.flat())[0]?.calls)
       const work = Effect.andThen(run(buy("apples")), TestClock.adjust(reportMillis))
-      yield* Effect.all([work, fold(engine), work])
+      yield* Effect.all([work, rollUp(engine), work])
       const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
-      yield* Effect.all([work, fold(engine)])
+      yield* Effect.all([work, rollUp(engine)])
       assert.strictEqual(yield* calls, 3)
       for (const erase of [clearReports(Store), Migrations.reset()]) {
         yield* run(Backup.restore(backup, { replace: true }))
@@ -283,7 +285,7 @@ describe("the history", () => {
       for (const span of Cells.allSpans.toReversed())
         for (let i = 0; i < rounds[span]; i++)
           yield* Effect.andThen(work, TestClock.adjust(Cells.spans[span].stepMillis))
-      yield* fold(engine)
+      yield* rollUp(engine)
       const cells = server.sync!.range({ start: shared.reports, end: prefixEnd(shared.reports) })
       assert.isAtMost(cells.length, 437)
       assert.isAtMost(
@@ -308,10 +310,10 @@ describe("the history", () => {
       lost: [],
       detail: ""
     } as const
-    const figures = Array.makeBy(5_000, (i) => ({ ...plain, name: `tenant ${i}`, errors: Number(i === 4_999) }))
-    const value = Figures.toValue({ atMillis: 0, figures }, Figures.maxBytes)
-    const kept = Figures.fromValue(value)!.figures
-    assert.isAtMost(value.size, Figures.maxBytes)
+    const stats = Array.makeBy(5_000, (i) => ({ ...plain, name: `tenant ${i}`, errors: Number(i === 4_999) }))
+    const value = Stats.toValue({ atMillis: 0, stats }, Stats.maxBytes)
+    const kept = Stats.fromValue(value)!.stats
+    assert.isAtMost(value.size, Stats.maxBytes)
     assert.deepStrictEqual([kept[0]!.name, kept.reduce((sum, { calls }) => sum + calls, 0)], ["tenant 4999", 10_000])
   })
 })

@@ -247,7 +247,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       let calls = 0
       const reworded = () => usersOf(name, { of: ({ email }) => (calls++, [email]) })
       yield* usersOf(name).setMany(Array.from({ length: 510 }, (_, i) => [i, { email: `${i}` }] as const))
-      // Before its proof, a process only leaves a note.
+      // Before its verification, a process only leaves a note.
       yield* reworded().set(1_000, { email: "new" })
       assert.equal((yield* cellsOf(name, null, "todo")).length, 1)
       assert.deepEqual(yield* keysOf(reworded().by.email.get("new")), [1_000])

@@ -1,10 +1,10 @@
 /** Finds the problems that only the reports of processes show. */
 import * as Effect from "effect/Effect"
-import { add, type Figures, sumByName } from "@weft/domain/core/reports/Figures"
+import { add, type Stats, sumByName } from "@weft/domain/core/reports/Stats"
 import { InspectCollections, type InspectHistory, InspectJobs } from "@weft/domain/internal"
 import type { Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { manyAtOnce } from "./manyCollections.ts"
-import { figuresOf, hotKeysOf } from "./reports.ts"
+import { statsOf, hotKeysOf } from "./reports.ts"
 import type { Read, Viewer } from "./Viewer.ts"
 import { minutes, roughly, some } from "./words.ts"
 
@@ -20,7 +20,7 @@ const longRun = { millis: 60_000, times: 10, runs: 20 }
 /** Most clocks that are listed. */
 const maxClocks = 10
 
-const checkKeys = Effect.fnUntraced(function* (recent: InspectHistory.History, sums: ReadonlyArray<Figures>) {
+const checkKeys = Effect.fnUntraced(function* (recent: InspectHistory.History, sums: ReadonlyArray<Stats>) {
   if (sums.reduce((all, { conflicts }) => all + conflicts, 0) < least.losses) return []
   return hotKeysOf(recent, yield* InspectCollections.kinds).flatMap(({ collection, key, losers }): Array<Problem> => {
     const worst = losers.filter(({ share }) => share > 0.5)
@@ -31,7 +31,7 @@ const checkKeys = Effect.fnUntraced(function* (recent: InspectHistory.History, s
   })
 })
 
-const checkRefusals = (sums: ReadonlyArray<Figures>): ReadonlyArray<Problem> =>
+const checkRefusals = (sums: ReadonlyArray<Stats>): ReadonlyArray<Problem> =>
   sums
     .filter(({ calls, kind }) => kind === "refusal" && calls >= least.refusals)
     .map(({ calls, detail, name }) => ({
@@ -41,7 +41,7 @@ const checkRefusals = (sums: ReadonlyArray<Figures>): ReadonlyArray<Problem> =>
       detail: `${detail === "" ? "" : `The last was of ${detail}. `}The log of the server says why`
     }))
 
-const checkClocks = (sums: ReadonlyArray<Figures>): ReadonlyArray<Problem> =>
+const checkClocks = (sums: ReadonlyArray<Stats>): ReadonlyArray<Problem> =>
   sums
     .filter(({ kind }) => kind === "clock")
     .slice(0, maxClocks)
@@ -59,7 +59,7 @@ const checkClocks = (sums: ReadonlyArray<Figures>): ReadonlyArray<Problem> =>
 const checkRuns = ({ steps }: InspectHistory.History, { counts, name }: Queue): ReadonlyArray<Problem> => {
   if (counts.waiting + counts.active === 0) return []
   const runs = steps.map((all) => all.filter((each) => each.kind === "queue" && each.name === name))
-  let last: Figures | undefined
+  let last: Stats | undefined
   for (const step of runs.flatMap(sumByName).reverse()) {
     if (2 * step.errors <= step.calls) return []
     last = last === undefined ? step : add(step, last)
@@ -73,7 +73,7 @@ const checkRuns = ({ steps }: InspectHistory.History, { counts, name }: Queue): 
 const checkLongRun = Effect.fnUntraced(function* (name: string, day: Read<InspectHistory.History>, nowMillis: number) {
   const job = yield* InspectJobs.longestRunning(name)
   if (job === undefined || nowMillis - job.startedMillis < longRun.millis) return []
-  const { calls = 0, p99 = Infinity } = figuresOf(yield* day, "queue", (each) => each === name).rows[0] ?? {}
+  const { calls = 0, p99 = Infinity } = statsOf(yield* day, "queue", (each) => each === name).rows[0] ?? {}
   const millis = nowMillis - job.startedMillis
   if (calls < longRun.runs || millis < longRun.times * p99) return []
   const problem: Problem = {

@@ -1,9 +1,9 @@
-/** Sums up what processes have reported: the figures of each name, and the keys that attempts lose on. Pure. */
+/** Sums up what processes have reported: the stats of each name, and the keys that attempts lose on. Pure. */
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
-import { type Figures, sumByName } from "@weft/domain/core/reports/Figures"
-import * as Times from "@weft/domain/core/reports/Times"
+import { type Stats, sumByName } from "@weft/domain/core/reports/Stats"
+import * as Histogram from "@weft/domain/core/reports/Histogram"
 import type { InspectHistory } from "@weft/domain/internal"
 import { maxRows } from "../protocol/AdminAnswers.ts"
 import type * as Answers from "../protocol/ReportAnswers.ts"
@@ -14,19 +14,20 @@ type History = InspectHistory.History
 const sum = <A>(all: ReadonlyArray<A>, numberOf: (each: A) => number): number =>
   all.reduce((total, each) => total + numberOf(each), 0)
 
-/** Figures with the number of their step. */
-type InStep = readonly [step: number, figures: Figures]
+/** Stats with the number of their step. */
+type InStep = readonly [step: number, stats: Stats]
 
-const inSteps = ({ steps }: History, isWanted: (figures: Figures) => boolean): ReadonlyArray<InStep> =>
-  steps.flatMap((all, step) => all.filter(isWanted).map((figures) => [step, figures] as const))
+const inSteps = ({ steps }: History, isWanted: (stats: Stats) => boolean): ReadonlyArray<InStep> =>
+  steps.flatMap((all, step) => all.filter(isWanted).map((stats) => [step, stats] as const))
 
-const byStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (figures: Figures) => number) => {
+const byStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (stats: Stats) => number) => {
   const sums = steps.map(() => 0)
-  for (const [step, figures] of found) sums[step]! += numberOf(figures)
+  for (const [step, stats] of found) sums[step]! += numberOf(stats)
   return sums
 }
 
-const timesOf = (all: ReadonlyArray<Figures>): Times.Times => all.map(({ times }) => times).reduce(Times.add, [])
+const timesOf = (all: ReadonlyArray<Stats>): Histogram.Histogram =>
+  all.map(({ times }) => times).reduce(Histogram.add, [])
 
 /** Jobs that keep failing wait ever longer for their next attempt. So a step without calls does not end the errors. */
 const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<number>): number | undefined => {
@@ -35,8 +36,8 @@ const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<n
   return last < 0 ? undefined : errors.findIndex((count, step) => step > healthy && count > 0)
 }
 
-const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Answers.NameFigures => {
-  const all = found.map(([, figures]) => figures)
+const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Answers.NameStats => {
+  const all = found.map(([, stats]) => stats)
   const callsByStep = byStep(history, found, ({ calls }) => calls)
   const errorsByStep = byStep(history, found, ({ errors }) => errors)
   const [calls, times] = [sum(all, (each) => each.calls), timesOf(all)]
@@ -49,18 +50,18 @@ const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): An
     error: all.findLast(({ detail }) => detail !== "")?.detail,
     errorsSinceMillis: since === undefined ? undefined : history.startMillis + since * history.stepMillis,
     attempts: calls + sum(all, ({ conflicts }) => conflicts),
-    p50: Times.percentile(times, 0.5),
-    p99: Times.percentile(times, 0.99),
+    p50: Histogram.percentile(times, 0.5),
+    p99: Histogram.percentile(times, 0.99),
     roundTrips: sum(all, ({ roundTrips }) => roundTrips) / Math.max(1, calls)
   }
 }
 
-export const figuresOf = (
+export const statsOf = (
   history: History,
   kind: Answers.WorkKind,
   isWanted: (name: string) => boolean
-): Answers.Figures => {
-  const isShown = (figures: Figures) => figures.kind === kind && isWanted(figures.name)
+): Answers.Stats => {
+  const isShown = (stats: Stats) => stats.kind === kind && isWanted(stats.name)
   const found = inSteps(history, isShown)
   const times = history.steps.map((all) => timesOf(all.filter(isShown)))
   return {
@@ -69,8 +70,8 @@ export const figuresOf = (
     calls: byStep(history, found, ({ calls }) => calls),
     errors: byStep(history, found, ({ errors }) => errors),
     conflicts: byStep(history, found, ({ conflicts }) => conflicts),
-    p50: times.map((each) => Times.percentile(each, 0.5) ?? null),
-    p99: times.map((each) => Times.percentile(each, 0.99) ?? null),
+    p50: times.map((each) => Histogram.percentile(each, 0.5) ?? null),
+    p99: times.map((each) => Histogram.percentile(each, 0.99) ?? null),
     rows: Array.from(
       Map.groupBy(found, ([, { name }]) => name),
       ([name, own]) => rowOf(history, name, own)
@@ -84,7 +85,7 @@ export const figuresOf = (
  * Of transactions without a name, only those with a conflict are counted. Each has lost its first attempt, so only the
  * later attempts tell how likely a loss is.
  */
-const shareOf = ({ calls, conflicts, kind }: Figures, lost: number): number =>
+const shareOf = ({ calls, conflicts, kind }: Stats, lost: number): number =>
   Math.min(1, kind === "unnamed" ? Math.max(0, lost - calls) / Math.max(1, conflicts) : lost / (calls + conflicts))
 
 const maxHotKeys = 24
@@ -92,7 +93,7 @@ const maxHotKeys = 24
 /** Keys with the same words count as one, such as the cells of an index. `kinds` has the kind of each collection. */
 export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Answers.HotKey> => {
   const found = inSteps(history, ({ kind }) => kind === "transaction" || kind === "unnamed")
-  const totals = Map.groupBy(sumByName(found.map(([, figures]) => figures)), ({ name }) => name)
+  const totals = Map.groupBy(sumByName(found.map(([, stats]) => stats)), ({ name }) => name)
   const words = new Map<Key, string>()
   const wordsOf = (key: Key) => words.get(key) ?? words.set(key, keyInWords(format(key), kinds)).get(key)!
   // One attempt may lose on several cells with the same words, and then counts once.

@@ -24,7 +24,7 @@ import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { modesRecordPrefix } from "@weft/domain/core/locks/CoordinationCells"
 import * as LockCells from "@weft/domain/core/locks/LockCells"
 import { originKey } from "@weft/domain/core/locks/TokenRules"
-import * as Figures from "@weft/domain/core/reports/Figures"
+import * as Stats from "@weft/domain/core/reports/Stats"
 import { newReportsOf } from "@weft/domain/core/reports/ReportCells"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
@@ -155,13 +155,13 @@ export class Access {
 
   /** The history names the user beside its transactions, but not beside queues and keys. So these must be its own. */
   #mayReport(value: Value): boolean {
-    const report = this.#mayOpenSessions && value.size <= Figures.maxBytes ? Figures.fromValue(value) : undefined
+    const report = this.#mayOpenSessions && value.size <= Stats.maxBytes ? Stats.fromValue(value) : undefined
     const isOwnQueue = (name: string) => name.isWellFormed() && isCovered(this.#writable, keysBelow(encode([name])))
-    const isOwn = ({ kind, lost, name }: Figures.Figures) =>
+    const isOwn = ({ kind, lost, name }: Stats.Stats) =>
       lost.every(([key]) => this.mayRead(key)) &&
       kind !== "refusal" &&
-      (kind !== "queue" || name === Figures.otherNames || isOwnQueue(name))
-    return report?.figures.every(isOwn) === true
+      (kind !== "queue" || name === Stats.otherNames || isOwnQueue(name))
+    return report?.stats.every(isOwn) === true
   }
 
   #maySet(key: Key, value: Value): boolean {

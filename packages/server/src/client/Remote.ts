@@ -89,7 +89,7 @@ export const currentRemote: Effect.Effect<RemoteShape, StoreError, Remote> = Eff
 
 /**
  * The response to a heartbeat waits behind those to earlier reads, whose size the client can't know. So while it has a
- * session, a read takes so many bytes of the send window. On a slow line, 8 reads are then in flight.
+ * session, a read takes so many bytes of the send window. On a slow link, 8 reads are then in flight.
  */
 const minReadBytes = 8 * 1024
 

@@ -1,20 +1,20 @@
 /**
  * Limits the bytes that are on their way to the server. A connection is one queue, so a heartbeat waits behind all that
- * was sent before it. On a slow line, a burst of calls would cost the client its session.
+ * was sent before it. On a slow link, a burst of calls would cost the client its session.
  *
  * A response shows that its call has arrived. But calls may wait on the server. So when half of the window is in use, the
  * client sends a probe, which the server answers at once. The window grows while probes return in time. The smallest
  * window is probed only when it is full, because most clients never need more.
  */
 
-/** The window of a new or quiet connection, in bytes. A line of 256 kbit/s carries it in 2 seconds. */
+/** The window of a new or quiet connection, in bytes. A link of 256 kbit/s carries it in 2 seconds. */
 const minBytes = 64 * 1024
 const maxBytes = 8 * 1024 * 1024
 
 /** The window doubles if a probe takes less than this beyond the fastest one, and halves beyond twice as much. */
 const targetMillis = 100
 
-/** A window that has not been full for so long shrinks to `minBytes`, because the line may have changed. */
+/** A window that has not been full for so long shrinks to `minBytes`, because the link may have changed. */
 const quietMillis = 1000
 
 export class SendWindow {

@@ -92,10 +92,10 @@ export const make = Effect.fnUntraced(function* (
     if (route === undefined) return Effect.fail(notInLayer(tag))
     const { isUpkeep, member, mode } = route
     const bytes = isUpkeep ? 0 : Math.max(how.minBytes ?? minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
-    const line = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
+    const pipeline = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
     const explain = () => unencodable(tag, payload)
     const { cutOff, dated, headers, unknown, wasSent } = how
-    return connection.ask({ tag, bytes, line, explain, cutOff, dated, headers, unknown, wasSent }, (sent) => {
+    return connection.ask({ tag, bytes, pipeline, explain, cutOff, dated, headers, unknown, wasSent }, (sent) => {
       how.onSend?.()
       return sendCopy(send, tag, payload, sent)
     })

@@ -27,7 +27,7 @@ import { receivingPushes } from "../protocol/pushes.ts"
 import { identityHeader } from "../protocol/storeIdentity.ts"
 import { background } from "./background.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
-import { Outbox, type Place } from "./SendQueue.ts"
+import { SendQueue, type QueuedCall } from "./SendQueue.ts"
 import { type Resumption, resuming } from "./resume.ts"
 import * as Retry from "./retry.ts"
 import { Servers } from "./Servers.ts"
@@ -53,8 +53,8 @@ export interface Call extends Retry.Retried {
   readonly explain?: ((defect: unknown) => StoreError | undefined) | undefined
   /** What the call takes of the send window. Without this, only a lost connection holds it back. */
   readonly bytes?: number | undefined
-  /** Calls with the same line take effect in order. */
-  readonly line?: string | undefined
+  /** Calls with the same pipeline take effect in order. */
+  readonly pipeline?: string | undefined
   /** A shorter time limit than that of the connection, in milliseconds. */
   readonly maxMillis?: number | undefined
   /** Once this returns `true`, an interrupted caller waits for the outcome. Before that, the call is never sent. */
@@ -73,18 +73,18 @@ const Probe = Rpc.make("probe")
 
 type Protocol = RpcClient.Protocol["Service"]
 
-/** Tells the outbox what the protocol does. */
-const reporting = (protocol: Protocol, outbox: Outbox): Protocol => ({
+/** Tells the send queue what the protocol does. */
+const reporting = (protocol: Protocol, sendQueue: SendQueue): Protocol => ({
   ...protocol,
   send: (clientId, request, transferables) => {
     if (request._tag === "Request")
-      for (const [name, text] of request.headers) if (name === orderHeader) outbox.written(text)
+      for (const [name, text] of request.headers) if (name === orderHeader) sendQueue.written(text)
     return protocol.send(clientId, request, transferables)
   },
   run: (clientId, receive) =>
     protocol.run(clientId, (message) => {
       if (message._tag === "ClientProtocolError" && Retry.wasNotSent(Cause.fail(message.error)))
-        outbox.notConnected(message.error)
+        sendQueue.notConnected(message.error)
       return receive(message)
     })
 })
@@ -98,34 +98,34 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
   const timeoutMillis = () => Math.min(setMillis ?? timeoutsOf(failoverMillis()).callMillis, maxTimeoutMillis)
   const fork = yield* background
   const dispatcher = yield* Effect.withFiber((fiber) => Effect.succeed(fiber.currentDispatcher))
-  const outbox: Outbox = new Outbox({
+  const sendQueue: SendQueue = new SendQueue({
     isConnected: servers.isConnected,
     later: (task) => dispatcher.scheduleTask(task, 0),
     probe: (window) => {
       const ended = window.probe(steadyMillis(clock))
-      fork(Effect.map(Effect.exit(probe), () => (ended(steadyMillis(clock)), outbox.wake())))
+      fork(Effect.map(Effect.exit(probe), () => (ended(steadyMillis(clock)), sendQueue.wake())))
     }
   })
-  const protocol = reporting(yield* withCallTimeouts(receivingPushes(given), timeoutMillis, waits), outbox)
+  const protocol = reporting(yield* withCallTimeouts(receivingPushes(given), timeoutMillis, waits), sendQueue)
   const made = RpcClient.make(group.add(Probe), { flatten: true, disableTracing: true })
   const untyped: unknown = yield* Effect.provideService(made, RpcClient.Protocol, protocol)
   const client = untyped as RpcClient.RpcClient.Flat<R, RpcClientError>
   const probe = (untyped as RpcClient.RpcClient.Flat<typeof Probe>)("probe", undefined)
   // After the client has closed, no call gets a response.
   let isClosed = false
-  servers.onConnect.add(outbox.connected)
+  servers.onConnect.add(sendQueue.connected)
   yield* Effect.addFinalizer(() =>
     Effect.sync(() => {
       isClosed = true
-      servers.onConnect.delete(outbox.connected)
-      outbox.close()
+      servers.onConnect.delete(sendQueue.connected)
+      sendQueue.close()
     })
   )
   const retry = Schedule.while(options.retry ?? Retry.retryOf(timeoutsOf(failoverMillis())), () => !isClosed)
 
-  const start = <A>({ dated, headers = options.headers, tag }: Call, place: Place, send: Send<A>): A => {
+  const start = <A>({ dated, headers = options.headers, tag }: Call, queued: QueuedCall, send: Send<A>): A => {
     const identity = identityOf?.(tag)
-    const order = outbox.start(place)
+    const order = sendQueue.start(queued)
     if (identity === undefined && order === undefined && dated === undefined) return send({ headers })
     const all = { ...headers, ...dated?.headers() }
     if (identity !== undefined) all[identityHeader] = identity
@@ -133,7 +133,7 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
     return send({ headers: all })
   }
 
-  return { ...servers, client, clock, failoverMillis, fork, outbox, protocol, retry, start, timeoutMillis, waits }
+  return { ...servers, client, clock, failoverMillis, fork, sendQueue, protocol, retry, start, timeoutMillis, waits }
 })
 
 type Opened = Omit<Effect.Success<ReturnType<typeof open>>, "client">
@@ -171,17 +171,17 @@ const maxQueuedShare = 0.75
 
 const behindBurst = (tag: string, max: number): StoreError =>
   overloaded(
-    `${tag} was not sent, because earlier calls of this client have filled the line for most of its timeout of ${max} ms. Nothing was changed. Start fewer calls at once, or raise timeout`,
+    `${tag} was not sent, because earlier calls of this client have filled the link for most of its timeout of ${max} ms. Nothing was changed. Start fewer calls at once, or raise timeout`,
     { limit: "timeout", max }
   )
 
 /** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
-const asking = ({ clock, hurry, leave, outbox, protocol, retry, start, timeoutMillis, waits }: Opened) => {
+const asking = ({ clock, hurry, leave, sendQueue, protocol, retry, start, timeoutMillis, waits }: Opened) => {
   /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
   const retried = <A, E>(
     call: Call,
     send: Send<Effect.Effect<A, E>>,
-    place: Place,
+    queued: QueuedCall,
     first?: Cause.Cause<E>,
     spentMillis = 0
   ) => {
@@ -189,17 +189,17 @@ const asking = ({ clock, hurry, leave, outbox, protocol, retry, start, timeoutMi
     const millis = (waits.has(tag) ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
     // A call behind a long burst would be sent just before its time is over, and its outcome would then be unknown.
     let latestMillis = first === undefined ? steadyMillis(clock) + millis * maxQueuedShare : Number.POSITIVE_INFINITY
-    const copy = Effect.flatMap(outbox.turn(place), (): Effect.Effect<A, E | StoreError> =>
-      place.bytes > 0 && steadyMillis(clock) > latestMillis
+    const copy = Effect.flatMap(sendQueue.turn(queued), (): Effect.Effect<A, E | StoreError> =>
+      queued.bytes > 0 && steadyMillis(clock) > latestMillis
         ? Effect.fail(behindBurst(tag, millis))
-        : withoutYields(start(call, place, send))
+        : withoutYields(start(call, queued, send))
     )
     const endCopy = () => {
       latestMillis = Number.POSITIVE_INFINITY
       if (!waits.has(tag)) hurry()
-      return outbox.hold(place)
+      return sendQueue.hold(queued)
     }
-    if (first === undefined) outbox.hold(place)
+    if (first === undefined) sendQueue.hold(queued)
     return Retry.untilAnswered<A, unknown>(copy, {
       ...call,
       endCopy,
@@ -216,11 +216,11 @@ const asking = ({ clock, hurry, leave, outbox, protocol, retry, start, timeoutMi
     Effect.uninterruptibleMask((restore) => {
       const { wasSent } = call
       // The requests of HTTP, which has no acknowledgements, arrive in any order.
-      const place = outbox.add(call.bytes, protocol.supportsAck ? call.line : undefined)
+      const queued = sendQueue.add(call.bytes, protocol.supportsAck ? call.pipeline : undefined)
       const removed = (asked: Effect.Effect<A, StoreError>) =>
-        Effect.onExitPrimitive(asked, (exit) => void outbox.remove(place, outcomeOf(exit)))
-      if (call.cutOff !== undefined || call.maxMillis !== undefined || !outbox.mayStart(place)) {
-        const asked = retried(call, send, place)
+        Effect.onExitPrimitive(asked, (exit) => void sendQueue.remove(queued, outcomeOf(exit)))
+      if (call.cutOff !== undefined || call.maxMillis !== undefined || !sendQueue.mayStart(queued)) {
+        const asked = retried(call, send, queued)
         if (wasSent === undefined) return removed(restore(asked))
         return Effect.flatMap(Effect.forkDetach(removed(asked), { startImmediately: true }), (fiber) =>
           Effect.onInterrupt(restore(Fiber.join(fiber)), () => {
@@ -231,10 +231,10 @@ const asking = ({ clock, hurry, leave, outbox, protocol, retry, start, timeoutMi
       }
       // Most calls are answered, and need no timer of their own (`callTimeouts.ts`).
       const sentMillis = steadyMillis(clock)
-      const asked = Effect.catchCause(withoutYields(start(call, place, send)), (cause) =>
+      const asked = Effect.catchCause(withoutYields(start(call, queued, send)), (cause) =>
         Retry.isFinal(cause)
           ? Effect.failCause(withoutDefect(call, cause))
-          : retried(call, send, place, cause, steadyMillis(clock) - sentMillis)
+          : retried(call, send, queued, cause, steadyMillis(clock) - sentMillis)
       )
       return removed(wasSent === undefined ? restore(asked) : asked)
     })
@@ -249,12 +249,12 @@ const listening =
     send: (payload: P, sent: Sent) => Stream.Stream<A, E>,
     resumption?: Resumption<P, A>
   ) => {
-    const { outbox, start, unresumable } = connection
+    const { sendQueue, start, unresumable } = connection
     const opened = (next: P) =>
       Effect.suspend(() => {
-        const place = outbox.add()
-        const started = Effect.map(outbox.turn(place), () => start(call, place, (sent) => send(next, sent)))
-        return Effect.onExitPrimitive(started, () => void outbox.remove(place, "failed"))
+        const queued = sendQueue.add()
+        const started = Effect.map(sendQueue.turn(queued), () => start(call, queued, (sent) => send(next, sent)))
+        return Effect.onExitPrimitive(started, () => void sendQueue.remove(queued, "failed"))
       }).pipe(Stream.unwrap)
     const stream =
       resumption === undefined

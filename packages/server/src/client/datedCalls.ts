@@ -1,7 +1,7 @@
 /**
  * Gives each call that writes the time at which it began, by the server's clock (`protocol/callId.ts`). A client takes
  * its own clock for that, until a server refuses a call and tells its time. The call is then retried like any other, so
- * it keeps its place in its line.
+ * it keeps its place in its pipeline.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"

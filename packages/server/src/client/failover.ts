@@ -55,7 +55,7 @@ class Failover<L extends Link> {
   readonly backoff: Backoff
   /** Servers that were left in quick succession. A call that blocks each server for long must get through in the end. */
   #departures = 0
-  /** For so many checks, nothing that the server sends counts as a sign of life. */
+  /** For so many checks, nothing that the server sends counts as a keep-alive. */
   #lateChecks = 0
   /** Whether the last attempt to connect has failed for its login. */
   #needsLogin = false

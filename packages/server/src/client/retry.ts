@@ -9,7 +9,7 @@ import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied, make, StoreError } from "@weft/domain/StoreError"
 import { unavailable } from "@weft/domain/internal/errors"
-import { isUntimely, speaksOfOneCopy } from "../protocol/callId.ts"
+import { isClockSkew, speaksOfOneCopy } from "../protocol/callId.ts"
 import { wasOvertaken } from "../protocol/callOrder.ts"
 import { awaitsStore, isFault } from "../protocol/protocolError.ts"
 import type { Dated } from "./datedCalls.ts"
@@ -53,7 +53,7 @@ export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined =>
 
 /** Whether no other copy of a call could have another result. */
 export const isFinal = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
-  isAnswer(cause) && refusalForNow(cause) === undefined && !isUntimely(Cause.squash(cause))
+  isAnswer(cause) && refusalForNow(cause) === undefined && !isClockSkew(Cause.squash(cause))
 
 export const notAnswered = (tag: string, loss: string): StoreError =>
   unavailable(`${tag} was not answered: ${loss}. Nothing was changed. Check that the server runs, and try again`)
@@ -100,7 +100,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
   let refusal: StoreError | undefined
   /** A refusal of the last copy must not hide that a lost one may have taken effect. */
   const refused = (error: StoreError) =>
-    unknown !== undefined && (isLost ? speaksOfOneCopy(error, waits) : isUntimely(error))
+    unknown !== undefined && (isLost ? speaksOfOneCopy(error, waits) : isClockSkew(error))
       ? unknown(error.reason.message)
       : error
   /** Returns the end of the call, or fails if it needs another copy. */

@@ -153,7 +153,7 @@ const connector = ({ isSecure, open, token }: Options, login: ClientLogin): Tran
       return link
     })
     yield* socket.opened
-    // A server sends each line of the handshake as one message. Signs of life may follow the last one.
+    // A server sends each line of the handshake as one message. Keep-alives may follow the last one.
     const read = Effect.mapBoth(socket.pull, {
       onFailure: ({ message }) => endedEarly(message),
       onSuccess: ([line]) => new TextDecoder().decode(line)

@@ -51,7 +51,7 @@ export interface ServerCall {
   openLive(opening: Opening): Stream.Stream<Frame, StoreError>
   /** Returns `false` if this server does not have that stream. */
   changeLive(change: Change): Effect.Effect<boolean>
-  /** Runs a change of a member in the server's memory at most once, and not after a later call of its line. */
+  /** Runs a change of a member in the server's memory at most once, and not after a later call of its pipeline. */
   readonly once: <A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>) => Effect.Effect<A, E | StoreError, any>
   /** The sessions of the calling user in the store of the member. */
   readonly sessions: Sessions

@@ -93,9 +93,9 @@ export class AdminRpcs extends RpcGroup.make(
 
   /** What all processes have reported, of one `name` or of all. A user gets only the queues that it may read. */
   call(
-    "Admin.figures",
+    "Admin.stats",
     { span: Reports.Span, kind: Reports.WorkKind, name: Schema.optional(Schema.String) },
-    Reports.Figures
+    Reports.Stats
   ),
   /** For administrators: the keys on which most attempts of all processes have lost. */
   call("Admin.hotKeys", { span: Reports.Span }, Schema.Array(Reports.HotKey)),

@@ -12,7 +12,7 @@ export const WorkKind = Literals(["transaction", "queue"])
 export type WorkKind = typeof WorkKind.Type
 
 /** One name in a whole span. */
-export const NameFigures = Struct({
+export const NameStats = Struct({
   name: Text,
   calls: Num,
   callsByStep: List(Num),
@@ -28,10 +28,10 @@ export const NameFigures = Struct({
   /** Of a call, on average. */
   roundTrips: Num
 })
-export type NameFigures = typeof NameFigures.Type
+export type NameStats = typeof NameStats.Type
 
 /** The sums of some names in each step. The last step has not ended. */
-export const Figures = Struct({
+export const Stats = Struct({
   startMillis: Num,
   stepMillis: Num,
   calls: List(Num),
@@ -40,9 +40,9 @@ export const Figures = Struct({
   p50: List(NullOr(Num)),
   p99: List(NullOr(Num)),
   /** At most `maxRows`. Those with most errors come first, and then those with most calls. */
-  rows: List(NameFigures)
+  rows: List(NameStats)
 })
-export type Figures = typeof Figures.Type
+export type Stats = typeof Stats.Type
 
 /** A key on which attempts have lost. */
 export const HotKey = Struct({

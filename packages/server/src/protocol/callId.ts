@@ -68,7 +68,7 @@ export const late = (id: CallId): Effect.Effect<never, StoreError> =>
   )
 
 /** The refusal of a copy whose time is out of bounds. It tells the client the server's time. */
-export const untimely = (atMillis: number, nowMillis: number): StoreError => {
+export const clockSkew = (atMillis: number, nowMillis: number): StoreError => {
   const minutes = Math.round(Math.abs(nowMillis - atMillis) / 60_000)
   const when = atMillis < nowMillis ? `${minutes} minutes ago` : `${minutes} minutes in the future`
   return denied(`By the server's clock the call began ${when}, so the server can't tell whether it has run before`, {
@@ -76,20 +76,20 @@ export const untimely = (atMillis: number, nowMillis: number): StoreError => {
   })
 }
 
-/** Returns the `nowMillis` of `untimely`, or `undefined` for other errors. */
+/** Returns the `nowMillis` of `clockSkew`, or `undefined` for other errors. */
 export const serverMillisOf = (error: unknown): number | undefined => {
   const key = StoreError.is(error) && error.reason._tag === "Denied" ? error.reason.key : undefined
   return key?.startsWith(`${header} `) ? Number(key.slice(header.length)) : undefined
 }
 
-export const isUntimely = (error: unknown): boolean => serverMillisOf(error) !== undefined
+export const isClockSkew = (error: unknown): boolean => serverMillisOf(error) !== undefined
 
 /**
  * Whether a refusal says nothing of the other copies of a call, which may have run, or may still run. After a lost copy,
  * the outcome is then unknown. A lost session or lock stops all copies, and the take of a call that `waits` is requeued.
  */
 export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
-  isUntimely(error) ||
+  isClockSkew(error) ||
   (!waits &&
     StoreError.is(error) &&
     error.reason._tag === "Denied" &&

@@ -1,6 +1,6 @@
 /**
  * How a client tells a server the order of its writes. The writes of one client to one collection, or its calls of one
- * function, form a line. The client sends them in order (`client/SendQueue.ts`), and the server commits them in that order
+ * function, form a pipeline. The client sends them in order (`client/SendQueue.ts`), and the server commits them in that order
  * (`serve/calls/Pipelines.ts`).
  */
 import type { StoreError } from "@weft/domain/StoreError"
@@ -9,8 +9,8 @@ export const orderHeader = "weft-order"
 
 export interface Order {
   /** A random name. */
-  readonly line: string
-  /** Higher for each later call of the line. */
+  readonly pipeline: string
+  /** Higher for each later call of the pipeline. */
   readonly number: number
   /** The number of the last call before it that has not ended in the client, or 0. */
   readonly previous: number
@@ -18,17 +18,17 @@ export interface Order {
   readonly followsUnknown: boolean
 }
 
-export const orderToText = ({ followsUnknown, line, number, previous }: Order): string =>
-  `${line}:${number}:${previous}${followsUnknown ? "?" : ""}`
+export const orderToText = ({ followsUnknown, pipeline, number, previous }: Order): string =>
+  `${pipeline}:${number}:${previous}${followsUnknown ? "?" : ""}`
 
 /** Returns `undefined` for a call that has no order. */
 export const orderOf = (text: string | undefined): Order | undefined => {
   const match = text === undefined ? null : /^([\w-]{1,64}):(\d{1,15}):(\d{1,15})(\??)$/.exec(text)
   if (match === null) return undefined
-  return { line: match[1]!, number: Number(match[2]), previous: Number(match[3]), followsUnknown: match[4] !== "" }
+  return { pipeline: match[1]!, number: Number(match[2]), previous: Number(match[3]), followsUnknown: match[4] !== "" }
 }
 
-/** Name of the cause of `Unavailable` if a later call of the line has taken effect first. No retry can change that. */
+/** Name of the cause of `Unavailable` if a later call of the pipeline has taken effect first. No retry can change that. */
 export const overtakenName = "Overtaken"
 
 export const wasOvertaken = ({ reason }: StoreError): boolean =>

@@ -6,7 +6,7 @@ import type { CacheUpdate } from "@weft/domain/BackendKit"
 import type { Cell, Entry, ReadReply } from "@weft/domain/core/commits/Commit"
 import { sizeOf } from "./messageSize.ts"
 
-/** The size of a chunk on a fast line, in bytes. A chunk ends after the cell that fills it. */
+/** The size of a chunk on a fast link, in bytes. A chunk ends after the cell that fills it. */
 export const chunkBytes = 4 * 1024 * 1024
 
 /** Reads that a client has in flight at once. With several, a read need not wait for the round trip of the one before it. */

@@ -28,10 +28,10 @@ import { waits, writes } from "../protocol/Mode.ts"
 import { conforming } from "./conforming.ts"
 import { reportingDefects, streamReportingDefects } from "./defects.ts"
 import * as idempotency from "./calls/idempotency.ts"
-import { inOrder, type Place } from "./calls/Pipelines.ts"
+import { inOrder, type PipelinedCall } from "./calls/Pipelines.ts"
 import { type Call as Request, guards, type Guards } from "./middleware.ts"
 import { atStore } from "./storeRefusal.ts"
-import { withoutData } from "./redactErrors.ts"
+import { redactErrors } from "./redactErrors.ts"
 import { withPositions } from "./store/withPositions.ts"
 import { type Done, RecentCalls } from "./calls/RecentCalls.ts"
 import type { WorkLimits } from "./limits/Workload.ts"
@@ -62,7 +62,7 @@ class MemberCall implements ServerCall {
   readonly #request: Request
   took: { readonly taken: string; readonly undo: Undo } | undefined
   key: IdempotencyKey | undefined
-  place: Place | undefined
+  pipelined: PipelinedCall | undefined
   isOneStep = false
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, request: Request) {
@@ -80,7 +80,7 @@ class MemberCall implements ServerCall {
   }
 
   once<A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>): Effect.Effect<A, E | StoreError, any> {
-    return this.recentCalls.once(this.id, (done) => this.place?.checkedInMemory(run(done)) ?? run(done))
+    return this.recentCalls.once(this.id, (done) => this.pipelined?.checkedInMemory(run(done)) ?? run(done))
   }
 
   get locks() {
@@ -223,16 +223,16 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
   const conform = conforming(member, operation)
   const around = wrapperOf(label, member, store, operation)
   const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
-  const shown = withoutData(label)
+  const shown = redactErrors(label)
   const forCaller = (error: unknown) =>
     Effect.flatMap(LoggedIn, (endUser) => (endUser === undefined ? Effect.fail(error) : Effect.flip(shown(error))))
   return guard.call(label, target, (payload, request, permit) => {
-    const { headers, place } = request
+    const { headers, pipelined } = request
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (StoreError.is(id)) return Effect.fail(id)
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit, request)
-    call.place = place
+    call.pipelined = pipelined
     call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
     const unchecked = refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal)
@@ -241,7 +241,9 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
     const handled = others.live.reporting(request, (onAttempt) =>
-      inOrder(place, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) => around(checked, call))
+      inOrder(pipelined, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) =>
+        around(checked, call)
+      )
     )
     const discreet = ordered.isFunction && refusal === undefined ? Effect.catch(handled, forCaller) : handled
     const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)

@@ -14,7 +14,7 @@ import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import { permitted, permittedStream, type Target } from "../auth/permitted.ts"
 import { reportDenial } from "../auth/withRefusals.ts"
 import { orderHeader, orderOf } from "../protocol/callOrder.ts"
-import { Lines, type Place } from "./calls/Pipelines.ts"
+import { Pipelines, type PipelinedCall } from "./calls/Pipelines.ts"
 import { refusals } from "../auth/refusals.ts"
 import { answerWhenRead, partsWhenRead } from "./limits/backpressure.ts"
 import { payloadBytes } from "../protocol/payloadBytes.ts"
@@ -26,7 +26,7 @@ export interface Call {
   readonly headers: Headers
   readonly requestId?: RequestId | undefined
   /** Only for a call that its client wants in order. */
-  readonly place?: Place | undefined
+  readonly pipelined?: PipelinedCall | undefined
 }
 
 /**
@@ -72,7 +72,7 @@ export interface Guards {
 
 export const guards = (limits: WorkLimits): Guards => {
   const workload = new Workload(limits)
-  const lines = new Lines()
+  const pipelines = new Pipelines()
   const reportError = reportDenial(refusals())
   const connections = new WeakMap<ServerClient, InFlight>()
   const workOf = (name: string, lane: LaneName, user: string | undefined, payload: unknown, call: Call): Work => {
@@ -103,7 +103,7 @@ export const guards = (limits: WorkLimits): Guards => {
             const handled = isOfReader(user, target) ? Effect.provideService(begun, IsYielding, true) : begun
             // Only the application knows whether its function waits.
             return target?.kind === "function"
-              ? Effect.provideService(handled, OnWait, () => (yieldTurn(), call.place?.leave(fiber)))
+              ? Effect.provideService(handled, OnWait, () => (yieldTurn(), call.pipelined?.leave(fiber)))
               : handled
           })
           return user === undefined ? called : Effect.tapError(called, reportError)
@@ -115,7 +115,7 @@ export const guards = (limits: WorkLimits): Guards => {
         const order = isRead || lane === "wait" || lane === "upkeep" ? undefined : orderOf(headers[orderHeader])
         return order === undefined
           ? guarded(payload, call)
-          : lines.call(client, order, (place) => guarded(payload, { client, headers, place }))
+          : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
       }
     },
     stream: (name, target, handler) => (payload, call) => {

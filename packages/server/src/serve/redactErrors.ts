@@ -50,10 +50,10 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
 }
 
 /** Returns the error that an end user gets for a failure of a function or a query. */
-export type WithoutData = <E>(error: E) => Effect.Effect<E | StoreError>
+export type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
 
 /** Users can cause such errors at any speed, so the result logs only some of each reason. */
-export const withoutData = (label: string): WithoutData => {
+export const redactErrors = (label: string): RedactErrors => {
   const refused = refusals()
   return (error) => {
     if (!StoreError.is(error)) return Effect.succeed(error)

@@ -1,4 +1,4 @@
-/** The problems and figures that come from the reports of processes, and what a user may report. */
+/** The problems and stats that come from the reports of processes, and what a user may report. */
 import { assert, it } from "@effect/vitest"
 import { Array, Clock, ConfigProvider, Effect, Fiber, Layer, Logger, Redacted, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
@@ -6,14 +6,14 @@ import { Backend, DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
 import { StoreClock } from "@weft/domain/BackendKit"
 import * as Catalog from "@weft/domain/Catalog"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
-import * as Figures from "@weft/domain/core/reports/Figures"
+import * as Stats from "@weft/domain/core/reports/Stats"
 import { newReportsOf } from "@weft/domain/core/reports/ReportCells"
 import { InspectCollections, InspectHistory } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/testing/FarStore"
 import { openAll } from "../../src/admin/manyCollections.ts"
-import { figuresOf, hotKeysOf } from "../../src/admin/reports.ts"
+import { statsOf, hotKeysOf } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
 import { Access } from "../../src/auth/Access.ts"
@@ -86,7 +86,7 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
     assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
     yield* Effect.andThen(add, run(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
-    const [row] = figuresOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
+    const [row] = statsOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
     assert.deepInclude(row, { name: "mails", calls: 60, errors: 40, errorsSinceMillis: 3 * 60_000 })
   }).pipe(Effect.provide(onMemory()))
 )
@@ -206,7 +206,7 @@ it.live("a server reports the calls that it refuses, and takes the reports of us
       Effect.provide([ConfigProvider.layer(ConfigProvider.fromEnv({ env: {} })), Logger.layer([])])
     )
     const names = (kind: "queue" | "transaction") =>
-      Effect.map(admin["Admin.figures"]({ span: "hour", kind }), ({ rows }) =>
+      Effect.map(admin["Admin.stats"]({ span: "hour", kind }), ({ rows }) =>
         rows.map(({ calls, name }) => [name, calls])
       )
     assert.deepStrictEqual([yield* names("queue"), yield* names("transaction")], [[["mails", 1]], [["ada: look", 1]]])
@@ -218,13 +218,13 @@ it.live("a server reports the calls that it refuses, and takes the reports of us
 it("a user reports only under its own name, and only of its own queues and keys", () => {
   const access = new Access("ada", { write: ["mails"], read: ["stock"] })
   const plain = { kind: "transaction", name: "buy", calls: 1, errors: 0, conflicts: 1, roundTrips: 0 } as const
-  const mayReport = (more: Partial<Figures.Figures>, user: string | undefined) => {
-    const figures = [{ ...plain, times: [], lost: [], detail: "", ...more }]
-    const value = Figures.toValue({ atMillis: 0, figures }, Figures.maxBytes)
+  const mayReport = (more: Partial<Stats.Stats>, user: string | undefined) => {
+    const stats = [{ ...plain, times: [], lost: [], detail: "", ...more }]
+    const value = Stats.toValue({ atMillis: 0, stats }, Stats.maxBytes)
     const writes = [{ _tag: "Append", prefix: newReportsOf(user), index: 0, suffix: "", value }] as const
     return access.forbiddenKey({ reads: [], ranges: [], writes }) === undefined
   }
-  const allowed: ReadonlyArray<Partial<Figures.Figures>> = [
+  const allowed: ReadonlyArray<Partial<Stats.Stats>> = [
     { kind: "queue", name: "mails" },
     { lost: [[encode(["stock", true]), 1]] }
   ]
@@ -233,11 +233,11 @@ it("a user reports only under its own name, and only of its own queues and keys"
     { lost: [[encode(["pay", true]), 1]] },
     { kind: "refusal" }
   ]
-  for (const figures of allowed)
+  for (const stats of allowed)
     assert.deepStrictEqual(
-      ["ada", "bob", undefined].map((user) => mayReport(figures, user)),
+      ["ada", "bob", undefined].map((user) => mayReport(stats, user)),
       [true, false, false]
     )
-  for (const figures of forbidden) assert.isFalse(mayReport(figures, "ada"))
+  for (const stats of forbidden) assert.isFalse(mayReport(stats, "ada"))
   assert.isFalse(access.mayRead(newReportsOf("ada")))
 })

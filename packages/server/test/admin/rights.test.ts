@@ -63,7 +63,7 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
     const everything = (admin: Admin) =>
       Effect.all([
         admin["Admin.status"](),
-        admin["Admin.figures"]({ span: "hour", kind: "queue" }),
+        admin["Admin.stats"]({ span: "hour", kind: "queue" }),
         admin["Admin.locks"](),
         admin["Admin.clients"](),
         admin["Admin.collections"]({ names: ["notes", "secret items"] })
@@ -84,7 +84,7 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
       ada["Admin.job"]({ queue: "secret jobs", id: "s1" }),
       ada["Admin.jobs"]({ queue: "secret jobs", list: "waiting" }),
       ada["Admin.history"]({ afterMillis: 0 }),
-      ada["Admin.figures"]({ span: "hour", kind: "transaction" }),
+      ada["Admin.stats"]({ span: "hour", kind: "transaction" }),
       ada["Admin.hotKeys"]({ span: "hour" }),
       Stream.runHead(ada["Admin.overview"]({ past: 1 }))
     ])

@@ -15,7 +15,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { ada, authority, bob, eve, server } from "../support/certificates.ts"
 import { attack, memory, prng, random } from "../support/hostile.ts"
-import { connect, recorder, run, serve, slowLine, version } from "../support/served.ts"
+import { connect, recorder, run, serve, slowLink, version } from "../support/served.ts"
 
 const token = Redacted.make("open sesame")
 const total = DCounter.make("total")
@@ -190,7 +190,7 @@ it("a client that does not read its responses takes little memory, and gets them
   run(
     Effect.gen(function* () {
       const port = yield* serve({})
-      const { hold, port: slowPort } = yield* slowLine(port)
+      const { hold, port: slowPort } = yield* slowLink(port)
       const { commit, read } = yield* Effect.provide(
         Backend,
         yield* Layer.build(RemoteStore.layer({ url: `weft://127.0.0.1:${slowPort}` }))

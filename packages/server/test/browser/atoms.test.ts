@@ -70,11 +70,11 @@ const start = Effect.gen(function* () {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
   const server = yield* Layer.build(Layer.provide(StoreServer.layerWith(served, { port: 0, login }), backend))
   const { address } = Context.get(server, SocketServer.SocketServer)
-  const line = yield* proxy(() => ("port" in address ? address.port : 0))
+  const link = yield* proxy(() => ("port" in address ? address.port : 0))
   const local = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
   const registry = Context.get(yield* Layer.build(AtomRegistry.layer), AtomRegistry.AtomRegistry)
   const user = { token: "ada" }
-  const client = Atoms.make(api, `ws://127.0.0.1:${line.port}`, { credentials: Effect.sync(() => user.token) })
+  const client = Atoms.make(api, `ws://127.0.0.1:${link.port}`, { credentials: Effect.sync(() => user.token) })
 
   /** Records what an atom tells its listener. */
   const watch = <A>(atom: Atom.Atom<A>, format: (value: A) => string) => {
@@ -85,7 +85,7 @@ const start = Effect.gen(function* () {
   const like = client.mutation("like", {
     optimistic: ({ by }) => ({ likes: (count, { times }) => count + by * times })
   })
-  return { client, like, line, local, registry, user, watch }
+  return { client, like, link, local, registry, user, watch }
 })
 
 it.live("an optimistic update gives way to the real result in one step, in all queries", () =>
@@ -104,14 +104,14 @@ it.live("an optimistic update gives way to the real result in one step, in all q
 
 it.live("a call whose response is lost counts once", () =>
   Effect.gen(function* () {
-    const { client, like, line, local, registry, watch } = yield* start
+    const { client, like, link, local, registry, watch } = yield* start
     const [count, result] = [watch(client.query("likes", { times: 1 }), textOf), watch(like, textOf)]
     const connection = watch(client.connection, String)
     yield* count.shows("0")
-    line.swallowAnswers()
+    link.swallowAnswers()
     registry.set(like, { by: 1 })
     yield* until(local(likes.get), (stored) => stored === 1)
-    line.cut()
+    link.cut()
     yield* result.shows("1")
     assert.deepStrictEqual([...new Set(count.texts)], ["…", "0", "1"])
     assert.deepStrictEqual(connection.texts, ["connecting", "connected", "reconnecting", "connected"])
@@ -237,11 +237,11 @@ it.live("a refresh of the runtime logs in again, and forgets what the previous u
 
 it.live("queries come back when the same user has logged in again", () =>
   Effect.gen(function* () {
-    const { client, line, user, watch } = yield* start
+    const { client, link, user, watch } = yield* start
     const [me, connection] = [watch(client.query("me", {}), textOf), watch(client.connection, String)]
     yield* me.shows(`"ada"`)
     user.token = ""
-    line.cut()
+    link.cut()
     yield* me.shows("Denied")
     user.token = "ada"
     yield* me.shows(`"ada"`)

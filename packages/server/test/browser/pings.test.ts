@@ -1,4 +1,4 @@
-/** The signs of life between a page and its server. The side under test has a simulated clock. */
+/** The keep-alives between a page and its server. The side under test has a simulated clock. */
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import { expect, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"

@@ -25,7 +25,7 @@ import {
   clients,
   desk,
   layerOf,
-  lineTo,
+  linkTo,
   type Opened,
   serveDesk,
   serveRecord,
@@ -46,8 +46,8 @@ const twoServers = Effect.gen(function* () {
     read: (request) => reads.whenOpen(Effect.suspend(() => store.read(request))),
     commit: (requests) => commits.whenOpen(Effect.suspend(() => store.commit(requests)))
   }
-  const first = yield* lineTo(yield* serveDesk(behindLatches))
-  const second = yield* lineTo(yield* serveDesk(store))
+  const first = yield* linkTo(yield* serveDesk(behindLatches))
+  const second = yield* linkTo(yield* serveDesk(store))
   yield* Effect.addFinalizer(() => Effect.andThen(reads.open, commits.open))
   const local = Effect.provideContext(yield* Layer.build(Store.layer(layerOf(store))))
   return { first, second, reads, commits, local }
@@ -62,11 +62,11 @@ const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
     Effect.map(Effect.andThen(self, Clock.currentTimeMillis), (now) => now - began)
   )
 
-/** Lets a line carry so many bytes in each direction in 100 ms, until the scope ends. */
-const slowDown = Effect.fnUntraced(function* (line: { bytesPerStep: number; step: () => void }, bytes: number) {
-  line.bytesPerStep = bytes
-  yield* Effect.addFinalizer(() => Effect.sync(() => ((line.bytesPerStep = Infinity), line.step())))
-  yield* Effect.forkScoped(Effect.forever(Effect.map(Effect.sleep(100), () => line.step())))
+/** Lets a link carry so many bytes in each direction in 100 ms, until the scope ends. */
+const slowDown = Effect.fnUntraced(function* (link: { bytesPerStep: number; step: () => void }, bytes: number) {
+  link.bytesPerStep = bytes
+  yield* Effect.addFinalizer(() => Effect.sync(() => ((link.bytesPerStep = Infinity), link.step())))
+  yield* Effect.forkScoped(Effect.forever(Effect.map(Effect.sleep(100), () => link.step())))
 })
 
 /** Holds a lock in the background. The fiber ends if the lock is lost. */
@@ -157,7 +157,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       20
     ))
 
-  it("does not take a long write or a long response on a slow line for silence", () =>
+  it("does not take a long write or a long response on a slow link for silence", () =>
     simulated(
       Effect.gen(function* () {
         const { first, local, second } = yield* twoServers
@@ -172,13 +172,13 @@ describe.for(clients)("$name", ({ name, open }) => {
       20
     ))
 
-  it("keeps its lock during its own burst on a slow line", () =>
+  it("keeps its lock during its own burst on a slow link", () =>
     simulated(
       Effect.gen(function* () {
-        const line = yield* lineTo(yield* serveDesk())
-        const client = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk())
+        const client = yield* open([link])
         const holder = yield* hold(client)
-        yield* slowDown(line, 10_000)
+        yield* slowDown(link, 10_000)
         const set = (key: number) =>
           Effect.catchIf(
             client.handles.notes.set(key, "x".repeat(5_000)),
@@ -194,10 +194,10 @@ describe.for(clients)("$name", ({ name, open }) => {
   it.runIf(name.startsWith("typed"))("a burst that is too long for its time limit leaves no outcome unknown", () =>
     simulated(
       Effect.gen(function* () {
-        const line = yield* lineTo(yield* serveDesk())
-        const { handles, use } = yield* open([line], { timeout: 8_000 })
+        const link = yield* linkTo(yield* serveDesk())
+        const { handles, use } = yield* open([link], { timeout: 8_000 })
         yield* use(handles.notes.size)
-        yield* slowDown(line, 10_000)
+        yield* slowDown(link, 10_000)
         const set = (key: number) =>
           Effect.match(handles.notes.set(key, "x".repeat(5_000)), {
             onSuccess: () => "set",
@@ -211,17 +211,17 @@ describe.for(clients)("$name", ({ name, open }) => {
     )
   )
 
-  it("keeps its lock while the responses to its burst of reads cross a slow line", () =>
+  it("keeps its lock while the responses to its burst of reads cross a slow link", () =>
     simulated(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
         const keys = Array.range(1, 50)
         const notes = desk.notes.setMany(keys.map((key) => [key, "x".repeat(30_000)]))
         yield* Effect.provide(notes, Store.layer(layerOf(store)))
-        const line = yield* lineTo(yield* serveDesk(store))
-        const client = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk(store))
+        const client = yield* open([link])
         const holder = yield* hold(client)
-        yield* slowDown(line, 10_000)
+        yield* slowDown(link, 10_000)
         yield* client.use(Effect.forEach(keys, client.handles.notes.get, { concurrency: "unbounded" }))
         expect(holder.pollUnsafe()).toBeUndefined()
       }),
@@ -247,15 +247,15 @@ describe.for(clients)("$name", ({ name, open }) => {
         let afterCommit = () => {}
         const commit: typeof store.commit = (requests) =>
           Effect.tap(store.commit(requests), () => Effect.sync(() => requests.some(({ id }) => id) && afterCommit()))
-        const line = yield* lineTo(yield* serveDesk({ ...shared, commit }))
-        const { handles, use } = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk({ ...shared, commit }))
+        const { handles, use } = yield* open([link])
         yield* use(handles.total.add(1))
-        afterCommit = () => void (line.losesResponses = true)
+        afterCommit = () => void (link.losesResponses = true)
         const adding = yield* Effect.forkChild(use(handles.total.add(1)))
-        yield* when(() => line.losesResponses)
+        yield* when(() => link.losesResponses)
         isRefusing = true
-        line.target = next
-        line.cut()
+        link.target = next
+        link.cut()
         yield* Effect.sleep(400)
         isRefusing = false
         yield* Fiber.join(adding)
@@ -271,14 +271,14 @@ describe.for(clients)("$name", ({ name, open }) => {
         let afterCommit = () => {}
         const commit: typeof store.commit = (requests) =>
           Effect.tap(store.commit(requests), () => Effect.sync(() => requests.some(({ id }) => id) && afterCommit()))
-        const line = yield* lineTo(yield* serveDesk({ ...store, sync: undefined, commit }))
-        const { handles, use } = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk({ ...store, sync: undefined, commit }))
+        const { handles, use } = yield* open([link])
         yield* use(handles.total.add(1))
-        afterCommit = () => void (line.losesResponses = true)
+        afterCommit = () => void (link.losesResponses = true)
         const adding = yield* Effect.forkChild(Effect.flip(use(handles.total.add(1))))
-        yield* when(() => line.losesResponses)
-        line.target = yield* serveRecord({ note: desk.note }, store, { rawStore: false })
-        line.cut()
+        yield* when(() => link.losesResponses)
+        link.target = yield* serveRecord({ note: desk.note }, store, { rawStore: false })
+        link.cut()
         expect((yield* Fiber.join(adding)).reason._tag).toBe("CommitUnknown")
         expect(yield* Effect.provide(desk.total.get, Store.layer(layerOf(store)))).toBe(2)
       }),
@@ -289,13 +289,13 @@ describe.for(clients)("$name", ({ name, open }) => {
     simulated(
       Effect.gen(function* () {
         const served = yield* serveDesk()
-        const [owner, lines] = [yield* open([served]), [yield* lineTo(served), yield* lineTo(served)]]
+        const [owner, links] = [yield* open([served]), [yield* linkTo(served), yield* linkTo(served)]]
         const { locks, tasks } = owner.handles
         const holder = yield* hold(owner)
         const order: Array<number> = []
         const takers = []
-        for (const [i, line] of lines.entries()) {
-          const { use } = yield* open([line])
+        for (const [i, link] of links.entries()) {
+          const { use } = yield* open([link])
           yield* Effect.forkChild(use(locks.write("/held").withLock(Effect.sync(() => order.push(i)))))
           takers.push(yield* Effect.forkChild(use(tasks.take([any]))))
           const waiting = owner.use(Effect.all([locks.status, tasks.interests]))
@@ -304,11 +304,11 @@ describe.for(clients)("$name", ({ name, open }) => {
           })
         }
         // The first waiter comes back last.
-        lines[0]!.isDown = true
-        for (const line of lines) line.cut()
-        yield* when(() => lines[1]!.opened === 2)
+        links[0]!.isDown = true
+        for (const link of links) link.cut()
+        yield* when(() => links[1]!.opened === 2)
         yield* Effect.andThen(Fiber.interrupt(holder), owner.use(Effect.andThen(tasks.out(["a"]), tasks.out(["b"]))))
-        lines[0]!.isDown = false
+        links[0]!.isDown = false
         expect(yield* Fiber.joinAll(takers)).toEqual([["a"], ["b"]])
         yield* when(() => order.length === 2)
         expect(order).toEqual([0, 1])
@@ -345,17 +345,17 @@ describe.for(clients)("$name", ({ name, open }) => {
   it("a take that was never sent does not wait for a server when it is interrupted", () =>
     simulated(
       Effect.gen(function* () {
-        const line = yield* lineTo(yield* serveDesk())
-        const { handles, use } = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk())
+        const { handles, use } = yield* open([link])
         yield* use(handles.inbox.offer(1))
-        line.isDown = true
-        yield* Effect.andThen(Effect.sync(line.cut), Effect.sleep(500))
+        link.isDown = true
+        yield* Effect.andThen(Effect.sync(link.cut), Effect.sleep(500))
         const taking = yield* Effect.forkChild(use(handles.inbox.take))
         yield* Effect.sleep(500)
         // The engine waits 5 seconds for a commit that it has handed over.
         expect(yield* millisOf(Fiber.interrupt(taking))).toBeLessThan(5_500)
         expect(Exit.hasFails(yield* Fiber.await(taking))).toBe(false)
-        line.isDown = false
+        link.isDown = false
         expect(yield* use(handles.inbox.take)).toBe(1)
       }),
       50
@@ -365,21 +365,21 @@ describe.for(clients)("$name", ({ name, open }) => {
   it.runIf(name.startsWith("typed"))("an interrupted write waits for its outcome only if it was sent", () =>
     simulated(
       Effect.gen(function* () {
-        const line = yield* lineTo(yield* serveDesk())
-        const { handles, use } = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk())
+        const { handles, use } = yield* open([link])
         const add = (delta: number) => Effect.timeoutOption(use(handles.total.add(delta)), 500)
         yield* use(handles.total.get)
-        line.isDown = true
-        yield* Effect.andThen(Effect.sync(line.cut), Effect.sleep(500))
+        link.isDown = true
+        yield* Effect.andThen(Effect.sync(link.cut), Effect.sleep(500))
         expect(yield* millisOf(add(1))).toBeLessThan(1_000)
-        line.isDown = false
+        link.isDown = false
         expect(yield* use(handles.total.addAndGet(10))).toBe(10)
-        line.isSilent = true
+        link.isSilent = true
         const sent = yield* Effect.forkChild(add(100))
         yield* Effect.sleep(1_000)
         expect(sent.pollUnsafe()).toBeUndefined()
-        line.isSilent = false
-        line.cut()
+        link.isSilent = false
+        link.cut()
         yield* Fiber.join(sent)
         expect(yield* use(handles.total.get)).toBe(110)
       }),
@@ -390,18 +390,18 @@ describe.for(clients)("$name", ({ name, open }) => {
   it("counts each write once, and misses no change, while responses are lost and connections are cut", () =>
     simulated(
       Effect.gen(function* () {
-        const line = yield* lineTo(yield* serveDesk())
-        const { handles, use } = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk())
+        const { handles, use } = yield* open([link])
         const changes = Stream.take(handles.notes.changes({ from: 0 }), 6)
         const heard = yield* Effect.forkChild(use(Stream.runCollect(changes)))
         for (let round = 0; round < 6; round++) {
           yield* use(handles.notes.set(round, "x"))
-          const before = line.responseBytes
-          line.losesResponses = true
+          const before = link.responseBytes
+          link.losesResponses = true
           const adding = Effect.replicateEffect(handles.total.add(1), 4, { concurrency: 4 })
           const added = yield* Effect.forkChild(use(adding))
-          yield* when(() => line.responseBytes > before)
-          line.cut()
+          yield* when(() => link.responseBytes > before)
+          link.cut()
           yield* Fiber.join(added)
         }
         expect(yield* use(handles.total.get)).toBe(24)
@@ -416,12 +416,12 @@ describe.for(clients)("$name", ({ name, open }) => {
   ] as const)("a write that %s fails with %s in time", ([, tag, moreMillis]) =>
     simulated(
       Effect.gen(function* () {
-        const line = yield* lineTo(yield* serveDesk())
-        const client = yield* open([line], { timeout: 10_000 })
+        const link = yield* linkTo(yield* serveDesk())
+        const client = yield* open([link], { timeout: 10_000 })
         // After some writes, a transaction needs no read before the next one.
         yield* Effect.replicateEffect(Effect.delay(client.use(client.handles.total.add(1)), 700), 3)
-        line.isDown = line.isSilent = true
-        if (tag === "Unavailable") yield* Effect.andThen(Effect.sync(line.cut), Effect.sleep(500))
+        link.isDown = link.isSilent = true
+        if (tag === "Unavailable") yield* Effect.andThen(Effect.sync(link.cut), Effect.sleep(500))
         const failing = Effect.map(Effect.flip(client.use(client.handles.total.add(1))), ({ reason }) =>
           expect(reason._tag).toBe(tag)
         )
@@ -437,7 +437,7 @@ describe.for(clients)("$name", ({ name, open }) => {
       simulated(
         Effect.gen(function* () {
           const served = yield* serveDesk()
-          const line = yield* lineTo(served)
+          const link = yield* linkTo(served)
           const events: Array<string> = []
           const note = (event: string) => Effect.sync(() => void events.push(event))
           const holding = ({ handles: { inbox, locks, reports }, use }: Opened, work: Work) => {
@@ -449,7 +449,7 @@ describe.for(clients)("$name", ({ name, open }) => {
             }
             return Effect.forkChild(use(ways[held]))
           }
-          const [old, next] = [yield* open([line]), yield* open([served])]
+          const [old, next] = [yield* open([link]), yield* open([served])]
           yield* next.use(Effect.all([next.handles.inbox.offer(1), next.handles.reports.add(1)]))
           const { notes, total } = old.handles
           // A write and a take are in flight.
@@ -462,12 +462,12 @@ describe.for(clients)("$name", ({ name, open }) => {
           yield* when(() => events.length > 0)
           yield* holding(next, note("next starts"))
           yield* Effect.sleep(1_000)
-          line.isSilent = true
+          link.isSilent = true
           expect(yield* millisOf(when(() => events.length > 1))).toBeLessThan(leaseMillis + 200)
           yield* when(() => events.length > 2)
           expect(events).toEqual(["old works", "old stops", "next starts"])
-          line.isSilent = false
-          line.cut()
+          link.isSilent = false
+          link.cut()
         }),
         100
       )
@@ -478,8 +478,8 @@ describe.for(clients)("$name", ({ name, open }) => {
       Effect.gen(function* () {
         const store = MemoryBackend.make({ limits: { recentCommits: 16 } })
         const local = Effect.provideContext(yield* Layer.build(Store.layer(layerOf(store))))
-        const line = yield* lineTo(yield* serveDesk(store))
-        const { handles, use } = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk(store))
+        const { handles, use } = yield* open([link])
         const heard: Array<string> = []
         const listen = (stream: Stream.Stream<{ readonly _tag: string }, unknown, Store>) =>
           Effect.forkChild(use(Stream.runForEach(stream, ({ _tag }) => Effect.sync(() => heard.push(_tag)))))
@@ -487,8 +487,8 @@ describe.for(clients)("$name", ({ name, open }) => {
         yield* listen(handles.tasks.notify([any]))
         yield* Effect.sleep(1_000)
         yield* Effect.replicateEffect(Effect.delay(local(desk.total.add(1)), 30), 40)
-        line.cut()
-        yield* when(() => line.opened === 2)
+        link.cut()
+        yield* when(() => link.opened === 2)
         yield* local(Effect.andThen(desk.notes.set(1, "x"), desk.tasks.out(["x"])))
         yield* when(() => heard.length >= 2)
         expect(heard.toSorted()).toEqual(["Added", "Out"])
@@ -537,18 +537,18 @@ describe.for(clients)("$name", ({ name, open }) => {
     ([kind, pause]) =>
       simulated(
         Effect.gen(function* () {
-          const line = yield* lineTo(yield* serveDesk(stores[kind]()))
-          const old = yield* open([line])
+          const link = yield* linkTo(yield* serveDesk(stores[kind]()))
+          const old = yield* open([link])
           const errors = yield* startWaits(old)
           yield* Effect.sleep(pause)
-          line.target = yield* serveDesk(stores[kind]())
-          line.cut()
+          link.target = yield* serveDesk(stores[kind]())
+          link.cut()
           for (const error of yield* errors) expect(error).toContain("Open the store again")
           expect((yield* Effect.flip(write(old))).reason).toMatchObject({
             _tag: "Denied",
             message: expect.stringContaining("Open the store again")
           })
-          const { handles, use } = yield* open([line])
+          const { handles, use } = yield* open([link])
           expect(yield* use(handles.note.get)).toBe("")
           yield* use(handles.note.set("new"))
         }),
@@ -560,11 +560,11 @@ describe.for(clients)("$name", ({ name, open }) => {
     run(
       Effect.gen(function* () {
         const store = MemoryBackend.make()
-        const line = yield* lineTo(yield* serveDesk(store))
-        const { handles, use } = yield* open([line])
+        const link = yield* linkTo(yield* serveDesk(store))
+        const { handles, use } = yield* open([link])
         yield* use(handles.notes.set(1, "a"))
-        line.target = yield* serveDesk(store)
-        line.cut()
+        link.target = yield* serveDesk(store)
+        link.cut()
         yield* use(handles.notes.set(2, "b"))
         expect(yield* use(handles.notes.size)).toBe(2)
       })

@@ -20,7 +20,7 @@ import { maxLeadMillis, toHeaders } from "../../src/protocol/callId.ts"
 import { orderHeader, orderToText } from "../../src/protocol/callOrder.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
-import { layerOf, lineTo, serveRecord, simulated, when } from "../support/clients.ts"
+import { layerOf, linkTo, serveRecord, simulated, when } from "../support/clients.ts"
 
 const log = DList.make("log", { value: Schema.Int })
 const cells = DMap.make("cells", { key: Schema.Int, value: Schema.Int })
@@ -85,33 +85,33 @@ const setUp = Effect.fnUntraced(function* (options: Client.Options = {}) {
     }
   })
   const [first, second] = [yield* serveRecord(record, far(true)), yield* serveRecord(record, far(false))]
-  const line = yield* lineTo(first)
+  const link = yield* linkTo(first)
   const clock = yield* Clock.Clock
   const clientClock: Clock.Clock = Object.create(clock, {
     currentTimeMillisUnsafe: { value: () => clock.currentTimeMillisUnsafe() + state.aheadMillis }
   })
-  const client = Layer.build(Client.layer(record, `weft://127.0.0.1:${line.port}`, options))
+  const client = Layer.build(Client.layer(record, `weft://127.0.0.1:${link.port}`, options))
   const context = yield* Effect.provideService(client, Clock.Clock, clientClock)
   const use = Effect.provideContext(context)
   const start = <A, E>(call: Effect.Effect<A, E, Collections.Remote>) =>
     Effect.forkChild(use(call), { startImmediately: true })
   const local = Effect.provideContext(yield* Layer.build(Store.layer(layerOf(store))))
   yield* use(remote.draft.get)
-  return { line, local, second, start, state, use }
+  return { link, local, second, start, state, use }
 })
 
 it("across reconnects, lost responses and changes of the server", () =>
   simulated(
     Effect.gen(function* () {
-      const { line, local, second, start } = yield* setUp()
-      const servers = [line.target, second]
+      const { link, local, second, start } = yield* setUp()
+      const servers = [link.target, second]
       const calls = []
       for (let n = 0; n < 60; n++) {
         calls.push(yield* start(remote.log.append(n)))
         if (n % 3 === 0) yield* Effect.sleep(20)
-        if (n % 20 === 3) line.losesResponses = true
-        if (n % 20 === 8) ((line.isDown = true), line.cut())
-        if (n % 20 === 17) ((line.isDown = false), (line.target = servers.reverse()[0]!), yield* Effect.sleep(600))
+        if (n % 20 === 3) link.losesResponses = true
+        if (n % 20 === 8) ((link.isDown = true), link.cut())
+        if (n % 20 === 17) ((link.isDown = false), (link.target = servers.reverse()[0]!), yield* Effect.sleep(600))
       }
       yield* Fiber.joinAll(calls)
       expect(yield* local(log.values())).toEqual(Array.range(0, 59))
@@ -143,15 +143,15 @@ it("they share round trips to the store", () =>
 it("a call that waits lets later ones pass, also after a reconnect", () =>
   simulated(
     Effect.gen(function* () {
-      const { line, local, start, use } = yield* setUp()
+      const { link, local, start, use } = yield* setUp()
       const waiting = yield* start(remote.step({ n: 1, needs: -1 }))
       const waitingLonger = yield* start(remote.step({ n: 2, needs: -2 }))
       yield* use(remote.step({ n: -1 }))
       yield* Fiber.join(waiting)
-      line.isDown = true
-      line.cut()
+      link.isDown = true
+      link.cut()
       yield* Effect.delay(local(draft.set(-2)), 200)
-      line.isDown = false
+      link.isDown = false
       yield* Fiber.join(waitingLonger)
       expect(yield* local(log.values())).toEqual([-1, 1, 2])
     })
@@ -160,14 +160,14 @@ it("a call that waits lets later ones pass, also after a reconnect", () =>
 it("after CommitUnknown, a write does not overtake a later one", () =>
   simulated(
     Effect.gen(function* () {
-      const { line, local, second, state, use } = yield* setUp({ timeout: 800 })
+      const { link, local, second, state, use } = yield* setUp({ timeout: 800 })
       yield* use(remote.draft.set(1))
       const stalled = Latch.makeUnsafe()
       let hasGone = false
       state.onCommit = Effect.map(stalled.await, () => void (hasGone = true))
       expect((yield* Effect.flip(use(remote.draft.set(2)))).reason._tag).toBe("CommitUnknown")
-      line.target = second
-      line.cut()
+      link.target = second
+      link.cut()
       // The id of the stalled call must not be what stops it, so another call takes its series first.
       yield* use(Effect.all([remote.cells.set(1, 1), remote.draft.set(3)], { concurrency: 2 }))
       yield* stalled.open
@@ -182,15 +182,15 @@ it("after CommitUnknown, a write does not overtake a later one", () =>
 it("nor if a call in between has only got the outcome of its idempotency key", () =>
   simulated(
     Effect.gen(function* () {
-      const { line, local, second, state, use } = yield* setUp({ timeout: 800 })
+      const { link, local, second, state, use } = yield* setUp({ timeout: 800 })
       const keyed = remote.put({ n: 1 }, { idempotencyKey: "first" })
       yield* use(keyed)
       const stalled = Latch.makeUnsafe()
       let hasGone = false
       state.onCommit = Effect.map(stalled.await, () => void (hasGone = true))
       expect((yield* Effect.flip(use(remote.put({ n: 2 })))).reason._tag).toBe("CommitUnknown")
-      line.target = second
-      line.cut()
+      link.target = second
+      link.cut()
       // A call that waits keeps the series of the stalled one busy.
       const waiting = yield* Effect.forkChild(use(remote.wait({})), { startImmediately: true })
       yield* use(Effect.andThen(keyed, remote.put({ n: 3 })))
@@ -207,15 +207,15 @@ it("nor if a call in between has only got the outcome of its idempotency key", (
 it("if the store fails at one call, later ones do not pass it while it is retried", () =>
   simulated(
     Effect.gen(function* () {
-      const { line, local, start, state, use } = yield* setUp()
+      const { link, local, start, state, use } = yield* setUp()
       yield* use(remote.step({ n: 0 }))
       // After a lost response, a client retries a call that is refused.
-      line.isSilent = true
+      link.isSilent = true
       const calls = yield* Effect.forEach([1, 2, 3], (n) => start(remote.step({ n })))
       yield* Effect.sleep(50)
       state.onCommit = Effect.suspend(() => ((state.onCommit = Effect.void), Effect.fail(unavailable("no leader"))))
-      line.isSilent = false
-      line.cut()
+      link.isSilent = false
+      link.cut()
       yield* Fiber.joinAll(calls)
       expect(yield* local(log.values())).toEqual([0, 1, 2, 3])
     })
@@ -232,10 +232,10 @@ it("in the server's memory, a late copy does nothing, and a copy of a call that 
         (connection) => Effect.provideContext(RpcClient.make(Collections.rpcs(inMemory)), connection)
       )
       const [old, current] = [yield* connect, yield* connect]
-      const copy = (line: string, number: number) => ({
+      const copy = (pipeline: string, number: number) => ({
         headers: {
-          ...toHeaders({ series: `${line}-${number}`, sequence: 1 }),
-          [orderHeader]: orderToText({ line, number, previous: 0, followsUnknown: true })
+          ...toHeaders({ series: `${pipeline}-${number}`, sequence: 1 }),
+          [orderHeader]: orderToText({ pipeline, number, previous: 0, followsUnknown: true })
         }
       })
       const writes = [
@@ -255,19 +255,19 @@ it("in the server's memory, a late copy does nothing, and a copy of a call that 
 it("the stored result of a later call does not take an earlier one out of the order", () =>
   simulated(
     Effect.gen(function* () {
-      const { line, local, start, use } = yield* setUp()
+      const { link, local, start, use } = yield* setUp()
       yield* use(remote.step({ n: 0 }))
       // The server refuses the first call and commits the second, and the client hears of neither.
-      line.losesResponses = true
+      link.losesResponses = true
       yield* local(draft.set(busy))
       const refused = yield* start(remote.step({ n: 1, millis: 300 }))
       const committed = yield* start(remote.step({ n: 2 }))
       while (!(yield* local(log.values())).includes(2)) yield* Effect.sleep(10)
       yield* local(draft.set(0))
-      line.cut()
+      link.cut()
       // If the second result came before the end of the first call, this would lose that call's second copy.
       yield* Fiber.join(committed)
-      line.cut()
+      link.cut()
       expect((yield* Effect.flip(Fiber.join(refused))).message).toContain("a later call of this client")
       expect(yield* local(log.values())).toEqual([0, 2])
     })
@@ -295,12 +295,12 @@ it("nor does it leave the order to wait for that", () =>
 it("a call goes on waiting after a reconnect, although its client has not heard that a later one has passed it", () =>
   simulated(
     Effect.gen(function* () {
-      const { line, local, start } = yield* setUp()
-      line.losesResponses = true
+      const { link, local, start } = yield* setUp()
+      link.losesResponses = true
       const waiting = yield* start(remote.step({ n: 1, needs: -1 }))
       const passing = yield* start(remote.step({ n: 2 }))
       while (!(yield* local(log.values())).includes(2)) yield* Effect.sleep(10)
-      line.cut()
+      link.cut()
       yield* Fiber.join(passing)
       yield* local(draft.set(-1))
       yield* Fiber.join(waiting)

@@ -9,7 +9,7 @@ import { Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
-import { desk, layerOf, lineTo, serveDesk, simulated } from "../support/clients.ts"
+import { desk, layerOf, linkTo, serveDesk, simulated } from "../support/clients.ts"
 
 const { inbox } = Collections.remote(desk)
 
@@ -21,19 +21,19 @@ it.each([
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const local = Effect.provideContext(yield* Layer.build(Store.layer(layerOf(store))))
-      const line = yield* lineTo(yield* serveDesk(store))
+      const link = yield* linkTo(yield* serveDesk(store))
       const logged: Array<string> = []
       const logger = Logger.layer([Logger.make(({ message }) => void logged.push(String(message)))])
       const level = Layer.succeed(References.MinimumLogLevel, "Warn")
-      const client = Client.layer(desk, `weft://127.0.0.1:${line.port}`, { timeout: isDown ? 300 : undefined })
+      const client = Client.layer(desk, `weft://127.0.0.1:${link.port}`, { timeout: isDown ? 300 : undefined })
       const use = Effect.provideContext(yield* Layer.build(Layer.provide(client, [logger, level])))
       yield* local(desk.inbox.offer(7))
       yield* Effect.eventually(use(inbox.size))
-      line.losesResponses = true
+      link.losesResponses = true
       const poll = yield* Effect.forkChild(use(inbox.poll))
       while (!(yield* local(desk.inbox.isEmpty))) yield* Effect.sleep(10)
-      line.isDown = isDown
-      line.cut()
+      link.isDown = isDown
+      link.cut()
       yield* Fiber.interrupt(poll)
       expect(yield* local(desk.inbox.values())).toEqual(left)
       expect(logged).toEqual(warnings)

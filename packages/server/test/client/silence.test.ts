@@ -1,4 +1,4 @@
-/** Connections on which little or nothing arrives: a long message over a slow line, and a server that is gone. */
+/** Connections on which little or nothing arrives: a long message over a slow link, and a server that is gone. */
 import * as fs from "node:fs"
 import * as net from "node:net"
 import * as Effect from "effect/Effect"
@@ -12,7 +12,7 @@ import * as RemoteStore from "../../src/RemoteStore.ts"
 import { run, serve } from "../support/served.ts"
 
 /** A way to a port. While it is slow, it keeps what servers answer until `pass` lets some bytes through. */
-const slowLine = (port: number) =>
+const slowLink = (port: number) =>
   Effect.acquireRelease(
     Effect.callback<{
       readonly server: net.Server
@@ -63,10 +63,10 @@ const slowLine = (port: number) =>
 
 const pause = TestClock.withLive(Effect.sleep("20 millis"))
 
-it("a long answer arrives, however slow the line is, and a silent connection is replaced", () =>
+it("a long answer arrives, however slow the link is, and a silent connection is replaced", () =>
   run(
     Effect.gen(function* () {
-      const line = yield* slowLine(yield* TestClock.withLive(serve({})))
+      const link = yield* slowLink(yield* TestClock.withLive(serve({})))
       const program = Effect.gen(function* () {
         const { commit, read } = yield* Backend
         // A longer one would come in chunks.
@@ -75,21 +75,21 @@ it("a long answer arrives, however slow the line is, and a silent connection is 
         const id = { client: "s", sequence: 1 }
         const request = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }
         expect(yield* commit([request])).toMatchObject([{ _tag: "Committed" }])
-        line.slow()
+        link.slow()
         const reading = yield* Effect.forkChild(read({ keys: ["a"], ranges: [] }))
-        while (line.pass(0) < 60_000) yield* pause
-        while (line.pass(10_000) > 0) {
+        while (link.pass(0) < 60_000) yield* pause
+        while (link.pass(10_000) > 0) {
           yield* pause
           yield* TestClock.adjust("5 seconds")
         }
         expect((yield* Fiber.join(reading)).cells[0]?.value.size).toBe(60_000)
-        expect(line.opened()).toBe(1)
-        while (line.opened() === 1) {
+        expect(link.opened()).toBe(1)
+        while (link.opened() === 1) {
           yield* TestClock.adjust("5 seconds")
           yield* pause
         }
       })
-      const url = `weft://127.0.0.1:${line.port}`
+      const url = `weft://127.0.0.1:${link.port}`
       const opening = yield* Effect.forkScoped(Layer.build(RemoteStore.layer({ url, timeout: "10 minutes" })))
       // Its time limit is five seconds, so a pause must be a small part of them.
       while (opening.pollUnsafe() === undefined) yield* Effect.andThen(pause, TestClock.adjust("20 millis"))

@@ -31,11 +31,11 @@ it("after a failover, a client has the time of its new server", () =>
     Effect.gen(function* () {
       const shared = Layer.succeed(Backend, MemoryBackend.make())
       const ports = [yield* serveAhead(1, shared), yield* serveAhead(-2, shared)]
-      const line = yield* proxy(() => ports[0]!)
-      const ahead = Effect.provideContext(hoursAhead, yield* Layer.build(Store.layer(remote(line.port))))
+      const link = yield* proxy(() => ports[0]!)
+      const ahead = Effect.provideContext(hoursAhead, yield* Layer.build(Store.layer(remote(link.port))))
       expect(yield* ahead).toBe(1)
       ports.shift()
-      line.cut()
+      link.cut()
       // The job that is added during the failover still has the time of the first server.
       yield* ahead
       expect(yield* ahead).toBe(-2)

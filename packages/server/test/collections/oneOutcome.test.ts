@@ -79,9 +79,9 @@ const served = Effect.gen(function* () {
   const port = yield* serve(Collections.rpcs(shop), Collections.layerHandlers(shop))
   const raw = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(shop)), yield* Layer.build(protocol(port)))
   const client = Effect.gen(function* () {
-    const line = yield* proxy(() => port)
-    const layer = Collections.layerRemote(shop, { retry: Schedule.spaced(5) }).pipe(Layer.provide(protocol(line.port)))
-    return { line, use: Effect.provideContext(yield* Layer.build(layer)) }
+    const link = yield* proxy(() => port)
+    const layer = Collections.layerRemote(shop, { retry: Schedule.spaced(5) }).pipe(Layer.provide(protocol(link.port)))
+    return { link, use: Effect.provideContext(yield* Layer.build(layer)) }
   })
   return { raw, client }
 })
@@ -154,9 +154,9 @@ describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
       Effect.gen(function* () {
         const [server, laptop] = [yield* machine, yield* machine]
         const { client, raw } = yield* server.has(served)
-        const { line, use } = yield* laptop.has(client)
+        const { link, use } = yield* laptop.has(client)
         yield* use(remote.paid.add(0))
-        line.swallowAnswers()
+        link.swallowAnswers()
         const call = yield* Effect.forkChild(told(use(remote.pay({ cents: 100 }))))
         yield* until(Effect.map(paid.get, (cents) => cents > 0))
         server.state.aheadMillis = server.state.awakeMillis = 3 * hours
@@ -169,7 +169,7 @@ describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
             Array.from({ length: 1024 }, (_, i) => other(i)),
             { concurrency: 64 }
           )
-        line.cut()
+        link.cut()
         expect(yield* Fiber.join(call)).toBe("CommitUnknown")
         expect(yield* paid.get).toBe(100)
         expect(yield* use(remote.pay({ cents: 1 }))).toBe(101)

@@ -74,16 +74,16 @@ it.each([false, true])(
         )
         for (const { follow } of readers) yield* follow(hall)
         expect(counts).toEqual({ runs: 1, encodings: 1 })
-        const before = readers.map(({ line }) => line.received)
+        const before = readers.map(({ link }) => link.received)
         for (let n = 50; n < 70; n++) {
           yield* local(say("hall", n))
           yield* until(() => readers.every(({ valueOf }) => valueOf(hall)?.[0]?.n === n))
         }
         expect(counts).toEqual({ runs: 21, encodings: 21 })
-        for (const [i, { line, valueOf }] of readers.entries()) {
+        for (const [i, { link, valueOf }] of readers.entries()) {
           expect(valueOf(hall)).toEqual(yield* local(last("hall")))
           // A WebSocket with only the new message would take half of this.
-          expect((line.received - before[i]!) / 20).toBeLessThan(2 * (JSON.stringify([messageOf(60)]).length + 2))
+          expect((link.received - before[i]!) / 20).toBeLessThan(2 * (JSON.stringify([messageOf(60)]).length + 2))
         }
       })
     )
@@ -184,14 +184,14 @@ it("a reader that reads nothing holds up no other, and then gets the newest resu
       const { client, counts, hall, local } = yield* chat()
       const [slow, fast] = [yield* client(), yield* client()]
       yield* Effect.andThen(slow.follow(hall), fast.follow(hall))
-      for (const upstream of slow.line.upstreams) upstream.pause()
+      for (const upstream of slow.link.upstreams) upstream.pause()
       let snapshots = 0
       slow.live.onSnapshot(() => snapshots++)
       for (let n = 50; n < 200; n++) {
         yield* local(say("hall", n))
         yield* until(() => fast.valueOf(hall)?.[0]?.n === n)
       }
-      for (const upstream of slow.line.upstreams) upstream.resume()
+      for (const upstream of slow.link.upstreams) upstream.resume()
       yield* until(() => slow.valueOf(hall)?.[0]?.n === 199)
       expect(slow.valueOf(hall)).toEqual(yield* local(last("hall")))
       // The first result was a push, too. One more frame waits for its acknowledgement, and the last one has the rest.

@@ -89,7 +89,7 @@ it.each(["in memory", "far away", ...(isFull ? ["behind a read cache"] : [])])(
         yield* Effect.forkScoped(Effect.forever(Effect.andThen(local(transfer), pause(2))))
         const problems: Array<string> = []
         const visit = Effect.fnUntraced(function* (name: string) {
-          const { failOver, follow, line, live, use, valueOf } = yield* client()
+          const { failOver, follow, link, live, use, valueOf } = yield* client()
           const [left, right] = [remote.balance.with({ name: "left" }), remote.slowBalance.with({ name: "right" })]
           const [mine, plain] = [remote.balance.with({ name }), remote.slowBalance.with({ name: `${name} plain` })]
           yield* follow(left, right, mine, plain)
@@ -117,7 +117,7 @@ it.each(["in memory", "far away", ...(isFull ? ["behind a read cache"] : [])])(
             const { begun } = counts
             const unsubscribe = live.subscribe(remote.whenEven.with({ name: random.chance(0.5) ? "right" : "left" }))
             yield* until(() => counts.begun > begun + 3)
-            line.losesResponses = random.chance(0.5)
+            link.losesResponses = random.chance(0.5)
             yield* Effect.andThen(pause(5), failOver)
             counts.cuts++
             unsubscribe()
@@ -228,13 +228,13 @@ it("a new subscriber of a failed query leaves no old error in the snapshot", () 
   run(
     Effect.gen(function* () {
       const { client, local } = yield* world(bank)
-      const { follow, line, live, valueOf } = yield* client()
+      const { follow, link, live, valueOf } = yield* client()
       const even = remote.whenEven.with({ name: "ada" })
       yield* local(accounts.set("ada", -1))
       yield* follow(ada, even)
       const seen = new Set<unknown>()
       live.onSnapshot((snapshot) => valueOf(ada) === 2 && seen.add(snapshot.get(even)?._tag))
-      const [upstream] = line.upstreams
+      const [upstream] = link.upstreams
       upstream!.pause()
       yield* local(accounts.set("ada", 2))
       yield* until(() => upstream!.readableLength > 0)
@@ -448,12 +448,12 @@ it("after a lost response, the next server shows an optimistic call only togethe
             : store.read(request)
       })
       const { client, local } = yield* world(bank, { viewOf })
-      const { failOver, follow, line, live, use, valueOf } = yield* client()
+      const { failOver, follow, link, live, use, valueOf } = yield* client()
       yield* follow(ada)
       let pending = 1
       const [shown, states] = [new Set<number>(), new Array<string>()]
       live.onSnapshot(({ connection }) => (shown.add(valueOf(ada)! + pending), states.push(connection)))
-      line.losesResponses = true
+      link.losesResponses = true
       const call = yield* Effect.forkChild(live.optimistic(use(remote.deposit({ name: "ada" })), () => pending--))
       yield* until(local(balanceOf("ada")), (n) => n === 1)
       yield* Effect.andThen(

@@ -23,19 +23,19 @@ const clockWith = (clock: Clock.Clock, holdEnds: Latch.Latch): Clock.Clock =>
     sleep: (time: Duration.Duration) => (Duration.toMillis(time) === maxHoldMillis ? holdEnds.await : clock.sleep(time))
   })
 
-const lineTo = Effect.fnUntraced(function* (first: number) {
-  const line = { target: first, received: 0, losesResponses: false, upstreams: new Set<net.Socket>() }
+const linkTo = Effect.fnUntraced(function* (first: number) {
+  const link = { target: first, received: 0, losesResponses: false, upstreams: new Set<net.Socket>() }
   const server = net.createServer({ noDelay: true }, (client) => {
-    const upstream = net.connect({ port: line.target, host: "127.0.0.1", noDelay: true })
-    const end = () => void (line.upstreams.delete(upstream), client.destroy(), upstream.destroy())
-    line.upstreams.add(upstream)
+    const upstream = net.connect({ port: link.target, host: "127.0.0.1", noDelay: true })
+    const end = () => void (link.upstreams.delete(upstream), client.destroy(), upstream.destroy())
+    link.upstreams.add(upstream)
     client.on("close", end).on("error", end).pipe(upstream)
     upstream.on("close", end).on("error", end)
-    upstream.on("data", (bytes) => void (line.losesResponses || ((line.received += bytes.length), client.write(bytes))))
+    upstream.on("data", (bytes) => void (link.losesResponses || ((link.received += bytes.length), client.write(bytes))))
   })
   yield* Effect.addFinalizer(() => Effect.sync(() => server.close()))
   yield* Effect.callback<void>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.void)))
-  return Object.assign(line, { port: (server.address() as net.AddressInfo).port })
+  return Object.assign(link, { port: (server.address() as net.AddressInfo).port })
 })
 
 interface Options extends StoreServer.OptionsWithCollections {
@@ -60,10 +60,10 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
     })
   })
   const client = Effect.fnUntraced(function* (given: Client.Options = {}) {
-    const line = yield* lineTo(ports[0]!)
+    const link = yield* linkTo(ports[0]!)
     const settings = { retry: Schedule.spaced(2), failoverMillis: 120_000, ...given }
     const use = Effect.provideContext(
-      yield* Layer.build(Client.layer(collections as {}, `ws://127.0.0.1:${line.port}`, settings))
+      yield* Layer.build(Client.layer(collections as {}, `ws://127.0.0.1:${link.port}`, settings))
     )
     const live = yield* use(Live.client)
     /** Returns the result in the present snapshot, if that is a value. */
@@ -72,14 +72,14 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
       return exit !== undefined && Exit.isSuccess(exit) ? exit.value : undefined
     }
     const goTo = (port: number) => {
-      line.target = port
-      line.losesResponses = false
-      for (const upstream of line.upstreams) upstream.destroy()
+      link.target = port
+      link.losesResponses = false
+      for (const upstream of link.upstreams) upstream.destroy()
     }
     return {
       use,
       live,
-      line,
+      link,
       valueOf,
       /** Subscribes, and waits for the first results. */
       follow: (...queries: ReadonlyArray<Live.LiveQuery<unknown, unknown>>) => {
@@ -87,7 +87,7 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
         return until(() => queries.every((query) => live.snapshot().get(query) !== undefined))
       },
       /** Breaks the connection. The next one goes to the other server. */
-      failOver: Effect.sync(() => goTo(ports[line.target === ports[0] ? 1 : 0]!)),
+      failOver: Effect.sync(() => goTo(ports[link.target === ports[0] ? 1 : 0]!)),
       /** The client reaches no server any more, until `failOver`. */
       disconnect: Effect.sync(() => goTo(1))
     }

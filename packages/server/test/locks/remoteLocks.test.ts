@@ -128,9 +128,9 @@ it(`every request takes effect once while connections are cut (seed ${seed})`, (
     Effect.gen(function* () {
       // The client of this server connects again at once.
       const port = yield* serve(Collections.rpcs(locks), Collections.layerHandlers(locks))
-      const line = yield* proxy(() => port)
+      const link = yield* proxy(() => port)
       const connection = Collections.layerRemote(locks, { retry: Schedule.spaced(2) })
-      const as = yield* connect(Layer.provide(connection, protocol(line.port)))
+      const as = yield* connect(Layer.provide(connection, protocol(link.port)))
       const barrier = tools.barrier("pair", { parties: 2 })
       const terms: Array<number> = []
       let rounds = 0
@@ -150,7 +150,7 @@ it(`every request takes effect once while connections are cut (seed ${seed})`, (
         expect((yield* barrier.await).generation).toBe(rounds)
       })
       const round = Effect.map(Effect.all([party, party], { concurrency: 2 }), () => rounds++)
-      yield* as(throughCuts(round, line, Prng.make(seed), full ? 2000 : 30))
+      yield* as(throughCuts(round, link, Prng.make(seed), full ? 2000 : 30))
       expect(yield* as(writes.get)).toBe(4 * rounds)
       expect(yield* as(tools.latch("count", { count: 1e9 }).count)).toBe(1e9 - 2 * rounds)
       expect(terms).toEqual(terms.map((_, i) => terms[0]! + i))
@@ -277,14 +277,14 @@ describe("a client's session", () => {
       (port) =>
         Effect.gen(function* () {
           let target = port
-          const line = yield* proxy(() => target)
+          const link = yield* proxy(() => target)
           const lease = Layer.succeed(Sessions.Lease, 1500)
-          const cutOff = yield* connect(Layer.provide(clientOf([line.port]), lease))
+          const cutOff = yield* connect(Layer.provide(clientOf([link.port]), lease))
           const events: Array<string> = []
           const note = (event: string) => Effect.sync(() => void events.push(event))
           const work = Effect.sync(() => {
             target = 1
-            line.cut()
+            link.cut()
           }).pipe(Effect.andThen(Effect.never), Effect.ensuring(note("interrupted")))
           // On a busy machine, so short a lease may end before the work begins.
           const hold = Effect.repeat(Effect.flip(desk.write("/a").withLock(work)), { until: () => target === 1 })

@@ -67,9 +67,9 @@ it("a server logs no error when a client resets its connection", () =>
       const proxy = yield* Effect.acquireRelease(
         Effect.callback<net.Server>((resume) => {
           const made = net.createServer((client) => {
-            const line = net.connect("port" in address ? address.port : 0, "127.0.0.1").on("error", () => {})
-            line.pipe(client).pipe(line, { end: false })
-            client.on("error", () => {}).on("close", () => reset.resolve(line.resetAndDestroy()))
+            const link = net.connect("port" in address ? address.port : 0, "127.0.0.1").on("error", () => {})
+            link.pipe(client).pipe(link, { end: false })
+            client.on("error", () => {}).on("close", () => reset.resolve(link.resetAndDestroy()))
           })
           made.listen(0, "127.0.0.1", () => resume(Effect.succeed(made)))
         }),

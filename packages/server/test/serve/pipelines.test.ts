@@ -1,22 +1,22 @@
-/** The order of a line when a call fails, and its client sends it again while later calls still run. */
+/** The order of a pipeline when a call fails, and its client sends it again while later calls still run. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Latch } from "effect"
 import { ServerClient } from "effect/rpc/Rpc"
 import { unavailable } from "@weft/domain/internal/errors"
-import { Lines } from "../../src/serve/calls/Pipelines.ts"
+import { Pipelines } from "../../src/serve/calls/Pipelines.ts"
 
 /**
- * Returns a function that starts call `number` of one line. The call is checked when `ready` has ended, and with `inTurn`
+ * Returns a function that starts call `number` of one pipeline. The call is checked when `ready` has ended, and with `inTurn`
  * only after the calls before it. Without `ready`, it has a stored result, which is not checked.
  */
-const lineOf = (line: string) => {
-  const [lines, client] = [new Lines(), new ServerClient(1)]
+const pipelineOf = (pipeline: string) => {
+  const [pipelines, client] = [new Pipelines(), new ServerClient(1)]
   return (number: number, ready?: Effect.Effect<unknown, unknown>, inTurn = false) =>
-    lines
-      .call(client, { line, number, previous: number - 1, followsUnknown: false }, (place) => {
+    pipelines
+      .call(client, { pipeline, number, previous: number - 1, followsUnknown: false }, (pipelined) => {
         if (ready === undefined) return Effect.void
-        const checked = place.checkedInMemory(Effect.void)
-        return Effect.andThen(ready, inTurn ? place.afterEarlier(checked) : checked)
+        const checked = pipelined.checkedInMemory(Effect.void)
+        return Effect.andThen(ready, inTurn ? pipelined.afterEarlier(checked) : checked)
       })
       .pipe(Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }), (call) =>
         // The check in memory needs no service.
@@ -28,7 +28,7 @@ const outage = Effect.fail(unavailable("the store does not answer"))
 
 it.effect("a call behind a failed one is refused, although a new copy of that one has arrived", () =>
   Effect.gen(function* () {
-    const [call, first, second] = [lineOf("arrived"), Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const [call, first, second] = [pipelineOf("arrived"), Latch.makeUnsafe(), Latch.makeUnsafe()]
     const failing = yield* call(1, Effect.andThen(first.await, outage))
     const behind = yield* call(2, second.await)
     yield* Effect.andThen(first.open, Fiber.join(failing))
@@ -40,7 +40,7 @@ it.effect("a call behind a failed one is refused, although a new copy of that on
 
 it.effect("a new copy of the first call does not let the third pass the second", () =>
   Effect.gen(function* () {
-    const call = lineOf("passes")
+    const call = pipelineOf("passes")
     for (const number of [1, 2]) yield* Fiber.join(yield* call(number, outage))
     assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void)), "ran")
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
@@ -50,7 +50,7 @@ it.effect("a new copy of the first call does not let the third pass the second",
 
 it.effect("a new copy of the first call does not hide the second, which still runs, from the third", () =>
   Effect.gen(function* () {
-    const [call, second] = [lineOf("hides"), Latch.makeUnsafe()]
+    const [call, second] = [pipelineOf("hides"), Latch.makeUnsafe()]
     yield* Fiber.join(yield* call(1, outage))
     yield* call(2, second.await)
     assert.strictEqual(yield* Fiber.join(yield* call(1, Effect.void, true)), "ran")
@@ -62,7 +62,7 @@ it.effect("a new copy of the first call does not hide the second, which still ru
 
 it.effect("a call with a stored result does not let the third pass a first that has failed", () =>
   Effect.gen(function* () {
-    const call = lineOf("stored")
+    const call = pipelineOf("stored")
     yield* Fiber.join(yield* call(1, outage))
     assert.strictEqual(yield* Fiber.join(yield* call(2)), "ran")
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "refused")
@@ -71,13 +71,17 @@ it.effect("a call with a stored result does not let the third pass a first that 
 
 it.effect("if a whole burst fails, each failure is told only to the next call", () =>
   Effect.gen(function* () {
-    const [lines, client, lost] = [new Lines(), new ServerClient(1), Latch.makeUnsafe()]
+    const [pipelines, client, lost] = [new Pipelines(), new ServerClient(1), Latch.makeUnsafe()]
     let told = 0
     const call = (previous: number) =>
-      lines.call(client, { line: "burst", number: previous + 1, previous, followsUnknown: false }, (place) => {
-        place.noteFailure = () => void told++
-        return Effect.andThen(lost.await, outage)
-      }) as Effect.Effect<never, unknown>
+      pipelines.call(
+        client,
+        { pipeline: "burst", number: previous + 1, previous, followsUnknown: false },
+        (pipelined) => {
+          pipelined.noteFailure = () => void told++
+          return Effect.andThen(lost.await, outage)
+        }
+      ) as Effect.Effect<never, unknown>
     const burst = Array.from({ length: 100 }, (_, previous) => Effect.ignore(call(previous)))
     const calls = yield* Effect.forEach(burst, (each) => Effect.forkChild(each, { startImmediately: true }))
     yield* Effect.andThen(lost.open, Fiber.joinAll(calls))
@@ -87,8 +91,8 @@ it.effect("if a whole burst fails, each failure is told only to the next call", 
 
 it.effect("a connection that never sends its failed calls again holds a bounded number of them", () =>
   Effect.gen(function* () {
-    const call = lineOf("owes")
-    // No call is the first of its line, so nothing else lets the server forget one.
+    const call = pipelineOf("owes")
+    // No call is the first of its pipeline, so nothing else lets the server forget one.
     for (let i = 1; i <= 40_000; i++) yield* Fiber.join(yield* call(2 * i, outage))
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "ran")
   })

@@ -89,24 +89,24 @@ export const simulated = <A, E>(test: Effect.Effect<A, E, Scope.Scope>, stepMill
   return run(Effect.provide(Effect.raceFirst(Effect.scoped(test), time), TestClock.layer()))
 }
 
-/** Keeps the bytes for a socket until the next step of a slow line. */
-const slowed = (socket: net.Socket, line: { readonly bytesPerStep: number }) => {
+/** Keeps the bytes for a socket until the next step of a slow link. */
+const slowed = (socket: net.Socket, link: { readonly bytesPerStep: number }) => {
   let kept = Buffer.alloc(0)
   const step = () => {
-    if (kept.length > 0) socket.write(kept.subarray(0, line.bytesPerStep))
-    kept = kept.subarray(line.bytesPerStep)
+    if (kept.length > 0) socket.write(kept.subarray(0, link.bytesPerStep))
+    kept = kept.subarray(link.bytesPerStep)
   }
   const write = (bytes: Buffer) => {
     kept = Buffer.concat([kept, bytes])
-    if (line.bytesPerStep === Infinity) step()
+    if (link.bytesPerStep === Infinity) step()
   }
   return { step, write }
 }
 
 /** A way to a server, whose faults a test turns on and off. */
-export const lineTo = Effect.fnUntraced(function* (target: { readonly port: number }) {
+export const linkTo = Effect.fnUntraced(function* (target: { readonly port: number }) {
   const open = new Set<net.Socket>()
-  const line = {
+  const link = {
     target,
     /** Drops all bytes, or only the server's. */
     isSilent: false,
@@ -119,28 +119,28 @@ export const lineTo = Effect.fnUntraced(function* (target: { readonly port: numb
     opened: 0,
     responseBytes: 0,
     cut: () => {
-      line.losesResponses = false
+      link.losesResponses = false
       for (const socket of open) socket.destroy()
     }
   }
   const server = net.createServer({ noDelay: true }, (client) => {
-    if (line.isDown) return void client.destroy()
-    line.opened++
+    if (link.isDown) return void client.destroy()
+    link.opened++
     open.add(client)
-    const upstream = net.connect({ port: line.target.port, host: "127.0.0.1", noDelay: true })
-    const [up, down] = [slowed(upstream, line), slowed(client, line)]
-    line.step = () => (up.step(), down.step())
-    client.on("data", (bytes: Buffer) => void (line.isSilent || up.write(bytes)))
+    const upstream = net.connect({ port: link.target.port, host: "127.0.0.1", noDelay: true })
+    const [up, down] = [slowed(upstream, link), slowed(client, link)]
+    link.step = () => (up.step(), down.step())
+    client.on("data", (bytes: Buffer) => void (link.isSilent || up.write(bytes)))
     upstream.on("data", (bytes: Buffer) => {
-      line.responseBytes += bytes.length
-      if (!line.isSilent && !line.losesResponses) down.write(bytes)
+      link.responseBytes += bytes.length
+      if (!link.isSilent && !link.losesResponses) down.write(bytes)
     })
     client.on("error", () => {}).on("close", () => (open.delete(client), upstream.destroy()))
     upstream.on("error", () => {}).on("close", () => client.destroy())
   })
-  yield* Effect.addFinalizer(() => Effect.sync(() => (line.cut(), server.close())))
+  yield* Effect.addFinalizer(() => Effect.sync(() => (link.cut(), server.close())))
   yield* Effect.callback<void>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.void)))
-  return Object.assign(line, { port: (server.address() as net.AddressInfo).port })
+  return Object.assign(link, { port: (server.address() as net.AddressInfo).port })
 })
 
 /** Waits in the time of the test. */

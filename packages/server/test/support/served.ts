@@ -88,7 +88,7 @@ export const recorder = (port: number, sent: Array<Buffer>) =>
   )
 
 /** A way to a port on which answers can be held back. */
-export const slowLine = (port: number) =>
+export const slowLink = (port: number) =>
   Effect.map(
     Effect.acquireRelease(
       Effect.callback<{ readonly server: net.Server; readonly upstreams: Array<net.Socket> }>((resume) => {

@@ -22,18 +22,18 @@ export const twoServers = Effect.fnUntraced(function* (collections: object, opti
     given: Client.Options & { readonly leaseMillis?: number; readonly collections?: object } = {}
   ) {
     let target = ports[0]!
-    const line = yield* proxy(() => target)
-    const layer = Client.layer((given.collections ?? collections) as {}, `weft://127.0.0.1:${line.port}`, given)
+    const link = yield* proxy(() => target)
+    const layer = Client.layer((given.collections ?? collections) as {}, `weft://127.0.0.1:${link.port}`, given)
     const context = yield* Layer.build(Layer.provide(layer, Layer.succeed(Sessions.Lease, given.leaseMillis)))
     const cutAndGoTo = (port: number) =>
       Effect.sync(() => {
         target = port
-        line.cut()
+        link.cut()
       })
     return {
       use: Effect.provideContext(context),
       /** From now on, responses are lost. */
-      loseResponses: Effect.sync(line.swallowAnswers),
+      loseResponses: Effect.sync(link.swallowAnswers),
       /** Breaks the connection. The next one goes to the other server. */
       failOver: cutAndGoTo(ports[1]!),
       /** The client reaches no server any more, until `failOver`. */

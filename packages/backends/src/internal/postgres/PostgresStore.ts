@@ -10,7 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import { arrayText, bytesOf, cellOf, channelParams, keyOf, commitKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
-import type { Backoff } from "./fastPath/Backoff.ts"
+import type { CircuitBreaker } from "./fastPath/CircuitBreaker.ts"
 import { changeParameters, changesOf, type Knowledge } from "./fastPath/Changes.ts"
 import { Fronts } from "./Fronts.ts"
 import { LargeValues } from "./largeValues.ts"
@@ -30,7 +30,7 @@ export interface Options {
   readonly limits: Limits.Limits
   readonly recentBytes: number
   readonly restartEpochs: number
-  readonly fastPath: Backoff
+  readonly fastPath: CircuitBreaker
   /** Gets the time of each response. */
   readonly clock: StoreClock
 }
@@ -99,7 +99,7 @@ export class PostgresStore {
   private readonly settings: string
   private readonly fronts = new Fronts(this.cache)
   private readonly knowledge: Knowledge = { cache: this.cache, frontOf: this.fronts.of }
-  private readonly fastPath: Backoff
+  private readonly fastPath: CircuitBreaker
   /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
   private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
   /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */

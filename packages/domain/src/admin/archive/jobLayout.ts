@@ -20,7 +20,7 @@ import * as Gates from "../../jobs/stored/gates.ts"
 import { JobCells, marker, withoutRun } from "../../jobs/stored/JobCells.ts"
 import { Group, JobRef } from "../../jobs/types/JobSchemas.ts"
 import type { JobRecord } from "../../jobs/stored/JobValue.ts"
-import { Report } from "../../jobs/stored/reportCodec.ts"
+import { Output } from "../../jobs/stored/outputCodec.ts"
 import { groupOf } from "../../jobs/stored/newJob.ts"
 import { StoredSchedule, StoredSet } from "../../jobs/stored/StoredSchedule.ts"
 import { KeyOf } from "../../schema/Key.ts"
@@ -49,8 +49,8 @@ const record = {
   retried: optionalMillis,
   trace: Schema.optionalKey(Schema.String),
   progress: Schema.optionalKey(Schema.Json),
-  result: Schema.optionalKey(Report),
-  checkpoint: Schema.optionalKey(Report),
+  result: Schema.optionalKey(Output),
+  checkpoint: Schema.optionalKey(Output),
   forgiven: optionalCount,
   uniqueUntil: optionalMillis,
   /** Only of a completed job. */

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { type Figures, fromValue, type Report } from "../../core/reports/Figures.ts"
+import { type Stats, fromValue, type Report } from "../../core/reports/Stats.ts"
 import * as Cells from "../../core/reports/ReportCells.ts"
 import { Store } from "../../transaction/Store.ts"
 
@@ -12,42 +12,41 @@ export interface History {
   readonly startMillis: number
   readonly stepMillis: number
   /** The oldest first. The last has not ended. A name may occur several times in a step. */
-  readonly steps: ReadonlyArray<ReadonlyArray<Figures>>
+  readonly steps: ReadonlyArray<ReadonlyArray<Stats>>
 }
 
 export type ReadHistory = (span: Cells.Span) => Effect.Effect<History, StoreError, Store>
 
-/** New reports that a reader adds to the history. There are more only if no process could fold for a while. */
+/** New reports that a reader adds to the history. There are more only if no process could roll up for a while. */
 const newReports = { ...Cells.newReports, limit: 1_024 }
 
 /**
  * Makes a function that reads a span of one store. It keeps the steps that it has read, up to 8 MB for a span. Until a
- * process folds, it reads only the new reports.
+ * process rolls up, it reads only the new reports.
  */
 export const reader = (): ReadHistory => {
-  const known = new Map<Cells.Span, { readonly folds: Version | undefined; readonly steps: ReadonlyArray<Report> }>()
+  const known = new Map<Cells.Span, { readonly rollups: Version | undefined; readonly steps: ReadonlyArray<Report> }>()
   return Effect.fnUntraced(function* (span) {
     const { backend } = (yield* Store).engine
     const nowMillis = yield* storeNow(backend)
     const startMillis = Cells.firstStep(span, nowMillis)
-    const keys = [Cells.foldsKey]
+    const keys = [Cells.rollupsKey]
     let stored = known.get(span)
     let reply = stored && (yield* backend.read({ keys, ranges: [newReports] }))
-    if (stored === undefined || reply === undefined || reply.cells[0]?.version !== stored.folds) {
+    if (stored === undefined || reply === undefined || reply.cells[0]?.version !== stored.rollups) {
       reply = yield* backend.read({ keys, ranges: [newReports, Cells.stepsBetween(span, startMillis, Infinity)] })
       stored = {
-        folds: reply.cells[0]?.version,
+        rollups: reply.cells[0]?.version,
         steps: reply.ranges[1]!.flatMap(({ cell }) => fromValue(cell.value) ?? [])
       }
       // Without the counter, the history is empty or is being removed. Nothing would tell when that has ended.
-      if (stored.folds === undefined) known.delete(span)
+      if (stored.rollups === undefined) known.delete(span)
       else known.set(span, stored)
     }
     const { stepMillis, steps: length } = Cells.spans[span]
-    const steps = Array.from({ length: length + 1 }, (): Array<Figures> => [])
+    const steps = Array.from({ length: length + 1 }, (): Array<Stats> => [])
     const reports = [...stored.steps, ...reply.ranges[0]!.flatMap((entry) => Cells.newReportAt(entry, nowMillis) ?? [])]
-    for (const { atMillis, figures } of reports)
-      steps[Math.floor((atMillis - startMillis) / stepMillis)]?.push(...figures)
+    for (const { atMillis, stats } of reports) steps[Math.floor((atMillis - startMillis) / stepMillis)]?.push(...stats)
     return { startMillis, stepMillis, steps }
   })
 }

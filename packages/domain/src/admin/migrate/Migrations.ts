@@ -24,7 +24,7 @@ import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
-import { type Proof, type ProofOptions, thenYield } from "../../collections/map/indexProof.ts"
+import { type Verification, type VerificationOptions, thenYield } from "../../collections/map/indexVerification.ts"
 import { dropInSteps, type DropProgress, resetInSteps } from "./drop.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { replaceIfEmpty } from "./replaceIfEmpty.ts"
@@ -32,7 +32,7 @@ import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 
 export type { DropProgress } from "./drop.ts"
-export type { IndexProgress } from "../../collections/map/indexProof.ts"
+export type { IndexProgress } from "../../collections/map/indexVerification.ts"
 export type { MigrateProgress } from "./rewrite.ts"
 export { type BackOptions, migration, type Migration, migrationBack } from "../../schema/Migration.ts"
 
@@ -58,7 +58,7 @@ const outsideTransactions = (what: string): Effect.Effect<void, StoreError> =>
       : invalid(`Migrations.${what} runs transactions of its own. Nothing was done. Call it outside a transaction`)
   )
 
-export interface MigrateOptions<E, R> extends ProofOptions<E, R> {
+export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
   /** Runs after each step, so up to hundreds of times in a second. */
   readonly onProgress?: ((progress: MigrateProgress) => Effect.Effect<unknown, E, R>) | undefined
   /** Most values in one transaction. Default 256. More finish sooner, and make other writers wait longer. */
@@ -243,7 +243,7 @@ export interface Mismatch {
   readonly message: string
 }
 
-export interface CheckOptions<E, R> extends ProofOptions<E, R> {
+export interface CheckOptions<E, R> extends VerificationOptions<E, R> {
   /** The comparison of an index with its map ends after about so many entries. Default: all, and 2,000 in `layerCheck`. */
   readonly maxIndexEntries?: number | undefined
 }
@@ -251,7 +251,7 @@ export interface CheckOptions<E, R> extends ProofOptions<E, R> {
 /** The default of `maxIndexEntries` in `layerCheck`, which delays each start of a process. */
 const indexEntriesAtStart = 2_000
 
-const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, proof: Proof<E, R>) {
+const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verification: Verification<E, R>) {
   const base = yield* baseOf(collection)
   const { name } = base
   const found = yield* Effect.forEach([base, ...base.parts], ({ registration }) => registration.inspect())
@@ -262,7 +262,7 @@ const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, proof
   ]
   // A map that can't be opened can't look at its indexes.
   const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
-  const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems(proof)
+  const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems(verification)
   return [
     ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
     ...found
@@ -321,8 +321,8 @@ export const check = <const C extends ReadonlyArray<Named>, E = never, R = never
     yield* outsideTransactions("check")
     if (!(maxEntries >= 0))
       return yield* invalid(`maxIndexEntries must be 0 or more, not ${maxEntries}. Nothing was done`)
-    const proof: Proof<E, R> = { ...options, maxEntries, pace: thenYield }
-    return (yield* Effect.forEach(collections, (each) => mismatchesOf(each, proof), { concurrency: 8 })).flat()
+    const verification: Verification<E, R> = { ...options, maxEntries, pace: thenYield }
+    return (yield* Effect.forEach(collections, (each) => mismatchesOf(each, verification), { concurrency: 8 })).flat()
   })
 
 /**

@@ -97,10 +97,10 @@ export class IndexCells<K, V> {
    */
   mismatch: StoreError | undefined = undefined
   /**
-   * Whether this process's code has built these cells, or was compared with all of them (`indexProof.ts`). Until then this
+   * Whether this process's code has built these cells, or was compared with all of them (`indexVerification.ts`). Until then this
    * process neither reads nor updates the cells.
    */
-  isProved = false
+  isVerified = false
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
   readonly #indexKeys: IndexKeys

@@ -31,7 +31,7 @@ export interface Definition extends Pick<Generation, "name" | "version" | "isUni
   /** The Schemas that migrations convert from, also those that have left the application. */
   readonly migrations: ReadonlyArray<Shape.Shape>
   /** The fingerprints of the code that has built the generation, or was compared with all of it (`codeOf`). */
-  readonly provedCode?: ReadonlyArray<number> | undefined
+  readonly verifiedCode?: ReadonlyArray<number> | undefined
   /** Set if `migrate` has built this generation because another one lacked cells. */
   readonly mends?: Mending | undefined
 }
@@ -72,7 +72,7 @@ const fits = (stored: Definition, own: Definition): boolean =>
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
 
 /** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
-type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "provedCode" | "mends">
+type DeclaredDefinition = Omit<Definition, "value" | "migrations" | "verifiedCode" | "mends">
 
 /** An index or a total that this process declares. */
 export interface Declared<K, V> {
@@ -83,7 +83,7 @@ export interface Declared<K, V> {
 }
 
 /** A generation remembers so many fingerprints, the latest ones. */
-const maxProvedCode = 16
+const maxVerifiedCode = 16
 
 const none: ReadonlyArray<Generation> = []
 
@@ -169,7 +169,7 @@ export class IndexRecords {
 
   /** Adds a generation. From this commit on, each writer updates the generation or leaves notes in it. */
   add(tx: TxView, declared: DeclaredDefinition, code: number, mends?: Mending): Generation {
-    const own = { ...this.#complete(tx, declared), provedCode: [code], mends }
+    const own = { ...this.#complete(tx, declared), verifiedCode: [code], mends }
     const list = this.list(tx)
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.
@@ -183,16 +183,16 @@ export class IndexRecords {
     return added
   }
 
-  isProvedFor(tx: TxView, id: number, code: number): boolean {
-    return this.definitionOf(tx, id)?.provedCode?.includes(code) === true
+  isVerifiedFor(tx: TxView, id: number, code: number): boolean {
+    return this.definitionOf(tx, id)?.verifiedCode?.includes(code) === true
   }
 
   /** Records that a generation fits this code. Without `code`, forgets all code that it was known to fit. */
-  setProved(tx: TxView, id: number, code: number | undefined): void {
+  setVerified(tx: TxView, id: number, code: number | undefined): void {
     const stored = this.definitionOf(tx, id)
-    if (stored === undefined || (code !== undefined && this.isProvedFor(tx, id, code))) return
-    const provedCode = code === undefined ? [] : [...(stored.provedCode ?? []), code].slice(-maxProvedCode)
-    tx.set(this.#definitionKey(id), jsonValue({ ...stored, provedCode }))
+    if (stored === undefined || (code !== undefined && this.isVerifiedFor(tx, id, code))) return
+    const verifiedCode = code === undefined ? [] : [...(stored.verifiedCode ?? []), code].slice(-maxVerifiedCode)
+    tx.set(this.#definitionKey(id), jsonValue({ ...stored, verifiedCode }))
   }
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {

@@ -26,7 +26,7 @@ import { inSmallSteps, isTooLarge } from "../../transaction/scan.ts"
 import { holdersOf, type IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
-import { codeOf, proveIfNewCode } from "./indexProof.ts"
+import { codeOf, verifyIfNewCode } from "./indexVerification.ts"
 import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
 import { openCells, TotalCounters } from "./TotalCells.ts"
 
@@ -106,7 +106,7 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Proves and completes all indexes, or one total, outside the caller's transaction. That transaction then restarts, to
+   * Verifies and completes all indexes, or one total, outside the caller's transaction. That transaction then restarts, to
    * see them. The build of a total fails if a sum overflows. That must not stop other reads, so each total is on its own.
    */
   catchUp(total?: string): Effect.Effect<void, StoreError, any> {
@@ -146,7 +146,7 @@ export class MapIndexes<K, V> {
     // of the build.
     if (index === undefined || this.records.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
-    if (!index.isProved) throw outdatedIndex
+    if (!index.isVerified) throw outdatedIndex
     return index
   }
 
@@ -184,7 +184,7 @@ export class MapIndexes<K, V> {
       const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
       const isUsed = index?.id === generation.id && index.mismatch === undefined
       if (isUsed && by === "migrate") continue
-      if (isUsed && index.isProved) {
+      if (isUsed && index.isVerified) {
         index.update(tx, cellKey, before, after, (ranges) => {
           tx.prefetch([], [Entries.firstNotes(index), ...ranges])
           this.#catchUpExcept(tx, index, cellKey)
@@ -303,7 +303,7 @@ export class MapIndexes<K, V> {
         const generation = this.records.find(tx, definition)
         if (generation === undefined) return undefined
         const index = openCells(this.base, this.key, generation, options)
-        index.isProved = this.records.isProvedFor(tx, generation.id, code)
+        index.isVerified = this.records.isVerifiedFor(tx, generation.id, code)
         if (generation.state !== "ready") return index
         const witnesses = this.records.definitionOf(tx, generation.id)!.mends?.witnesses.slice(0, limit()) ?? []
         index.mismatch = Entries.compareWitnesses(index, tx, witnesses) ?? Entries.compareSample(index, tx, limit())
@@ -327,7 +327,7 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Runs before the first operation on a store. It takes one step of each proof and build, which completes the index of a small
+   * Runs before the first operation on a store. It takes one step of each verification and build, which completes the index of a small
    * map. A user who may only read can't add an index, but can use the map and its other indexes. So can a process that
    * `migrate` has fenced off.
    */
@@ -338,7 +338,7 @@ export class MapIndexes<K, V> {
       isDenied(error) || error === this.base.registration.fenceIn(store).refusal
     for (const declared of this.declared) {
       const begin = Effect.flatMap(this.#choose(declared, indexes), (index) =>
-        Effect.andThen(proveIfNewCode(this, declared, index, 1), this.#buildStep(index))
+        Effect.andThen(verifyIfNewCode(this, declared, index, 1), this.#buildStep(index))
       )
       // If the stored entries overflow a sum, the map must still open, so that the user can correct them.
       const isOverflow = ({ reason }: StoreError) =>
@@ -360,7 +360,7 @@ export class MapIndexes<K, V> {
       this.operation((tx) => {
         if (this.records.stateOf(tx, index.id) !== "building") return undefined
         // The generation now gets cells from two versions of the code, so it may fit neither.
-        if (!index.isProved) this.records.setProved(tx, index.id, undefined)
+        if (!index.isVerified) this.records.setVerified(tx, index.id, undefined)
         const { count, isComplete } = Entries.buildStep(index, tx, limit())
         if (!isComplete) return count
         this.records.setState(tx, index.id, "ready")
@@ -386,7 +386,7 @@ export class MapIndexes<K, V> {
         yield* Effect.logInfo(`Building the ${index.label}: ${count} of about ${size} entries`)
       }
       // With another `of`, this process would spoil the index for the others.
-      if (!index.isProved) return
+      if (!index.isVerified) return
       let after: Key | undefined
       const catchUp = inSmallSteps(Entries.maxBuildItems, (limit) =>
         this.operation((tx) =>
@@ -403,8 +403,8 @@ export class MapIndexes<K, V> {
     return this.#complete(this.declared, false)
   }
 
-  /** `migrate` passes `false` for `proves`, because it has a proof of its own, which can be resumed. */
-  #complete(wanted: ReadonlyArray<Declared<K, V>>, proves: boolean): Effect.Effect<void, StoreError, any> {
+  /** `migrate` passes `false` for `verifies`, because it has a verification of its own, which can be resumed. */
+  #complete(wanted: ReadonlyArray<Declared<K, V>>, verifies: boolean): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const { builder, indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
       for (const declared of wanted) {
@@ -415,7 +415,7 @@ export class MapIndexes<K, V> {
         })
         const build = Effect.gen({ self: this }, function* () {
           const index = (yield* inUse) ?? (yield* this.#choose(declared, indexes))
-          if (proves) yield* proveIfNewCode(this, declared, index, Infinity)
+          if (verifies) yield* verifyIfNewCode(this, declared, index, Infinity)
           if (index.mismatch === undefined) yield* this.build(index)
         })
         yield* builder.withPermit(build)

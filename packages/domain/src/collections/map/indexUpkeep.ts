@@ -9,7 +9,7 @@ import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
-import { findMissing, markProved, type Proof, replace } from "./indexProof.ts"
+import { findMissing, markVerified, type Verification, replace } from "./indexVerification.ts"
 import type { Declared } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
@@ -123,7 +123,7 @@ export class IndexUpkeep {
   }
 
   /** Compares the declared indexes with the store. Only reads. */
-  problems<E, R>(proof: Proof<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
+  problems<E, R>(verification: Verification<E, R>): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError | E, any> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {
       const problems: Array<IndexProblem> = []
@@ -142,7 +142,7 @@ export class IndexUpkeep {
           )
         }
         if (index === undefined) continue
-        const [missing] = index.mismatch === undefined ? (yield* findMissing(indexes, index, proof)).missing : []
+        const [missing] = index.mismatch === undefined ? (yield* findMissing(indexes, index, verification)).missing : []
         const mismatch = missing === undefined ? index.mismatch : index.differsAt(missing)
         if (mismatch !== undefined) add("changed", mismatch.reason.message)
         else for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
@@ -156,26 +156,31 @@ export class IndexUpkeep {
     return outsideTransactions(this.#indexes.complete)
   }
 
-  /** Proves the declared indexes, and builds those anew that lack entries. Removes the records of mended flaws, and the empty keys of totals. */
-  mend<E, R>(proof: Proof<E, R>): Effect.Effect<void, StoreError | E, any> {
-    const mendAll = Effect.forEach(this.#indexes.declared, (declared) => this.#mend(declared, proof), { discard: true })
+  /** Verifies the declared indexes, and builds those anew that lack entries. Removes the records of mended flaws, and the empty keys of totals. */
+  mend<E, R>(verification: Verification<E, R>): Effect.Effect<void, StoreError | E, any> {
+    const mendAll = Effect.forEach(this.#indexes.declared, (declared) => this.#mend(declared, verification), {
+      discard: true
+    })
     return outsideTransactions(mendAll)
   }
 
-  #mend<E, R>(declared: Declared<any, any>, proof: Proof<E, R>): Effect.Effect<void, StoreError | E, any> {
+  #mend<E, R>(
+    declared: Declared<any, any>,
+    verification: Verification<E, R>
+  ): Effect.Effect<void, StoreError | E, any> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {
-      // A new generation is proved, too. An interrupted call with other code may have built a part of it.
+      // A new generation is verified, too. An interrupted call with other code may have built a part of it.
       for (let replaced = 0; ; replaced++) {
         yield* indexes.complete
         const index = (yield* indexes.operation((tx) => indexes.usedIn(tx, declared.definition.name)))!
         // If the index is known to differ, a cursor may lie behind the entries that show it.
-        const whole = index.mismatch === undefined ? proof : { ...proof, resumeAt: [] }
+        const whole = index.mismatch === undefined ? verification : { ...verification, resumeAt: [] }
         const { isComplete, missing } = yield* findMissing(indexes, index, whole)
         const mismatch = missing.length === 0 ? index.mismatch : index.differsAt(missing[0]!)
         if (mismatch === undefined) {
-          if (isComplete && !index.isProved) {
-            yield* markProved(indexes, declared, index)
+          if (isComplete && !index.isVerified) {
+            yield* markVerified(indexes, declared, index)
             yield* indexes.complete
           }
           if (index.kind === "total") yield* removeEmptyKeys(indexes, index)

@@ -5,9 +5,9 @@
  * |---|---|
  * | `(null, "report", "new", user, stamp)` | a report that is not in the history yet. `user` is `null` for an administrator |
  * | `(null, "report", span, start)` | the sum of all reports in one step of a span |
- * | `(null, "report", "folds")` | a counter that rises whenever the history changes |
+ * | `(null, "report", "rollups")` | a counter that rises whenever the history changes |
  *
- * Reports are appended, so they never conflict. *Folding* adds them to one step of each span, and deletes them. The spans
+ * Reports are appended, so they never conflict. A *rollup* adds them to one step of each span, and deletes them. The spans
  * have 436 steps of at most `maxBytes`, so the history never takes more than 20 MB.
  */
 import type { Entry, Range } from "../commits/Commit.ts"
@@ -15,7 +15,7 @@ import { type Key, prefixEnd } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import { shared } from "../SystemKeys.ts"
-import { type Figures, fromValue, type Report } from "./Figures.ts"
+import { type Stats, fromValue, type Report } from "./Stats.ts"
 
 /** How far the history looks back, and how finely. It has `steps` whole steps, and the one that has not ended. */
 export const spans = {
@@ -36,7 +36,7 @@ export const newReports: Range = { start: newPrefix, end: prefixEnd(newPrefix) }
 
 export const newReportsOf = (user: string | undefined): Key => newPrefix + encodePart(user ?? null)
 
-export const foldsKey: Key = shared.reports + encodePart("folds")
+export const rollupsKey: Key = shared.reports + encodePart("rollups")
 
 /** Returns when the step begins that a time is in. */
 export const stepAt = (span: Span, millis: number): number =>
@@ -55,13 +55,13 @@ export const stepsBetween = (span: Span, fromMillis: number, beforeMillis: numbe
 })
 
 /** A server has checked the queues in the report of a user. Its other names must not pass for those of others. */
-const signed = (user: string, figures: Figures): Figures =>
-  figures.kind === "queue" ? figures : { ...figures, name: `${user}: ${figures.name}` }
+const signed = (user: string, stats: Stats): Stats =>
+  stats.kind === "queue" ? stats : { ...stats, name: `${user}: ${stats.name}` }
 
 /** Decodes a new report. A user could fill the store with steps in the future, so its reports are never later than now. */
 export const newReportAt = ({ cell, key }: Entry, nowMillis: number): Report | undefined => {
   const report = fromValue(cell.value)
   const user = decodePart(key, newPrefix.length).part
   if (report === undefined || typeof user !== "string") return report
-  return { atMillis: Math.min(report.atMillis, nowMillis), figures: report.figures.map((each) => signed(user, each)) }
+  return { atMillis: Math.min(report.atMillis, nowMillis), stats: report.stats.map((each) => signed(user, each)) }
 }

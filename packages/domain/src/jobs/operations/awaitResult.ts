@@ -14,7 +14,7 @@ import { positionsOf, rowOf } from "../inbox/rows.ts"
 import { isDone } from "../stored/JobCells.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import * as Outcomes from "../stored/outcomes.ts"
-import type { Reports } from "../stored/Reports.ts"
+import type { Outputs } from "../stored/Outputs.ts"
 import { NoJobResult } from "../types/NoJobResult.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
 
@@ -74,7 +74,7 @@ const reasons = {
 
 export const awaitResult = <A, B>(
   queue: JobQueue<A>,
-  results: Reports<B> | undefined,
+  results: Outputs<B> | undefined,
   id: string
 ): Effect.Effect<B, NoJobResult | StoreError, any> => {
   const resultOf = (tx: TxView, outcome: Outcomes.Outcome | "late"): Effect.Effect<B, NoJobResult> => {

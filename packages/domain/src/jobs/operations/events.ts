@@ -15,7 +15,7 @@ import { isDone, type JobCells } from "../stored/JobCells.ts"
 import type { JobEvent } from "../types/JobTypes.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import * as Outcomes from "../stored/outcomes.ts"
-import { decodeProgress } from "../stored/reportCodec.ts"
+import { decodeProgress } from "../stored/outputCodec.ts"
 
 /** What one commit has changed of one job. */
 interface JobChange {

@@ -7,8 +7,8 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { attemptsOf, listPositionOf } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
-import { copy, decodeProgress } from "../stored/reportCodec.ts"
-import { optionOf, type Reports } from "../stored/Reports.ts"
+import { copy, decodeProgress } from "../stored/outputCodec.ts"
+import { optionOf, type Outputs } from "../stored/Outputs.ts"
 import type { Filter } from "../types/BulkTypes.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
@@ -22,7 +22,7 @@ export const defaultPageJobs = 100
 /** Most jobs or schedules of one list. They must fit into one response of the store. */
 export const maxPageJobs = 10_000
 
-const toJob = <A, B>(queue: JobQueue<A>, results: Reports<B> | undefined, tx: TxView, stored: StoredJob): Job<A, B> => {
+const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: TxView, stored: StoredJob): Job<A, B> => {
   const { id, record } = stored
   const { added, failure, finished, priority, progress, ready, session, started } = record
   return {
@@ -51,7 +51,7 @@ const toJob = <A, B>(queue: JobQueue<A>, results: Reports<B> | undefined, tx: Tx
   }
 }
 
-export const getJob = <A, B>(queue: JobQueue<A>, results: Reports<B> | undefined, id: string) =>
+export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, id: string) =>
   queue.base.operation("get", (tx): Option.Option<Job<A, B>> => {
     const first = findJob(queue, tx, id)
     if (first === undefined || first.record.state === "used") return Option.none()
@@ -60,7 +60,7 @@ export const getJob = <A, B>(queue: JobQueue<A>, results: Reports<B> | undefined
 
 export const listJobs = <A, B>(
   queue: JobQueue<A>,
-  results: Reports<B> | undefined,
+  results: Outputs<B> | undefined,
   filter: State | Filter<A>,
   {
     after,

@@ -11,7 +11,7 @@ import type { Value } from "../../core/values/Value.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { shorten } from "../../collections/queue/leases/describeCause.ts"
-import { Report } from "./reportCodec.ts"
+import { Output } from "./outputCodec.ts"
 
 /** Most failures that a job keeps: its first one, and the latest. */
 const maxKeptFailures = 50
@@ -27,7 +27,7 @@ export const StoredFailure = Schema.Struct({
   message: Schema.String,
   cause: Schema.String,
   /** The typed error. */
-  error: Schema.optionalKey(Report)
+  error: Schema.optionalKey(Output)
 })
 
 export type StoredFailure = typeof StoredFailure.Type

@@ -114,7 +114,7 @@ export class JobKeys {
   readonly failingCounter: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
-  /** `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`ReportPlaces.ts`). */
+  /** `(name, null, "parent queue", queue)`: the other queues whose jobs may keep results of this one (`OutputCells.ts`). */
   readonly parentQueues: Key
   /**
    * Prefix of an index of the schedules: `(name, null, "schedule", id)`. Schedules are stored as delayed jobs, and

@@ -29,7 +29,7 @@ import { isTaken, type StoredJob, usedUntil } from "./JobKeys.ts"
 import type { Follows, JobRecord } from "./JobValue.ts"
 import { finiteMillis, startMillis } from "./newJob.ts"
 import * as Outcomes from "./outcomes.ts"
-import type { Report } from "./reportCodec.ts"
+import type { Output } from "./outputCodec.ts"
 import { scheduledId, timeAfter, unlessEnded } from "./StoredSchedule.ts"
 
 /**
@@ -94,7 +94,7 @@ const usedRecordOf = (ended: JobRecord): JobRecord | undefined => {
 /** An active job whose handler has succeeded. It has a `result` if the queue has a Schema for results. */
 export interface Completion {
   readonly job: StoredJob
-  readonly result: Report | undefined
+  readonly result: Output | undefined
 }
 
 /** A job that a caller has given, and that is not stored yet. */

@@ -15,7 +15,7 @@ import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
 import type * as JobSchemas from "../types/JobSchemas.ts"
 import type { FinishedState, JobRef, State } from "../types/JobTypes.ts"
-import type { Report } from "./reportCodec.ts"
+import type { Output } from "./outputCodec.ts"
 import type { StoredSchedule } from "./StoredSchedule.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
@@ -53,9 +53,9 @@ export interface JobRecord {
   /** The ids of the span that added the job (`worker/observeRun.ts`). */
   readonly trace?: string | undefined
   readonly progress?: Schema.Json | undefined
-  readonly result?: Report | undefined
+  readonly result?: Output | undefined
   /** What the handler has last saved (`checkpoints.ts`). `forgiven` says how many of the `crashes` came before that. */
-  readonly checkpoint?: Report | undefined
+  readonly checkpoint?: Output | undefined
   readonly forgiven?: number | undefined
   /** Until when the id is taken, even if the job is done. */
   readonly uniqueUntil?: number | undefined

@@ -12,7 +12,7 @@ import { maxRecordBytes } from "./JobCells.ts"
 import { entryOf, type StoredJob } from "./JobKeys.ts"
 import type { JobRecord } from "./JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "./newJob.ts"
-import { reportOf, type Reports } from "./Reports.ts"
+import { outputOf, type Outputs } from "./Outputs.ts"
 import type { Key } from "../../core/keys/Key.ts"
 
 /** Most characters of the JSON of a checkpoint. Each change of the job's state copies it. */
@@ -25,13 +25,13 @@ export const crashesInARow = ({ crashes = 0, forgiven = 0 }: JobRecord): number 
  * Returns the fields of a job's record after its handler has saved a checkpoint. `key` is that of its entry. Throws
  * `StoreError`: `InvalidInput` or `LimitExceeded`.
  */
-export const withCheckpoint = <C>(tx: TxView, reports: Reports<C> | undefined, key: Key, job: StoredJob, given: C) => {
+export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, key: Key, job: StoredJob, given: C) => {
   const { id, record } = job
-  if (reports === undefined)
+  if (outputs === undefined)
     throw invalidJobInput(
       `The job ${JSON.stringify(id)} can't save a checkpoint, because its queue has no \`checkpoint\` Schema`
     )
-  const checkpoint = reportOf(tx, reports, id, given)
+  const checkpoint = outputOf(tx, outputs, id, given)
   const text = JSON.stringify(checkpoint.value)
   if (text.length > maxCheckpointCharacters) {
     const subject = `The checkpoint of job ${JSON.stringify(id)} would have`
@@ -50,13 +50,13 @@ export const withCheckpoint = <C>(tx: TxView, reports: Reports<C> | undefined, k
  */
 export const unreadableCheckpoint = (
   tx: TxView,
-  reports: Reports<any> | undefined,
+  outputs: Outputs<any> | undefined,
   { id, record }: StoredJob
 ): StoreError | undefined => {
   const { checkpoint } = record
   if (checkpoint === undefined) return undefined
-  if (reports !== undefined)
-    return Result.getOrUndefined(Result.flip(tryRead(() => reports.decode(tx, id, checkpoint, "whole"))))
+  if (outputs !== undefined)
+    return Result.getOrUndefined(Result.flip(tryRead(() => outputs.decode(tx, id, checkpoint, "whole"))))
   const message = `The job ${JSON.stringify(id)} has a checkpoint, and this process has no \`checkpoint\` Schema. It is unchanged. Give the queue that Schema, or replace the job`
   return undecodable(message, { key: id })
 }

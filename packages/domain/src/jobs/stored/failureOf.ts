@@ -10,7 +10,7 @@ import { describeCause, messageOf, RemoteFailure, shorten } from "../../collecti
 import type { Failure } from "../types/JobTypes.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { optionOf, type Reports } from "./Reports.ts"
+import { optionOf, type Outputs } from "./Outputs.ts"
 import type { StoredFailure } from "./FailureLog.ts"
 
 /** Characters kept of an error's message. The job's record has this message, too, so it must be short. */
@@ -23,7 +23,7 @@ const maxErrorCharacters = 8_000
 export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 
 /** Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. */
-const typedError = (errors: Reports<any>, id: string, cause: Cause.Cause<unknown>) =>
+const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>) =>
   cause.reasons
     .filter(Cause.isFailReason)
     .flatMap(({ error }) => Option.toArray(Result.getSuccess(Result.try(() => errors.encode(id, error)))))
@@ -33,7 +33,7 @@ const typedError = (errors: Reports<any>, id: string, cause: Cause.Cause<unknown
 export const reasonOf = (
   id: string,
   cause: Cause.Cause<unknown>,
-  errors: Reports<any> | undefined,
+  errors: Outputs<any> | undefined,
   owner: string | undefined,
   finished: number
 ): Reason => {
@@ -54,7 +54,7 @@ export const reasonOf = (
  * Call this in the transaction that stores a reason. Returns the reason without its typed error if `migrate` has fenced
  * that Schema off, because the run must end all the same.
  */
-export const registered = (tx: TxView, reason: Reason, errors: Reports<any> | undefined): Reason => {
+export const registered = (tx: TxView, reason: Reason, errors: Outputs<any> | undefined): Reason => {
   const { error, ...untyped } = reason
   if (error === undefined || errors?.part?.registration.fenceIn(tx.store).refusal !== undefined) return untyped
   errors?.register(tx)
@@ -69,7 +69,7 @@ export const failureOf = <F>(
   tx: TxView,
   id: string,
   stored: StoredFailure,
-  errors: Reports<F> | undefined
+  errors: Outputs<F> | undefined
 ): Failure<F> => {
   const { attempt, cause, error, finished, isCrash, message, session, started, worker } = stored
   const typed = Result.match(

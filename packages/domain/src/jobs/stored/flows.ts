@@ -29,7 +29,7 @@ import type { JobRef } from "../types/JobTypes.ts"
 import type { JobRecord, ParentLink } from "./JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "./newJob.ts"
 import { readInSteps } from "./pages.ts"
-import { Report } from "./reportCodec.ts"
+import { Output } from "./outputCodec.ts"
 
 /**
  * Most children of one job. One commit must be able to add them with their parent, with up to 5 writes for each, and to
@@ -47,7 +47,7 @@ export const StoredChild = Schema.Struct({
   /** Whether the parent starts without a result of this child. */
   isOptional: Schema.optionalKey(Schema.Boolean),
   failure: Schema.optionalKey(Schema.String),
-  result: Schema.optionalKey(Report)
+  result: Schema.optionalKey(Output)
 })
 export type StoredChild = typeof StoredChild.Type
 

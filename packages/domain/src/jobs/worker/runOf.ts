@@ -9,8 +9,8 @@ import { attemptsOf } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import { finiteMillis } from "../stored/newJob.ts"
-import { encodeProgress } from "../stored/reportCodec.ts"
-import { optionOf, type Reports } from "../stored/Reports.ts"
+import { encodeProgress } from "../stored/outputCodec.ts"
+import { optionOf, type Outputs } from "../stored/Outputs.ts"
 import { JobLost, type Run } from "../types/JobTypes.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 
@@ -22,7 +22,7 @@ const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
 /** `complete` completes the job, and returns `false` if the job no longer belongs to this run. */
 export const runOf = <A, B>(
   { base, cells }: JobQueue<A>,
-  checkpoints: Reports<any> | undefined,
+  checkpoints: Outputs<any> | undefined,
   job: ActiveJob<A>,
   complete: (result: B) => Effect.Effect<boolean, StoreError, any>
 ): Run<B, any, any> => {

@@ -17,10 +17,10 @@ import { hasHostTimers } from "../../backend/hostClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Journal } from "../../core/commits/Journal.ts"
 import { placeholderStamp } from "../../core/keys/KeyCodec.ts"
-import * as Figures from "../../core/reports/Figures.ts"
+import * as Stats from "../../core/reports/Stats.ts"
 import { newReportsOf } from "../../core/reports/ReportCells.ts"
 import { inBackground } from "../engine/timers.ts"
-import { bytesWithin, type Engine, fold } from "./fold.ts"
+import { bytesWithin, type Engine, rollUp } from "./rollUp.ts"
 import { Owner } from "./ProcessName.ts"
 import { Tally } from "./Tally.ts"
 
@@ -30,10 +30,10 @@ const defaultReportMillis = 10_000
 const maxNames = 1_000
 
 /**
- * A process folds after one in so many of its reports, by chance. That needs no leader, and also works if no process
+ * A process rolls up after one in so many of its reports, by chance. That needs no leader, and also works if no process
  * lives long.
  */
-const reportsPerFold = 8
+const reportsPerRollup = 8
 
 /** How long a store that closes waits for its last report, in milliseconds. */
 const closeMillis = 500
@@ -45,12 +45,12 @@ export class Reporter {
   private readonly engine: Engine
   private readonly reportMillis: number
   private readonly transactions = new Map<string, Tally>()
-  private readonly others = new Map<Figures.Kind, Map<string, Tally>>([["transaction", this.transactions]])
+  private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
   /** Those that have counted something since `sinceMillis`. */
   private active: Array<Tally> = []
   private sinceMillis = 0
   /** The report that waits for a commit to ride with. */
-  private due: Figures.Report | undefined = undefined
+  private due: Stats.Report | undefined = undefined
   /** Closed while `run` waits for the outcome of a report. */
   private readonly sent = Latch.makeUnsafe(true)
   private isRunning = false
@@ -68,10 +68,10 @@ export class Reporter {
     return this.transactions.get(name) ?? this.tally("transaction", name)
   }
 
-  tally(kind: Figures.Kind, given: string): Tally {
+  tally(kind: Stats.Kind, given: string): Tally {
     let byName = this.others.get(kind)
     if (byName === undefined) this.others.set(kind, (byName = new Map()))
-    const name = byName.size < maxNames || byName.has(given) ? given : Figures.otherNames
+    const name = byName.size < maxNames || byName.has(given) ? given : Stats.otherNames
     let tally = byName.get(name)
     if (tally === undefined) byName.set(name, (tally = new Tally(kind, name, this.onActive)))
     return tally
@@ -93,10 +93,10 @@ export class Reporter {
       yield* inBackground(Effect.sleep(Math.min(reportMillis, endMillis - engine.nowMillis())))
       this.due = this.take()
       if (engine.sync === undefined) yield* this.nextCommit
-      if (!(yield* this.sendDue) || !(yield* this.isTurnToFold)) continue
-      // All processes report at the same time, and would also fold at the same time.
+      if (!(yield* this.sendDue) || !(yield* this.isTurnToRollUp)) continue
+      // All processes report at the same time, and would also roll up at the same time.
       yield* inBackground(Effect.sleep(((yield* Random.next) * reportMillis) / 2))
-      yield* Effect.ignore(fold(engine))
+      yield* Effect.ignore(rollUp(engine))
     }
     this.isRunning = false
   })
@@ -114,12 +114,12 @@ export class Reporter {
     this.engine.fork(Effect.map(inBackground(Effect.sleep(this.reportMillis / 4)), end))
   })
 
-  private readonly isTurnToFold: Effect.Effect<boolean> = Effect.map(
+  private readonly isTurnToRollUp: Effect.Effect<boolean> = Effect.map(
     Random.next,
-    (random) => this.engine.user === undefined && random < 1 / reportsPerFold
+    (random) => this.engine.user === undefined && random < 1 / reportsPerRollup
   )
 
-  private take(): Figures.Report | undefined {
+  private take(): Stats.Report | undefined {
     const { backend, clientId, context } = this.engine
     if (this.active.length === 0) return undefined
     const skewMillis = backend.capabilities.clock?.skewMillis
@@ -130,7 +130,7 @@ export class Reporter {
     }
     for (const byName of this.others.values())
       for (const [name, { isActive }] of byName) isActive || byName.delete(name)
-    return { atMillis: Math.floor(this.sinceMillis), figures: this.active.splice(0).map((tally) => tally.take()) }
+    return { atMillis: Math.floor(this.sinceMillis), stats: this.active.splice(0).map((tally) => tally.take()) }
   }
 
   private readonly sendDue: Effect.Effect<boolean> = Effect.suspend(() => {
@@ -142,12 +142,12 @@ export class Reporter {
   })
 
   /** Returns whether the report was stored. */
-  private send(report: Figures.Report): Effect.Effect<boolean> {
+  private send(report: Stats.Report): Effect.Effect<boolean> {
     const { engine } = this
     if (engine.nowMillis() < this.deniedUntilMillis) return Effect.succeed(false)
     const journal = new Journal()
     const prefix = newReportsOf(engine.user)
-    const value = Figures.toValue(report, bytesWithin(engine.limits))
+    const value = Stats.toValue(report, bytesWithin(engine.limits))
     journal.append(prefix + placeholderStamp(0), { prefix, index: 0, suffix: "" }, value)
     const commit = Effect.map(
       Effect.suspend(() => engine.commitJournal(journal)),
@@ -167,7 +167,7 @@ export class Reporter {
   /** Sends what is left. Otherwise a program that runs for a few seconds would never report. */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     const [earlier, last] = [this.due, this.take()]
-    const report = earlier && last ? { ...earlier, figures: [...earlier.figures, ...last.figures] } : (earlier ?? last)
+    const report = earlier && last ? { ...earlier, stats: [...earlier.stats, ...last.stats] } : (earlier ?? last)
     // The timer of `run` may fire before the fiber below starts, and would replace a report that is left here.
     this.due = undefined
     if (report === undefined && this.sent.isOpen()) return Effect.void
@@ -175,7 +175,7 @@ export class Reporter {
       const isStored = report !== undefined && (yield* this.send(report))
       // The engine closes next, and would drop a report that is on its way.
       yield* this.sent.await
-      if (isStored && (yield* this.isTurnToFold)) yield* Effect.ignore(fold(this.engine))
+      if (isStored && (yield* this.isTurnToRollUp)) yield* Effect.ignore(rollUp(this.engine))
     })
     // A finalizer can't be interrupted, so the time limit needs a fiber that can.
     const limited = Effect.interruptible(Effect.timeoutOption(finish, closeMillis))

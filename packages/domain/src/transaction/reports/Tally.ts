@@ -2,8 +2,8 @@
 import * as Cause from "effect/Cause"
 import { hasProperty } from "effect/Predicate"
 import type { Key } from "../../core/keys/Key.ts"
-import { type Figures, type Kind, maxCharacters } from "../../core/reports/Figures.ts"
-import * as Times from "../../core/reports/Times.ts"
+import { type Stats, type Kind, maxCharacters } from "../../core/reports/Stats.ts"
+import * as Histogram from "../../core/reports/Histogram.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 
 /**
@@ -67,8 +67,8 @@ export class Tally {
   }
 
   time(millis: number, weight = 1): void {
-    this.buckets ??= Array.from({ length: Times.bucketCount }, () => 0)
-    this.buckets[Times.bucketOf(millis)]! += weight
+    this.buckets ??= Array.from({ length: Histogram.bucketCount }, () => 0)
+    this.buckets[Histogram.bucketOf(millis)]! += weight
   }
 
   /** Counts an attempt that has lost on these keys. */
@@ -84,14 +84,14 @@ export class Tally {
     }
   }
 
-  /** Returns the figures, and begins at 0 again. */
-  take(): Figures {
+  /** Returns the stats, and begins at 0 again. */
+  take(): Stats {
     const { buckets = [], calls, conflicts, detail, errors, kind, lost = [], name, roundTrips } = this
     this.begun = this.calls = this.errors = this.conflicts = this.roundTrips = 0
     this.buckets = this.lost = undefined
     this.detail = ""
     this.isActive = false
-    const times = Times.fromCounts(buckets)
+    const times = Histogram.fromCounts(buckets)
     return { kind, name, calls, errors, conflicts, roundTrips, times, lost: [...lost], detail }
   }
 }

@@ -1,14 +1,14 @@
 /**
- * Commits the calls of a line (`protocol/callOrder.ts`) in their order.
+ * Commits the calls of a pipeline (`protocol/callOrder.ts`) in their order.
  *
  * One call after the other would cost a round trip to the store for each. So all run at once, and each checks an entry of
- * its line at the end of its transaction. The entry has the number of the last call. A transaction sees the commits of
+ * its pipeline at the end of its transaction. The entry has the number of the last call. A transaction sees the commits of
  * its process before the store has acknowledged them, so the calls still share a batch.
  *
  * - If the call before it has neither ended nor written the entry, a call is too early. It waits, and runs again.
  * - If a later call has written the entry, this is a late copy, perhaps on another server. It does nothing.
  *
- * Data in the memory of this process needs no round trip and no entry (`RecentLines.ts`).
+ * Data in the memory of this process needs no round trip and no entry (`RecentPipelines.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -28,12 +28,12 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { reserved } from "../../auth/needs.ts"
 import { User } from "../../auth/Rights.ts"
-import { isUntimely } from "../../protocol/callId.ts"
+import { isClockSkew } from "../../protocol/callId.ts"
 import { defaultMaxCalls } from "../../protocol/callLimits.ts"
 import { type Order, overtakenName, wasOvertaken } from "../../protocol/callOrder.ts"
 import { isFault, lostStoreName } from "../../protocol/protocolError.ts"
 import { isPrivate } from "../privateStores.ts"
-import { aloneInLine, lastOfLine } from "./RecentPipelines.ts"
+import { aloneInPipeline, lastOfPipeline } from "./RecentPipelines.ts"
 
 type AnyEffect<A = any> = Effect.Effect<A, any, any>
 
@@ -45,12 +45,12 @@ const briefMillis = 1000
 
 const maps = new Map<StoreKey<any>, DMap.DMap<string, string, any>>()
 
-/** For each line, the number of its last call, and when the next call must prolong the life of the entry. */
+/** For each pipeline, the number of its last call, and when the next call must prolong the life of the entry. */
 const entriesOf = (store: StoreKey<any>) => {
   let map = maps.get(store)
   if (map === undefined) {
     const options = { key: Schema.String, value: Schema.String, store, timeToLive: 2 * keepMillis }
-    maps.set(store, (map = DMap.make(`${reserved}lines`, options)))
+    maps.set(store, (map = DMap.make(`${reserved}pipelines`, options)))
   }
   return map
 }
@@ -60,30 +60,30 @@ type End = "success" | "failure" | "wait"
 
 const waits = Symbol("waits")
 
-/** The calls of one line on one connection. */
-interface Line {
+/** The calls of one pipeline on one connection. */
+interface Pipeline {
   /** The call with the highest number. Each call points to the next lower one. */
-  last: Place | undefined
+  last: PipelinedCall | undefined
   /** How many calls have arrived, and how many have succeeded. */
   arrivals: number
   successes: number
   /** The calls that have not ended, by the number of the call before them. No set is empty. */
-  readonly open: Map<number, Set<Place>>
+  readonly open: Map<number, Set<PipelinedCall>>
   /** Numbers of calls that have failed, and that their client may send again. The calls after them must fail, too. */
   readonly owed: Set<number>
 }
 
-/** A call in its line. */
-export class Place {
+/** A call in its pipeline. */
+export class PipelinedCall {
   /**
    * The write of the entry, for a call that takes. Only a transaction that has written nothing else can tell what it
    * has taken. So `idempotency.ts` notes that first, and then runs this.
    */
   lastWrite: AnyEffect | undefined
   readonly #order: Order
-  readonly #line: Line
+  readonly #pipeline: Pipeline
   readonly #arrival: number
-  #previous: Place | undefined
+  #previous: PipelinedCall | undefined
   #hasLeft = false
   #isEarly = false
   #wasChecked = false
@@ -93,17 +93,17 @@ export class Place {
   #writes = 0
   #waiting: Array<() => void> = []
 
-  constructor(order: Order, line: Line) {
+  constructor(order: Order, pipeline: Pipeline) {
     this.#order = order
-    this.#line = line
-    this.#arrival = ++line.arrivals
-    this.#followsFailure = line.owed.has(order.previous)
-    // A new copy of a failed call arrives behind later calls. Those must not drop out of the line for the calls after them.
-    let higher: Place | undefined
-    let lower = line.last
+    this.#pipeline = pipeline
+    this.#arrival = ++pipeline.arrivals
+    this.#followsFailure = pipeline.owed.has(order.previous)
+    // A new copy of a failed call arrives behind later calls. Those must not drop out of the pipeline for the calls after them.
+    let higher: PipelinedCall | undefined
+    let lower = pipeline.last
     while (lower !== undefined && lower.#order.number > order.number) lower = (higher = lower).#lower
     this.#previous = lower
-    if (higher === undefined) line.last = this
+    if (higher === undefined) pipeline.last = this
     else higher.#previous = this
   }
 
@@ -117,15 +117,15 @@ export class Place {
     this.#followsFailure = true
   }
 
-  /** The next call below this one that is still in the line. */
-  get #lower(): Place | undefined {
+  /** The next call below this one that is still in the pipeline. */
+  get #lower(): PipelinedCall | undefined {
     let lower = this.#previous
     while (lower !== undefined && lower.#hasLeft) lower = lower.#previous
     return (this.#previous = lower)
   }
 
   /** The call that must commit before this one. A copy that has arrived later may queue behind it, and does not count. */
-  get #before(): Place | undefined {
+  get #before(): PipelinedCall | undefined {
     let before = this.#lower
     while (before !== undefined && (before.#arrival > this.#arrival || before.#order.number === this.#order.number))
       before = before.#lower
@@ -154,7 +154,7 @@ export class Place {
     return this.#order.previous !== 0 || this.#order.followsUnknown
   }
 
-  /** `last`: the highest number that the line has recorded. */
+  /** `last`: the highest number that the pipeline has recorded. */
   #refusal(last: number): Effect.Effect<never, StoreError> | undefined {
     if (last > this.#order.number) return refusal(overtakenName, "a later call of this client has taken effect first")
     if (this.#followsFailure) return refusal(lostStoreName, "the store has failed at the call before it")
@@ -172,9 +172,9 @@ export class Place {
   /** Refuses a late copy of a call, for data in memory. A copy whose outcome is known must not get as far as `work`. */
   checkedInMemory<A>(work: AnyEffect<A>, transact: (work: AnyEffect<A>) => AnyEffect<A> = identity): AnyEffect<A> {
     return Effect.flatMap(User, (user) => {
-      const key = heldFor(user, this.#order.line)
-      const checked = Effect.suspend(() => this.#refusal(lastOfLine(key)) ?? work)
-      return aloneInLine(key, this.#mayBeFollowed ? this.#order.number : 0, transact(checked))
+      const key = heldFor(user, this.#order.pipeline)
+      const checked = Effect.suspend(() => this.#refusal(lastOfPipeline(key)) ?? work)
+      return aloneInPipeline(key, this.#mayBeFollowed ? this.#order.number : 0, transact(checked))
     })
   }
 
@@ -182,7 +182,7 @@ export class Place {
    * Runs the transaction of a call, and again each time that `checked` finds it too early.
    *
    * A copy that finds its stored outcome is not checked. If it were answered at once, its client would conclude that the
-   * calls before it wait, and would retry them outside the line. So a result waits until those have ended or left.
+   * calls before it wait, and would retry them outside the pipeline. So a result waits until those have ended or left.
    */
   repeated<A>(transaction: AnyEffect<A>): AnyEffect<A> {
     return Effect.suspend(() => {
@@ -205,10 +205,10 @@ export class Place {
     const tried: AnyEffect<A | typeof waits> = isFunction ? Tx.orElse(run, () => Effect.succeed(waits)) : run
     return Effect.withFiber((fiber) => {
       const body = Effect.suspend(() => {
-        const [first, { successes }] = [this.#before, this.#line]
+        const [first, { successes }] = [this.#before, this.#pipeline]
         // A commit checks its reads. A failure or a wait does not, and may have missed a call that has ended meanwhile.
         const mustSee = (end: End) =>
-          end === "success" || this.#hasLeft || this.#line.successes === successes ? this.#before : first
+          end === "success" || this.#hasLeft || this.#pipeline.successes === successes ? this.#before : first
         const check = (end: End) =>
           Effect.flatMap(this.#briefWait(), () => this.#check(store, fiber, end, mustSee, takes))
         return Effect.matchCauseEffect(tried, {
@@ -243,16 +243,16 @@ export class Place {
     store: StoreKey<any>,
     fiber: Fiber.Fiber<unknown, unknown>,
     end: End,
-    mustSee: (end: End) => Place | undefined,
+    mustSee: (end: End) => PipelinedCall | undefined,
     takes: boolean
   ): AnyEffect<unknown> {
-    const { line, number } = this.#order
+    const { pipeline, number } = this.#order
     this.#isEarly = false
     this.lastWrite = undefined
     // A function that waits would wake at each later call.
     if (this.#hasLeft && this.#before === undefined) return Effect.void
     const entries = entriesOf(store)
-    const key = heldFor(fiber.getRef(User), line)
+    const key = heldFor(fiber.getRef(User), pipeline)
     return Effect.flatMap(entries.get(key), (entry): AnyEffect => {
       const [last = 0, renewMillis = 0] = Option.isSome(entry) ? entry.value.split(" ").map(Number) : []
       const before = mustSee(end)
@@ -287,7 +287,7 @@ const refusal = (name: string, why: string): Effect.Effect<never, StoreError> =>
 const mayComeAgain = (error: unknown): boolean =>
   StoreError.is(error) &&
   (error.reason._tag === "CommitUnknown" ||
-    isUntimely(error) ||
+    isClockSkew(error) ||
     (error.reason._tag === "Unavailable" && !isFault(error) && !wasOvertaken(error)))
 
 interface Ordered {
@@ -298,25 +298,25 @@ interface Ordered {
   readonly isFunction: boolean
 }
 
-/** Runs the `work` of a call at its place. `transact` runs it at most once, and in a transaction if it needs one. */
+/** Runs the `work` of a call in its turn. `transact` runs it at most once, and in a transaction if it needs one. */
 export const inOrder = (
-  place: Place | undefined,
+  pipelined: PipelinedCall | undefined,
   ordered: Ordered,
   work: AnyEffect,
   transact: (work: AnyEffect) => AnyEffect
 ): AnyEffect => {
-  if (place === undefined) return transact(work)
+  if (pipelined === undefined) return transact(work)
   const { isFunction, store } = ordered
-  if (store === undefined) return place.afterEarlier(transact(work))
+  if (store === undefined) return pipelined.afterEarlier(transact(work))
   return Effect.withFiber((fiber) =>
     !isFunction && isPrivate(Context.getUnsafe(fiber.context, store))
-      ? place.afterEarlier(place.checkedInMemory(work, transact))
-      : place.repeated(transact(place.checked(store, work, ordered)))
+      ? pipelined.afterEarlier(pipelined.checkedInMemory(work, transact))
+      : pipelined.repeated(transact(pipelined.checked(store, work, ordered)))
   )
 }
 
 interface Connection {
-  readonly lines: Map<string, Line>
+  readonly pipelines: Map<string, Pipeline>
   /** How many of its calls have failed and may come again. */
   failures: number
 }
@@ -327,48 +327,49 @@ interface Connection {
  */
 const maxOwedCalls = 2 * defaultMaxCalls
 
-const limitOwed = ({ lines }: Connection): void => {
-  if ([...lines.values()].reduce((sum, { owed }) => sum + owed.size, 0) <= maxOwedCalls) return
-  for (const [name, { open, owed }] of lines) open.size === 0 ? lines.delete(name) : owed.clear()
+const limitOwed = ({ pipelines }: Connection): void => {
+  if ([...pipelines.values()].reduce((sum, { owed }) => sum + owed.size, 0) <= maxOwedCalls) return
+  for (const [name, { open, owed }] of pipelines) open.size === 0 ? pipelines.delete(name) : owed.clear()
 }
 
-/** The lines of a server. */
-export class Lines {
+/** The pipelines of a server. */
+export class Pipelines {
   readonly #connections = new WeakMap<ServerClient, Connection>()
 
-  /** Keeps a call in its line until it ends. Call this in the order in which the calls arrive. */
-  call<A>(client: ServerClient, order: Order, run: (place: Place) => AnyEffect<A>): AnyEffect<A> {
+  /** Keeps a call in its pipeline until it ends. Call this in the order in which the calls arrive. */
+  call<A>(client: ServerClient, order: Order, run: (pipelined: PipelinedCall) => AnyEffect<A>): AnyEffect<A> {
     let connection = this.#connections.get(client)
-    if (connection === undefined) this.#connections.set(client, (connection = { lines: new Map(), failures: 0 }))
-    const { lines } = connection
+    if (connection === undefined) this.#connections.set(client, (connection = { pipelines: new Map(), failures: 0 }))
+    const { pipelines } = connection
     return Effect.withFiber((fiber) => {
-      const line: Line = lines.get(order.line) ?? {
+      const pipeline: Pipeline = pipelines.get(order.pipeline) ?? {
         last: undefined,
         arrivals: 0,
         successes: 0,
         open: new Map(),
         owed: new Set()
       }
-      if (line.open.size === 0) lines.set(order.line, line)
-      line.owed.delete(order.number)
+      if (pipeline.open.size === 0) pipelines.set(order.pipeline, pipeline)
+      pipeline.owed.delete(order.number)
       // All earlier calls have ended in the client. Later ones may still come again.
-      if (order.previous === 0) for (const number of line.owed) if (number < order.number) line.owed.delete(number)
-      const place = new Place(order, line)
-      const followers = line.open.get(order.previous) ?? new Set()
-      line.open.set(order.previous, followers.add(place))
-      return Effect.onExitPrimitive(run(place), (exit) => {
-        if (followers.delete(place) && followers.size === 0) line.open.delete(order.previous)
-        if (Exit.isSuccess(exit)) line.successes++
+      if (order.previous === 0)
+        for (const number of pipeline.owed) if (number < order.number) pipeline.owed.delete(number)
+      const pipelined = new PipelinedCall(order, pipeline)
+      const followers = pipeline.open.get(order.previous) ?? new Set()
+      pipeline.open.set(order.previous, followers.add(pipelined))
+      return Effect.onExitPrimitive(run(pipelined), (exit) => {
+        if (followers.delete(pipelined) && followers.size === 0) pipeline.open.delete(order.previous)
+        if (Exit.isSuccess(exit)) pipeline.successes++
         if (
-          place.passesOnFailure ||
+          pipelined.passesOnFailure ||
           (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain))
         ) {
-          line.owed.add(order.number)
-          for (const other of line.open.get(order.number) ?? []) other.noteFailure()
+          pipeline.owed.add(order.number)
+          for (const other of pipeline.open.get(order.number) ?? []) other.noteFailure()
           if (++connection.failures % maxOwedCalls === 0) limitOwed(connection)
         }
-        if (line.open.size === 0 && line.owed.size === 0) lines.delete(order.line)
-        return void place.leave(fiber)
+        if (pipeline.open.size === 0 && pipeline.owed.size === 0) pipelines.delete(order.pipeline)
+        return void pipelined.leave(fiber)
       })
     })
   }

@@ -14,7 +14,14 @@ import { monotonicMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit } from "../../auth/permitted.ts"
 import { User } from "../../auth/Rights.ts"
-import { type CallId, deduplicationMillis, late, maxAgeMillis, maxLeadMillis, untimely } from "../../protocol/callId.ts"
+import {
+  type CallId,
+  deduplicationMillis,
+  late,
+  maxAgeMillis,
+  maxLeadMillis,
+  clockSkew
+} from "../../protocol/callId.ts"
 import { finalErrorOf, type Outcome } from "./outcomes.ts"
 
 /** The last call of a series. */
@@ -86,8 +93,8 @@ export class RecentCalls {
         const now = clock.currentTimeMillisUnsafe()
         // A take may have waited for hours, so age alone is no reason to refuse it.
         const oldest = Math.min(this.#forgottenMillis, now - maxAgeMillis)
-        const isUntimely = atMillis !== undefined && (atMillis <= oldest || atMillis > now + maxLeadMillis)
-        return isUntimely ? Effect.fail(untimely(atMillis, now)) : begin()
+        const isClockSkew = atMillis !== undefined && (atMillis <= oldest || atMillis > now + maxLeadMillis)
+        return isClockSkew ? Effect.fail(clockSkew(atMillis, now)) : begin()
       }
       if (last.sequence > id.sequence || last.state === "left") return late(id)
       // The same call had this outcome.

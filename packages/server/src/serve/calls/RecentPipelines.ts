@@ -1,6 +1,6 @@
 /**
- * Keeps the number of the last call of each line (`Lines.ts`) in the server's memory. This is enough for data that is in
- * the same memory: tuple spaces, and stores in memory. A call there does not wait for a round trip, so the calls of a line
+ * Keeps the number of the last call of each pipeline (`Pipelines.ts`) in the server's memory. This is enough for data that is in
+ * the same memory: tuple spaces, and stores in memory. A call there does not wait for a round trip, so the calls of a pipeline
  * run one after the other, on whichever connection they have come.
  */
 import * as Clock from "effect/Clock"
@@ -21,37 +21,37 @@ interface Progress {
   calls: number
 }
 
-/** After so many new lines, those of clients that never came back are removed. */
+/** After so many new pipelines, those of clients that never came back are removed. */
 const linesPerSweep = 1024
 
-/** The names of lines are random, so all servers of this process can share one table. */
-const lines = sharedByCopies("recentLines", () => new Map<string, Progress>())
+/** The names of pipelines are random, so all servers of this process can share one table. */
+const pipelines = sharedByCopies("recentPipelines", () => new Map<string, Progress>())
 
 const sweep = (now: number): void => {
-  for (const [key, { atMillis, calls }] of lines)
-    if (calls === 0 && now - atMillis > deduplicationMillis) lines.delete(key)
+  for (const [key, { atMillis, calls }] of pipelines)
+    if (calls === 0 && now - atMillis > deduplicationMillis) pipelines.delete(key)
 }
 
-/** Returns the highest number that a call of the line has recorded, or 0. */
-export const lastOfLine = (key: string): number => lines.get(key)?.last ?? 0
+/** Returns the highest number that a call of the pipeline has recorded, or 0. */
+export const lastOfPipeline = (key: string): number => pipelines.get(key)?.last ?? 0
 
-/** Runs a call when no other one of its line runs. If the call succeeds, records `number`. Pass 0 to record nothing. */
-export const aloneInLine = <A, E, R>(
+/** Runs a call when no other one of its pipeline runs. If the call succeeds, records `number`. Pass 0 to record nothing. */
+export const aloneInPipeline = <A, E, R>(
   key: string,
   number: number,
   run: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => {
     const now = monotonicMillis(fiber.getRef(Clock.Clock))
-    const progress = lines.get(key) ?? { turn: Semaphore.makeUnsafe(1), last: 0, atMillis: now, calls: 0 }
-    if (!lines.has(key) && lines.set(key, progress).size % linesPerSweep === 0) sweep(now)
+    const progress = pipelines.get(key) ?? { turn: Semaphore.makeUnsafe(1), last: 0, atMillis: now, calls: 0 }
+    if (!pipelines.has(key) && pipelines.set(key, progress).size % linesPerSweep === 0) sweep(now)
     progress.calls++
     const recorded = Effect.onExitPrimitive(run, (exit) => {
       if (Exit.isSuccess(exit) && number > progress.last) [progress.last, progress.atMillis] = [number, now]
       return undefined
     })
     return Effect.onExitPrimitive(progress.turn.withPermit(recorded), () => {
-      if (--progress.calls === 0 && progress.last === 0) lines.delete(key)
+      if (--progress.calls === 0 && progress.last === 0) pipelines.delete(key)
       return undefined
     })
   })

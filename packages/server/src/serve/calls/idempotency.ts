@@ -31,10 +31,10 @@ import { sharedByCopies } from "@weft/domain/internal/copies"
 import { ifPermitted, type Permit } from "../../auth/permitted.ts"
 import { User } from "../../auth/Rights.ts"
 import type { IdempotencyKey, Requeuing, Undo } from "../../collections/Kind.ts"
-import { type CallId, late, maxAgeMillis, maxLeadMillis, untimely } from "../../protocol/callId.ts"
+import { type CallId, late, maxAgeMillis, maxLeadMillis, clockSkew } from "../../protocol/callId.ts"
 import { reportingDefects } from "../defects.ts"
 import { finalErrorOf, type Outcome, outcomeCodec } from "./outcomes.ts"
-import type { Place } from "./Pipelines.ts"
+import type { PipelinedCall } from "./Pipelines.ts"
 import { type Done, RecentCalls } from "./RecentCalls.ts"
 import { isPrivate } from "../privateStores.ts"
 import { fingerprint } from "./secrets.ts"
@@ -138,12 +138,15 @@ const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<voi
 /** A call that may say by itself what it has taken (`ServerCall.undoBy`). Otherwise that is what it has deleted. */
 interface Taker {
   readonly took?: { readonly taken: string; readonly undo: Undo } | undefined
-  readonly place?: Pick<Place, "lastWrite"> | undefined
+  readonly pipelined?: Pick<PipelinedCall, "lastWrite"> | undefined
 }
 
 /** Returns what a call has taken, and then makes the write that would have hidden it. */
-const beforeLastWrite = <A>(taken: Effect.Effect<A, StoreError>, { place }: Taker): Effect.Effect<A, StoreError, any> =>
-  place?.lastWrite === undefined ? taken : Effect.tap(taken, place.lastWrite)
+const beforeLastWrite = <A>(
+  taken: Effect.Effect<A, StoreError>,
+  { pipelined }: Taker
+): Effect.Effect<A, StoreError, any> =>
+  pipelined?.lastWrite === undefined ? taken : Effect.tap(taken, pipelined.lastWrite)
 
 /** What the transaction has taken so far: its size, and what requeues it. */
 const takenNow = (fiber: Fiber.Fiber<unknown, unknown>, store: StoreKey<any>, { took }: Taker) => {
@@ -221,7 +224,7 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
         return last.sequence > sequence || last.outcome === left ? late(id) : decode(last.outcome, series, id)
       return Effect.flatMap(calls.now, (now) => {
         if (atMillis !== undefined && (atMillis < now - maxAgeMillis || atMillis > now + maxLeadMillis))
-          return Effect.fail(untimely(atMillis, now))
+          return Effect.fail(clockSkew(atMillis, now))
         return Effect.tap(next, (outcome) =>
           Effect.flatMap(encode(outcome, series), (text) =>
             Effect.flatMap(

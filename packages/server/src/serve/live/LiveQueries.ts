@@ -12,7 +12,7 @@ import { protocolError } from "../../protocol/protocolError.ts"
 import { pusher } from "../../protocol/pushes.ts"
 import type { Call, Guards } from "../middleware.ts"
 import { Upgraded } from "../net/Upgraded.ts"
-import { type WithoutData, withoutData } from "../redactErrors.ts"
+import { type RedactErrors, redactErrors } from "../redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
 import { Backlogs } from "./Backlogs.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
@@ -66,13 +66,13 @@ export class LiveQueries {
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
   readonly #backlogs = new Backlogs()
-  readonly #shown: WithoutData
+  readonly #shown: RedactErrors
   #opened = 0
 
   constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
     this.#guard = guard
     this.#context = context
-    this.#shown = hasEndUsers ? withoutData("live queries") : Effect.succeed
+    this.#shown = hasEndUsers ? redactErrors("live queries") : Effect.succeed
     for (const [tag, { query, store }] of members)
       if (query !== undefined)
         this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })

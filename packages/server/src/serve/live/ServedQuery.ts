@@ -15,7 +15,7 @@ import { maxFrameBytes } from "../../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { reportingDefects } from "../defects.ts"
-import { withoutData } from "../redactErrors.ts"
+import { redactErrors } from "../redactErrors.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
 import type { ResultText } from "./ResultText.ts"
 
@@ -52,7 +52,7 @@ export class ServedQuery {
     this.#decode = Schema.decodeUnknownEffect(Schema.fromJsonString(JsonCodec.of(wire(Schema.Struct(query.payload)))))
     this.#valueText = encoderOf("result", valueMark, query.success)
     const errorText = encoderOf("error", errorMark, failuresOf(query.error))
-    const shown = withoutData(this.label)
+    const shown = redactErrors(this.label)
     this.#errorText = hasEndUsers ? (error) => Effect.flatMap(shown(error), errorText) : errorText
   }
 

@@ -49,8 +49,8 @@ export interface Options {
   readonly contextOf: (caller: Caller) => Context.Context<never>
   readonly refused: Refused
   readonly state: () => ServerState
-  /** See `signsOfLife`. */
-  readonly withSignsOfLife: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
+  /** See `keepAlive`. */
+  readonly withKeepAlive: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
 }
 
 const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
@@ -119,7 +119,7 @@ export const admitClients = (
   server: SocketServer.SocketServer["Service"],
   options: Options
 ): SocketServer.SocketServer["Service"] => {
-  const { contextOf, refused, unauthenticated, withSignsOfLife } = options
+  const { contextOf, refused, unauthenticated, withKeepAlive } = options
   const admit = admitter(options)
   return SocketServer.SocketServer.of({
     address: server.address,
@@ -153,7 +153,7 @@ export const admitClients = (
                 const untilRead = untilReadOf(stream)
                 return handler(
                   readingAfter(
-                    withSignsOfLife(
+                    withKeepAlive(
                       batchWrites(connection, () => stream),
                       socket,
                       stream

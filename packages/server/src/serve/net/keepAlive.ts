@@ -26,7 +26,7 @@ interface Counted {
  * Otherwise it answers all bytes that arrive, because a ping may wait behind a long message for minutes. `stream` is the
  * socket, or the WebSocket on it.
  */
-export const signsOfLife = Effect.fnUntraced(function* (state: () => ServerState) {
+export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) {
   const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
   const jsonPong = yield* frameOf(constPong, layerJsonLines)
   const pings = [yield* frameOf(constPing, layerSerialization), yield* frameOf(constPing, layerJsonLines)] as const

@@ -17,7 +17,7 @@ import {
   keepAliveMillis,
   unauthenticatedOf
 } from "./connectionLimits.ts"
-import { signsOfLife } from "./keepAlive.ts"
+import { keepAlive } from "./keepAlive.ts"
 import type { Identity } from "../../auth/Authenticator.ts"
 import type { AnyLogin } from "../../auth/identity.ts"
 import { logInBy } from "../../auth/logIn.ts"
@@ -101,7 +101,7 @@ export const listen = Effect.fnUntraced(function* (
   return admitClients(webSockets === undefined ? secured : acceptWebSockets(secured, webSockets), {
     refused,
     state,
-    withSignsOfLife: yield* signsOfLife(state),
+    withKeepAlive: yield* keepAlive(state),
     unauthenticated,
     handshakeMillis,
     maxConnections,

@@ -65,7 +65,7 @@ class History implements Stage {
     this.#recentCommits = prng.pick([shortLog, 16_384, 16_384])
     this.#doubleRate = prng.pick([0, 0.03, 0.1])
     this.network = new Network(world, { delay: prng.pick([0, 0.01, 0.03]), loss: prng.pick([0, 0.01, 0.03]) })
-    // The order of a line is most at risk if the store fails while calls of that line run, and more of them follow.
+    // The order of a pipeline is most at risk if the store fails while calls of that pipeline run, and more of them follow.
     const isOfOrder = prng.chance(1 / 16)
     // A history with a far store costs about twice as much.
     const faultRates: ReadonlyArray<number | undefined> = isOfOrder

@@ -14,8 +14,8 @@ export type Cell = "note" | "guarded" | "account"
 export interface Call {
   /** Calls with one idempotency key have the same. */
   readonly op: string
-  /** Its client and its member. The calls of a line must take effect in order. */
-  readonly line: string
+  /** Its client and its member. The calls of a pipeline must take effect in order. */
+  readonly pipeline: string
   /** Rises with the start of each call. */
   readonly number: number
   /** `ok`, `Overdrawn`, `interrupted`, or the reason of a `StoreError`. `undefined` until the call has ended. */

@@ -143,7 +143,7 @@ export class User {
   #call(member: string, op: string, send: Work, hold?: Hold): Effect.Effect<Call, never, Remote> {
     return Effect.suspend(() => {
       const { calls } = this.#ledger
-      const call: Call = { op, line: `${this.host.name} ${member}`, number: calls.length, hold }
+      const call: Call = { op, pipeline: `${this.host.name} ${member}`, number: calls.length, hold }
       calls.push(call)
       this.#world.trace(`call ${op}`)
       const recorded = Effect.onExit(send, (exit) =>

@@ -10,8 +10,8 @@ const refusals = new Set(["Denied", "Overloaded", "Unavailable"])
 const mayHaveWritten = (call: Call, { doubled }: Ledger): boolean =>
   isOpen(call) || (doubled.has(call.op) && refusals.has(call.outcome!))
 
-const cellOf = ({ line }: Call): Cell | undefined =>
-  ({ note: "note", guarded: "guarded", pay: "account" } as const)[line.split(" ")[1]!]
+const cellOf = ({ pipeline }: Call): Cell | undefined =>
+  ({ note: "note", guarded: "guarded", pay: "account" } as const)[pipeline.split(" ")[1]!]
 
 function* outcomes(ledger: Ledger): Generator<string> {
   const writes = Map.groupBy(Object.values(ledger.writes).flat(), ({ op }) => op)
@@ -40,10 +40,10 @@ function* order(ledger: Ledger): Generator<string> {
     const copies = calls.get(op)
     // The network has sent it again after its refusal, which the client can't know.
     if (copies === undefined || copies.some((call) => !isOpen(call) && mayHaveWritten(call, ledger))) continue
-    const last = lastOf.get(copies[0]!.line)
+    const last = lastOf.get(copies[0]!.pipeline)
     const call = copies.find(({ number }) => number >= (last?.number ?? 0))
     if (call === undefined) yield `order: ${op} has taken effect after ${last!.op}`
-    else lastOf.set(call.line, call)
+    else lastOf.set(call.pipeline, call)
   }
 }
 

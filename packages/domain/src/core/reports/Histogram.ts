@@ -4,7 +4,7 @@
  */
 
 /** The number of the first bucket that is used, and then the counts from that bucket on. Empty without a duration. */
-export type Times = ReadonlyArray<number>
+export type Histogram = ReadonlyArray<number>
 
 const bucketsPerDoubling = 3
 
@@ -15,15 +15,15 @@ export const bucketOf = (millis: number): number =>
   millis > 0.001 ? Math.min(bucketCount - 1, Math.ceil(bucketsPerDoubling * Math.log2(millis * 1000))) : 0
 
 /** Makes a histogram from the counts of all buckets. */
-export const fromCounts = (counts: ReadonlyArray<number>): Times => {
+export const fromCounts = (counts: ReadonlyArray<number>): Histogram => {
   const first = counts.findIndex((count) => count > 0)
   return first < 0 ? [] : [first, ...counts.slice(first, counts.findLastIndex((count) => count > 0) + 1)]
 }
 
-export const add = (a: Times, b: Times): Times => {
+export const add = (a: Histogram, b: Histogram): Histogram => {
   if (a.length === 0 || b.length === 0) return a.length === 0 ? b : a
   const first = Math.min(a[0]!, b[0]!)
-  const countIn = (times: Times, bucket: number) => (bucket < times[0]! ? 0 : (times[1 + bucket - times[0]!] ?? 0))
+  const countIn = (times: Histogram, bucket: number) => (bucket < times[0]! ? 0 : (times[1 + bucket - times[0]!] ?? 0))
   const sum = [first]
   const end = Math.max(a[0]! + a.length, b[0]! + b.length) - 1
   for (let bucket = first; bucket < end; bucket++) sum.push(countIn(a, bucket) + countIn(b, bucket))
@@ -31,7 +31,7 @@ export const add = (a: Times, b: Times): Times => {
 }
 
 /** Returns the duration in milliseconds that `share` (0 to 1) of all don't exceed, or `undefined` if there are none. */
-export const percentile = ([first = 0, ...counts]: Times, share: number): number | undefined => {
+export const percentile = ([first = 0, ...counts]: Histogram, share: number): number | undefined => {
   let rank = share * counts.reduce((sum, count) => sum + count, 0)
   for (const [i, count] of counts.entries()) {
     if (count > 0 && rank <= count) return 2 ** ((first + i - 1 + rank / count) / bucketsPerDoubling) / 1000

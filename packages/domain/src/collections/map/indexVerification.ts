@@ -1,5 +1,5 @@
 /**
- * Proves an index: compares every entry of its map with the index cells. The store can't compare code, so only this
+ * Verifies an index: compares every entry of its map with the index cells. The store can't compare code, so only this
  * notices for certain that `of` or a migration has changed without a new `version`. `check` and `migrate` always do it, and
  * a process does it before its first use of an index if the text of these functions is new to the store.
  *
@@ -21,7 +21,7 @@ import { compareStep, maxBuildItems, witnessOf } from "./indexEntries.ts"
 import type { Declared, IndexRecords } from "./IndexRecords.ts"
 import { openCells } from "./TotalCells.ts"
 
-/** The part of `MapIndexes` that a proof uses. */
+/** The part of `MapIndexes` that a verification uses. */
 interface Indexes {
   readonly base: Collection<any>
   readonly key: KeyOf<any>
@@ -43,7 +43,7 @@ export interface IndexProgress {
 }
 
 /** Options of the comparison of indexes with their maps. */
-export interface ProofOptions<E, R> {
+export interface VerificationOptions<E, R> {
   /** Runs after each step of up to 500 entries. */
   readonly onIndexProgress?: ((progress: IndexProgress) => Effect.Effect<unknown, E, R>) | undefined
   /**
@@ -53,7 +53,7 @@ export interface ProofOptions<E, R> {
   readonly resumeAt?: ReadonlyArray<string> | undefined
 }
 
-export interface Proof<E, R> extends ProofOptions<E, R> {
+export interface Verification<E, R> extends VerificationOptions<E, R> {
   /** The comparison of an index ends after about so many entries. */
   readonly maxEntries: number
   /** Runs a step, and then lets others run. */
@@ -72,13 +72,13 @@ const positionsIn = (index: IndexCells<any, any>, cursors: ReadonlyArray<string>
 
 /**
  * Returns the suffixes of some entries that a complete index lacks. It stops at the first step that finds any, so the result
- * is empty only if the index lacks none. `isComplete` says that it has come to the end of the map. The proof also ends if
+ * is empty only if the index lacks none. `isComplete` says that it has come to the end of the map. The verification also ends if
  * the generation is dropped meanwhile, since no process reads that any more.
  */
 export const findMissing = Effect.fnUntraced(function* <E, R>(
   indexes: Indexes,
   index: IndexCells<any, any>,
-  { maxEntries, onIndexProgress, pace, resumeAt = [] }: Proof<E, R>
+  { maxEntries, onIndexProgress, pace, resumeAt = [] }: Verification<E, R>
 ): Effect.fn.Return<{ readonly missing: ReadonlyArray<Key>; readonly isComplete: boolean }, StoreError | E, any> {
   const { name: collection, sizeKey } = indexes.base
   let after = positionsIn(index, resumeAt).toSorted().at(-1)
@@ -109,40 +109,40 @@ export const codeOf = (functions: ReadonlyArray<unknown>): number =>
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
   )
 
-/** Trusts an index from now on. Tells the store, if this process may write, so that the next process needs no proof. */
-export const markProved = (
+/** Trusts an index from now on. Tells the store, if this process may write, so that the next process needs no verification. */
+export const markVerified = (
   indexes: Indexes,
   { code }: Declared<any, any>,
   index: IndexCells<any, any>
 ): Effect.Effect<void, never, any> => {
-  index.isProved = true
-  return Effect.ignore(indexes.operation((tx) => indexes.records.setProved(tx, index.id, code)))
+  index.isVerified = true
+  return Effect.ignore(indexes.operation((tx) => indexes.records.setVerified(tx, index.id, code)))
 }
 
 /**
- * Compares a complete index with its map, unless it is known to fit this process's code. Sets `isProved` or `mismatch`,
+ * Compares a complete index with its map, unless it is known to fit this process's code. Sets `isVerified` or `mismatch`,
  * or neither if it stops at `maxEntries`.
  */
-export const proveIfNewCode = Effect.fnUntraced(function* (
+export const verifyIfNewCode = Effect.fnUntraced(function* (
   indexes: Indexes,
   declared: Declared<any, any>,
   index: IndexCells<any, any>,
   maxEntries: number
 ): Effect.fn.Return<void, StoreError, any> {
-  if (index.isProved || index.mismatch !== undefined) return
+  if (index.isVerified || index.mismatch !== undefined) return
   const { records } = indexes
-  const { isProved, state } = yield* indexes.operation((tx) => ({
+  const { isVerified, state } = yield* indexes.operation((tx) => ({
     state: records.stateOf(tx, index.id),
-    isProved: records.isProvedFor(tx, index.id, declared.code)
+    isVerified: records.isVerifiedFor(tx, index.id, declared.code)
   }))
-  index.isProved = isProved
-  if (isProved || state !== "ready") return
+  index.isVerified = isVerified
+  if (isVerified || state !== "ready") return
   const { isComplete, missing } = yield* findMissing<never, never>(indexes, index, { maxEntries, pace: thenYield })
   if (missing.length > 0) index.mismatch = index.differsAt(missing[0]!)
-  else if (isComplete) yield* markProved(indexes, declared, index)
+  else if (isComplete) yield* markVerified(indexes, declared, index)
 })
 
-export const thenYield: Proof<never, never>["pace"] = (step) => Effect.tap(step, Effect.yieldNow)
+export const thenYield: Verification<never, never>["pace"] = (step) => Effect.tap(step, Effect.yieldNow)
 
 /**
  * Builds a new generation beside one that lacks the entries `missing`, and then marks the old one as `dropping`. All
@@ -164,7 +164,7 @@ export const replace = Effect.fnUntraced(function* (
   })
   if (generation === undefined) return
   const index = openCells(base, key, generation, options)
-  index.isProved = yield* indexes.operation((tx) => records.isProvedFor(tx, index.id, code))
+  index.isVerified = yield* indexes.operation((tx) => records.isVerifiedFor(tx, index.id, code))
   yield* indexes.build(index)
   yield* indexes.operation((tx) => {
     if (records.stateOf(tx, generation.id) === "ready") records.setState(tx, old.id, "dropping")

@@ -2,7 +2,7 @@
  * Stores the results, the errors or the checkpoints of a job queue. Each of the three is a part of the queue
  * (`ValuePlaces`), so its Schema changes by the rules and with the code of values.
  *
- * A report differs from a value in two ways. It is JSON, because it lies within the JSON of a job or a failure. And it
+ * An output differs from a value in two ways. It is JSON, because it lies within the JSON of a job or a failure. And it
  * names its Schema by a fingerprint instead of a number. A parent in another queue keeps a copy of a result, and an import
  * of the child's queue gives the schemas new numbers without seeing that copy.
  */
@@ -22,21 +22,21 @@ import type { Migration } from "../../schema/Migration.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { Store } from "../../transaction/Store.ts"
-import { copy, type Report, StoredJson } from "./reportCodec.ts"
-import { type ReportKind, ReportPlaces } from "./ReportPlaces.ts"
+import { copy, type Output, StoredJson } from "./outputCodec.ts"
+import { type OutputKind, OutputCells } from "./OutputCells.ts"
 
-export interface Reports<A> {
+export interface Outputs<A> {
   /** `undefined` if the process does not know the queue's Schema, or whether the queue has one (`StoredJson`). */
   readonly part: Collection<A> | undefined
   /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
-  readonly encode: (id: string, value: A) => Report
-  /** Call this in each transaction that stores a report. Throws `StoreError` if `migrate` has fenced the Schema off. */
+  readonly encode: (id: string, value: A) => Output
+  /** Call this in each transaction that stores an output. Throws `StoreError` if `migrate` has fenced the Schema off. */
   readonly register: (tx: TxView) => void
   /**
-   * Throws `StoreError` (`Undecodable`) if this process can't read the report. With `whole`, it also does if the process
-   * would see only a part of a newer version's report.
+   * Throws `StoreError` (`Undecodable`) if this process can't read the output. With `whole`, it also does if the process
+   * would see only a part of a newer version's output.
    */
-  readonly decode: (tx: TxView, id: string, report: Report, whole?: "whole") => A
+  readonly decode: (tx: TxView, id: string, output: Output, whole?: "whole") => A
 }
 
 const toBytes = (json: unknown, number: number) => encodeString(JSON.stringify(json), number, codecBytes.json)
@@ -45,26 +45,26 @@ const fromBytes = (bytes: Uint8Array) => JSON.parse(decodeString(bytes, codecByt
 
 const asJson = (schema: Schema.Constraint): Format => ({ schema: JsonCodec.stored(schema), toBytes, fromBytes })
 
-/** Returns 48 bits of a hash of a stored schema. The result is never 0, which stands for no report. */
+/** Returns 48 bits of a hash of a stored schema. The result is never 0, which stands for no output. */
 const fingerprintOf = ({ text }: { readonly text: string }): number =>
   murmur3(text) * 2 ** 16 + (murmur3(`2${text}`) >>> 16) + 1
 
-class TypedReports<A> implements Reports<A> {
+class TypedOutputs<A> implements Outputs<A> {
   readonly part: Collection<A>
   readonly #codec: Codec<A>
-  readonly #places: ReportPlaces
+  readonly #cells: OutputCells
   readonly #own: number
-  /** With a job's id, this makes the key by which errors name a report. */
+  /** With a job's id, this makes the key by which errors name an output. */
   readonly #prefix: Key
   /** The numbers of other schemas by their fingerprints, for each opening of the queue. */
   readonly #numbers = new WeakMap<object, Map<number, number>>()
 
   constructor({ kind, migrations, name, store = Store }: Options<A>, schema: Schema.Constraint) {
-    const places = (this.#places = new ReportPlaces(name, kind, store))
+    const cells = (this.#cells = new OutputCells(name, kind, store))
     const part = {
       name: kind,
-      spans: places.spans,
-      tagIn: (item: Item) => places.get(item)?.schema ?? 0,
+      spans: cells.spans,
+      tagIn: (item: Item) => cells.get(item)?.schema ?? 0,
       tagOf: fingerprintOf
     }
     this.#codec = new Codec(schema, true, undefined, asJson)
@@ -76,7 +76,7 @@ class TypedReports<A> implements Reports<A> {
     this.#prefix = encode([name, kind])
   }
 
-  encode(id: string, value: A): Report {
+  encode(id: string, value: A): Output {
     return { schema: this.#own, value: fromBytes(this.#codec.encode(value, 0, this.#prefix + encodePart(id)).bytes) }
   }
 
@@ -84,16 +84,16 @@ class TypedReports<A> implements Reports<A> {
     this.part.values.registerSchema(tx)
   }
 
-  decode(tx: TxView, id: string, report: Report, whole?: "whole"): A {
+  decode(tx: TxView, id: string, output: Output, whole?: "whole"): A {
     const key = this.#prefix + encodePart(id)
-    if (report.schema === this.#own) return this.#codec.decode(new Value(toBytes(report.value, 0)), key)
-    const value = this.#asValue(tx, report, key)
+    if (output.schema === this.#own) return this.#codec.decode(new Value(toBytes(output.value, 0)), key)
+    const value = this.#asValue(tx, output, key)
     const decoded = this.part.values.decodeUntracked(tx, value, key)
     if (whole !== undefined) this.part.values.checkComplete(tx, value, key)
     return decoded
   }
 
-  #asValue(tx: TxView, { schema, value }: Report, key: Key): Value {
+  #asValue(tx: TxView, { schema, value }: Output, key: Key): Value {
     const { registration } = this.part
     const opened = registration.schemasIn(tx.store)
     const numbers = this.#numbers.get(opened) ?? new Map<number, number>()
@@ -110,15 +110,15 @@ class TypedReports<A> implements Reports<A> {
 
   #prepareRewrite(tx: TxView, items: ReadonlyArray<Item>): () => void {
     const cells = items.map((item) => {
-      const old = this.#asValue(tx, this.#places.get(item)!, item.key)
+      const old = this.#asValue(tx, this.#cells.get(item)!, item.key)
       const { bytes } = this.part.values.reencode(tx, old, item.key)
-      return this.#places.with(item, { schema: this.#own, value: fromBytes(bytes) })
+      return this.#cells.with(item, { schema: this.#own, value: fromBytes(bytes) })
     })
     return () => items.forEach(({ key }, i) => tx.set(key, cells[i]!))
   }
 }
 
-const untyped = ({ kind, name }: Options<any>): Reports<any> => ({
+const untyped = ({ kind, name }: Options<any>): Outputs<any> => ({
   part: undefined,
   encode: (id) => {
     throw invalidInput(
@@ -132,31 +132,31 @@ const untyped = ({ kind, name }: Options<any>): Reports<any> => ({
 interface Options<A> {
   readonly name: string
   readonly store: StoreKey<any> | undefined
-  readonly kind: ReportKind
+  readonly kind: OutputKind
   readonly migrations: ReadonlyArray<Migration<any, A>> | undefined
 }
 
 /** Returns `undefined` for a queue without this Schema. Throws `RangeError` if such a queue has migrations for it. */
-export const makeReports = <A>(schema: Schema.Constraint | undefined, options: Options<A>): Reports<A> | undefined => {
+export const makeOutputs = <A>(schema: Schema.Constraint | undefined, options: Options<A>): Outputs<A> | undefined => {
   const { kind, migrations = [], name } = options
-  if (schema !== undefined) return schema.ast === StoredJson.ast ? untyped(options) : new TypedReports(options, schema)
+  if (schema !== undefined) return schema.ast === StoredJson.ast ? untyped(options) : new TypedOutputs(options, schema)
   if (migrations.length > 0)
     throw new RangeError(`Job queue ${JSON.stringify(name)} has \`${kind}Migrations\`, but no \`${kind}\` Schema`)
   return undefined
 }
 
-/** Encodes a report that this transaction will store. */
-export const reportOf = <A>(tx: TxView, reports: Reports<A>, id: string, value: A): Report => {
-  const report = reports.encode(id, value)
-  reports.register(tx)
-  return report
+/** Encodes an output that this transaction will store. */
+export const outputOf = <A>(tx: TxView, outputs: Outputs<A>, id: string, value: A): Output => {
+  const output = outputs.encode(id, value)
+  outputs.register(tx)
+  return output
 }
 
-/** Returns `None` if there is no report, or the process has no Schema for it. Throws as `decode` does. */
+/** Returns `None` if there is no output, or the process has no Schema for it. Throws as `decode` does. */
 export const optionOf = <A>(
   tx: TxView,
-  reports: Reports<A> | undefined,
+  outputs: Outputs<A> | undefined,
   id: string,
-  report: Report | undefined
+  output: Output | undefined
 ): Option.Option<A> =>
-  reports === undefined || report === undefined ? Option.none() : Option.some(reports.decode(tx, id, report))
+  outputs === undefined || output === undefined ? Option.none() : Option.some(outputs.decode(tx, id, output))

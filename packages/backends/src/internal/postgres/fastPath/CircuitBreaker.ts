@@ -10,7 +10,7 @@ import * as Context from "effect/Context"
 const minSkipped = 16
 const maxSkipped = 1024
 
-export class Backoff {
+export class CircuitBreaker {
   private toSkip = 0
   private nextSkipped = minSkipped
 
@@ -31,7 +31,10 @@ export class Backoff {
   }
 }
 
-/** Makes the `Backoff` of a store that is opened. Tests replace it, to count the tries and to keep the path open. */
-export const MakeBackoff = Context.Reference<() => Backoff>("@weft/backends/postgres/MakeBackoff", {
-  defaultValue: () => () => new Backoff()
-})
+/** Makes the `CircuitBreaker` of a store that is opened. Tests replace it, to count the tries and to keep the path open. */
+export const MakeCircuitBreaker = Context.Reference<() => CircuitBreaker>(
+  "@weft/backends/postgres/MakeCircuitBreaker",
+  {
+    defaultValue: () => () => new CircuitBreaker()
+  }
+)

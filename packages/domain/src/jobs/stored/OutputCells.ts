@@ -1,7 +1,7 @@
 /**
  * Finds the results, the errors or the checkpoints of a job queue in the cells that contain them, for `Migrations`.
  *
- * | report | is in |
+ * | output | is in |
  * |---|---|
  * | result | the entry of a completed job, a `used` record, an outcome, and the cell that a parent has for the job |
  * | error | the cell of a failure |
@@ -18,20 +18,20 @@ import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { FailureLog } from "./FailureLog.ts"
 import { JobKeys, keysAfter } from "./JobKeys.ts"
 import { decodeJob, encodeJob } from "./JobValue.ts"
-import type { Report } from "./reportCodec.ts"
+import type { Output } from "./outputCodec.ts"
 
-/** The option of `make` that has the Schema, and the field that has the report. */
-export type ReportKind = "result" | "error" | "checkpoint"
+/** The option of `make` that has the Schema, and the field that has the output. */
+export type OutputKind = "result" | "error" | "checkpoint"
 
 /** The JSON of a cell. Only the cell of a child has `queue`. */
-type Holder = { readonly [K in ReportKind]?: Report | undefined } & { readonly queue?: string }
+type Holder = { readonly [K in OutputKind]?: Output | undefined } & { readonly queue?: string }
 
-export class ReportPlaces {
+export class OutputCells {
   readonly spans: ValuePlaces["spans"]
   readonly #keys: JobKeys
-  readonly #kind: ReportKind
+  readonly #kind: OutputKind
 
-  constructor(name: string, kind: ReportKind, store: StoreKey<any>) {
+  constructor(name: string, kind: OutputKind, store: StoreKey<any>) {
     this.#keys = new JobKeys(name)
     this.#kind = kind
     this.spans =
@@ -48,17 +48,17 @@ export class ReportPlaces {
     return [keysAfter(lists.completed), ...[lists.used, outcomes, children, ...others].map(keysAfter)]
   }
 
-  /** Returns the report in a cell of `spans`. */
-  get({ key, value }: Item): Report | undefined {
+  /** Returns the output in a cell of `spans`. */
+  get({ key, value }: Item): Output | undefined {
     // The cast is right, because all other cells of `spans` are JSON.
     const holder = (key.startsWith(this.#keys.entries) ? decodeJob(value).record : jsonOf(value)) as Holder
     return (holder.queue ?? this.#keys.name) === this.#keys.name ? holder[this.#kind] : undefined
   }
 
-  /** Returns the value of that cell with another report. */
-  with({ key, value }: Item, report: Report): Value {
-    if (!key.startsWith(this.#keys.entries)) return jsonValue({ ...(jsonOf(value) as Holder), [this.#kind]: report })
+  /** Returns the value of that cell with another output. */
+  with({ key, value }: Item, output: Output): Value {
+    if (!key.startsWith(this.#keys.entries)) return jsonValue({ ...(jsonOf(value) as Holder), [this.#kind]: output })
     const job = decodeJob(value)
-    return encodeJob({ value: job.value, record: { ...job.record, [this.#kind]: report } })
+    return encodeJob({ value: job.value, record: { ...job.record, [this.#kind]: output } })
   }
 }

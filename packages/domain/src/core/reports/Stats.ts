@@ -1,8 +1,8 @@
-/** What processes report of their work, how figures are added, and how they are stored in a bounded size. Pure. */
+/** What processes report of their work, how stats are added, and how they are stored in a bounded size. Pure. */
 import type { Key } from "../keys/Key.ts"
 import { jsonOf, jsonValue } from "../values/JsonValue.ts"
 import type { Value } from "../values/Value.ts"
-import * as Times from "./Times.ts"
+import * as Histogram from "./Histogram.ts"
 
 /**
  * | kind | name | a call |
@@ -17,7 +17,7 @@ const kinds = ["transaction", "unnamed", "queue", "refusal", "clock"] as const
 export type Kind = (typeof kinds)[number]
 
 /** What has happened under one name in some time. */
-export interface Figures {
+export interface Stats {
   readonly kind: Kind
   readonly name: string
   readonly calls: number
@@ -25,7 +25,7 @@ export interface Figures {
   /** Attempts that have lost. */
   readonly conflicts: number
   readonly roundTrips: number
-  readonly times: Times.Times
+  readonly times: Histogram.Histogram
   /** The keys on which most attempts have lost, and how many. The first key of a range stands for the range. */
   readonly lost: ReadonlyArray<readonly [Key, number]>
   /** The latest error, or how far a clock is off. Empty if there is none. */
@@ -44,44 +44,44 @@ export const maxBytes = 44 * 1024
 /** Stands for the names of a kind that there was no room for. */
 export const otherNames = "(others)"
 
-const addLost = (a: Figures["lost"], b: Figures["lost"]): Figures["lost"] => {
+const addLost = (a: Stats["lost"], b: Stats["lost"]): Stats["lost"] => {
   if (a.length === 0 || b.length === 0) return a.length === 0 ? b : a
   const sums = new Map(a)
   for (const [key, count] of b) sums.set(key, (sums.get(key) ?? 0) + count)
   return [...sums]
 }
 
-/** Adds figures to earlier ones, and keeps the name of these. */
-export const add = (a: Figures, b: Figures): Figures => ({
+/** Adds stats to earlier ones, and keeps the name of these. */
+export const add = (a: Stats, b: Stats): Stats => ({
   kind: a.kind,
   name: a.name,
   calls: a.calls + b.calls,
   errors: a.errors + b.errors,
   conflicts: a.conflicts + b.conflicts,
   roundTrips: a.roundTrips + b.roundTrips,
-  times: Times.add(a.times, b.times),
+  times: Histogram.add(a.times, b.times),
   lost: addLost(a.lost, b.lost),
   detail: b.detail === "" ? a.detail : b.detail
 })
 
-/** Adds the figures that have the same kind and name. */
-export const sumByName = (all: Iterable<Figures>): Array<Figures> => {
-  const sums = new Map<string, Figures>()
-  for (const figures of all) {
-    const id = `${figures.kind} ${figures.name}`
+/** Adds the stats that have the same kind and name. */
+export const sumByName = (all: Iterable<Stats>): Array<Stats> => {
+  const sums = new Map<string, Stats>()
+  for (const stats of all) {
+    const id = `${stats.kind} ${stats.name}`
     const before = sums.get(id)
-    sums.set(id, before === undefined ? figures : add(before, figures))
+    sums.set(id, before === undefined ? stats : add(before, stats))
   }
   return [...sums.values()]
 }
 
-/** The figures of a process or of a step. `atMillis` is when they began, by the store's clock. */
+/** The stats of a process or of a step. `atMillis` is when they began, by the store's clock. */
 export interface Report {
   readonly atMillis: number
-  readonly figures: ReadonlyArray<Figures>
+  readonly stats: ReadonlyArray<Stats>
 }
 
-const rowOf = ({ calls, conflicts, detail, errors, kind, lost, name, roundTrips, times }: Figures) => [
+const rowOf = ({ calls, conflicts, detail, errors, kind, lost, name, roundTrips, times }: Stats) => [
   kind,
   name.slice(0, maxCharacters),
   calls,
@@ -94,7 +94,7 @@ const rowOf = ({ calls, conflicts, detail, errors, kind, lost, name, roundTrips,
 ]
 
 /** What is wrong comes first, then queues, which the first screen shows, and then what is called most. */
-const byInterest = (a: Figures, b: Figures): number =>
+const byInterest = (a: Stats, b: Stats): number =>
   b.errors + b.conflicts - (a.errors + a.conflicts) ||
   Number(b.kind === "queue") - Number(a.kind === "queue") ||
   b.calls - a.calls
@@ -103,8 +103,8 @@ const byInterest = (a: Figures, b: Figures): number =>
  * Encodes a report in at most `bytes`, if that has room for one row of each kind. The names of least interest are summed
  * up as `otherNames`, so the totals stay right.
  */
-export const toValue = ({ atMillis, figures }: Report, bytes: number): Value => {
-  const sorted = sumByName(figures).sort(byInterest)
+export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {
+  const sorted = sumByName(stats).sort(byInterest)
   for (let kept = sorted.length; ; kept = Math.floor(kept * 0.9)) {
     const others = sorted.slice(kept).map((each) => ({ ...each, name: otherNames, lost: [], detail: "" }))
     const value = jsonValue([atMillis, ...sumByName([...sorted.slice(0, kept), ...others]).map(rowOf)])
@@ -118,7 +118,7 @@ const isText = (text: unknown): boolean => typeof text === "string" && text.leng
 
 const isLoss = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]) && isCount(loss[1])
 
-const figuresOf = (row: unknown): Figures | undefined => {
+const statsOf = (row: unknown): Stats | undefined => {
   if (!Array.isArray(row)) return undefined
   const [kind, name, calls, errors, conflicts, roundTrips, times, lost, detail] = row
   const isValid =
@@ -126,7 +126,7 @@ const figuresOf = (row: unknown): Figures | undefined => {
     [name, detail].every(isText) &&
     [times, lost].every(Array.isArray) &&
     [calls, errors, conflicts, roundTrips, ...times].every(isCount) &&
-    (times[0] ?? 0) + times.length - 1 <= Times.bucketCount &&
+    (times[0] ?? 0) + times.length - 1 <= Histogram.bucketCount &&
     lost.every(isLoss)
   return isValid ? { kind, name, calls, errors, conflicts, roundTrips, times, lost, detail } : undefined
 }
@@ -136,7 +136,7 @@ export const fromValue = (value: Value): Report | undefined => {
   try {
     // The cast is checked: anything but a list throws here, or has no time.
     const [atMillis, ...rows] = jsonOf(value) as ReadonlyArray<number>
-    return isCount(atMillis) ? { atMillis: atMillis!, figures: rows.flatMap((row) => figuresOf(row) ?? []) } : undefined
+    return isCount(atMillis) ? { atMillis: atMillis!, stats: rows.flatMap((row) => statsOf(row) ?? []) } : undefined
   } catch {
     return undefined
   }

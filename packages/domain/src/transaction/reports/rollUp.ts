@@ -1,6 +1,6 @@
 /**
  * Adds the new reports to the history, and removes the steps that are too old. Any process of an administrator may do it.
- * If two fold at once, the store rejects one of them, so no report counts twice.
+ * If two roll up at once, the store rejects one of them, so no report counts twice.
  *
  * This is no transaction of the engine. So it has no priority, waits for none, and is in no report itself.
  */
@@ -10,7 +10,7 @@ import { Journal } from "../../core/commits/Journal.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import * as Figures from "../../core/reports/Figures.ts"
+import * as Stats from "../../core/reports/Stats.ts"
 import * as Cells from "../../core/reports/ReportCells.ts"
 import type { StoreClient } from "../engine/StoreClient.ts"
 
@@ -24,24 +24,24 @@ const reportsPerCommit = 32
 
 /** The size of a report or of a step. In a commit, each report may change a step of each span. */
 export const bytesWithin = ({ requestBytes, valueBytes }: Limits): number =>
-  Math.min(Figures.maxBytes, valueBytes, requestBytes / (2 * reportsPerCommit * Cells.allSpans.length))
+  Math.min(Stats.maxBytes, valueBytes, requestBytes / (2 * reportsPerCommit * Cells.allSpans.length))
 
 /** Returns what reports add to each step that is still kept. */
-const bySteps = (reports: ReadonlyArray<Figures.Report>, nowMillis: number) => {
-  const steps = new Map<Key, Figures.Report>()
+const bySteps = (reports: ReadonlyArray<Stats.Report>, nowMillis: number) => {
+  const steps = new Map<Key, Stats.Report>()
   for (const span of Cells.allSpans) {
     for (const report of reports) {
       const atMillis = Cells.stepAt(span, report.atMillis)
       if (atMillis < Cells.firstStep(span, nowMillis)) continue
       const key = Cells.stepKey(span, atMillis)
-      steps.set(key, { atMillis, figures: [...(steps.get(key)?.figures ?? []), ...report.figures] })
+      steps.set(key, { atMillis, stats: [...(steps.get(key)?.stats ?? []), ...report.stats] })
     }
   }
   return [...steps]
 }
 
 /** Returns whether more reports may be left. */
-const foldSome = Effect.fnUntraced(function* (engine: Engine) {
+const rollUpSome = Effect.fnUntraced(function* (engine: Engine) {
   const { backend, limits } = engine
   const { ranges } = yield* backend.read({ keys: [], ranges: [{ ...Cells.newReports, limit: reportsPerCommit }] })
   const entries = ranges[0]!
@@ -63,16 +63,16 @@ const foldSome = Effect.fnUntraced(function* (engine: Engine) {
     journal.addRead(key, cell)
     journal.delete(key)
   }
-  for (const [i, [key, { atMillis, figures }]] of steps.entries()) {
+  for (const [i, [key, { atMillis, stats }]] of steps.entries()) {
     const cell = stored.cells[i]
-    const before = (cell && Figures.fromValue(cell.value))?.figures ?? []
+    const before = (cell && Stats.fromValue(cell.value))?.stats ?? []
     journal.addRead(key, cell)
-    journal.set(key, Figures.toValue({ atMillis, figures: [...before, ...figures] }, bytesWithin(limits)))
+    journal.set(key, Stats.toValue({ atMillis, stats: [...before, ...stats] }, bytesWithin(limits)))
   }
-  journal.add(Cells.foldsKey, 1)
+  journal.add(Cells.rollupsKey, 1)
   return (yield* engine.commitJournal(journal)) !== undefined && entries.length === reportsPerCommit
 })
 
-/** Folds until no report is left, or another process does the same. Costs one read if there is none. */
-export const fold = (engine: Engine): Effect.Effect<void, StoreError> =>
-  Effect.flatMap(foldSome(engine), (isMore) => (isMore ? fold(engine) : Effect.void))
+/** Rolls up until no report is left, or another process does the same. Costs one read if there is none. */
+export const rollUp = (engine: Engine): Effect.Effect<void, StoreError> =>
+  Effect.flatMap(rollUpSome(engine), (isMore) => (isMore ? rollUp(engine) : Effect.void))

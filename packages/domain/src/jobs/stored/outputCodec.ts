@@ -1,12 +1,12 @@
-/** The JSON in which the cells of jobs have what a handler reports: its result, error, checkpoint and progress. */
+/** The JSON in which the cells of jobs have the outputs of a handler: its result, error, checkpoint and progress. */
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { invalidInput, undecodable } from "../../backend/errors.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 
-/** A result, an error or a checkpoint as it is stored (`Reports.ts`). `schema` is the fingerprint of its Schema. */
-export const Report = Schema.Struct({ schema: Schema.Int, value: Schema.Json })
-export type Report = typeof Report.Type
+/** A result, an error or a checkpoint as it is stored (`Outputs.ts`). `schema` is the fingerprint of its Schema. */
+export const Output = Schema.Struct({ schema: Schema.Int, value: Schema.Json })
+export type Output = typeof Output.Type
 
 /**
  * Stands for the Schema of results in a process that does not know that Schema, such as the command line. It returns

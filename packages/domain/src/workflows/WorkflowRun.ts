@@ -43,14 +43,14 @@ export interface Shared {
 
 type Stored = ReadonlyArray<readonly [readonly [string, string, Kind, string], Entry]>
 
-export const CurrentRun = Context.Reference<Run | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
+export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
 })
 
 /** Most repeated names that a process remembers. Names may contain data, so there may be any number of them. */
 const maxReported = 1_000
 
-export class Run {
+export class WorkflowRun {
   readonly shared: Shared
   readonly ref: Ref
   readonly job: DJobs.Run<unknown, Store, number>
@@ -89,7 +89,7 @@ export class Run {
   #stepsInFlight = 0
   readonly #noSteps = Latch.makeUnsafe(true)
 
-  constructor(shared: Shared, workflow: Workflow.Any, job: Run["job"], expected: ReadonlyArray<string>) {
+  constructor(shared: Shared, workflow: Workflow.Any, job: WorkflowRun["job"], expected: ReadonlyArray<string>) {
     this.shared = shared
     this.ref = [workflow._tag, job.id]
     this.job = job
