@@ -15,7 +15,7 @@ const published = /^packages\/\w+\/src\//
 
 /** The code that stores times, or compares them with stored ones. */
 const usesStoredTimes =
-  /^packages\/(domain\/src\/(admin|collections|coordination|effect|jobs|locks|partitions|schema|transaction\/(engine|external))|server\/(page|src\/(admin|auth|collections|locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
+  /^packages\/(domain\/src\/(admin|collections|coordination|effect|jobs|locks|partitions|schema|workflows|transaction\/(engine|external))|server\/(page|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
 
 /** Classes of the platform, and those of Effect that only the command line asks for. */
 const foreignClasses =
@@ -31,6 +31,15 @@ const ownState =
   "recordsByValue maskPrefixes orders isFinished noKeys noCells noStamps scripts made lastSent"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
+
+/** A comparison of a message, of the key of a reason, or of the name of a cause. */
+const decisionByText = [
+  /\bmessage\)?\??\.(includes|startsWith|endsWith|match|search|indexOf)\(/,
+  /\.(test|exec)\(.*\bmessage\)/,
+  /\.message [!=]== (?!undefined|"")/,
+  /\b(reason|error)\??\.key( [!=]== (?!undefined)|\??\.(includes|startsWith|endsWith|split)\()/,
+  /\bcause\)?\??\.name\b/
+]
 
 const rules: ReadonlyArray<Rule> = [
   {
@@ -49,6 +58,13 @@ const rules: ReadonlyArray<Rule> = [
     files: published,
     line: /[!=]== Store\b(?!\.)|\.store [!=]== [\w.]+\.base\.store\b(?!\.)/,
     message: "a second copy of Weft has another class for the same store: compare their `key`"
+  },
+  {
+    files: published,
+    line: new RegExp(decisionByText.map(({ source }) => source).join("|")),
+    unless: /\bno code\b/,
+    message:
+      "the wording of an error may change: decide by its tag or its `code`, or say in a comment which other software has `no code` for this"
   },
   {
     files: usesStoredTimes,

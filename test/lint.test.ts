@@ -142,6 +142,14 @@ describe("conventions", () => {
       "const a = b.store === Store"
     ),
     ...texts("packages/domain/src/jobs/a.ts", "const now = yield* Clock.currentTimeMillis", "const now = Date.now()"),
+    ...texts(
+      "packages/server/src/a.ts",
+      `error.message.includes("a")`,
+      "/a/.test(reason.message)",
+      "reason.message === a",
+      "reason.key === a",
+      "reason.cause.name === a"
+    ),
     ...texts("test/a.test.ts", `process.env["A"] ??= "b"`, "globalThis.fetch = f", "Map.prototype.get = f")
   ]
   for (const [path, text] of bad) it(`rejects ${text}`, () => assert.lengthOf(violations({ path, text }), 1))

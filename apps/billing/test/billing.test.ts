@@ -143,7 +143,7 @@ it.effect("a customer sees and pays only its own invoices", () =>
     assert.strictEqual((yield* Effect.flip(as(1)(portal.pay({ id: 1, cents: 100 }))))._tag, "NotOpen")
     assert.deepStrictEqual(yield* as(1)(portal.account({})), { name: "Ada", owed: 100 })
     assert.deepStrictEqual((yield* as(2)(portal.myInvoices({}))).entries, [{ id: 2, cents: 100, status: "open" }])
-    assert.strictEqual((yield* Effect.flip(portal.account({}))).reason._tag, "Denied")
+    assert.strictEqual((yield* Effect.flip(portal.account({}))).reason._tag, "Unauthenticated")
   }).pipe(Effect.provide(Store.layerMemory))
 )
 

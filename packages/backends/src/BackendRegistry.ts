@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
-import { invalidInput, unavailable } from "@weft/domain/internal/errors"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as InprocBackend from "./InprocBackend.ts"
 import { cephFromText, CephSettings } from "./internal/ceph/settings.ts"
@@ -122,11 +122,11 @@ const openWith = <S>(plugin: Plugin<S>, decoded: Effect.Effect<S, string>) =>
 
 const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError => {
   const { code, message } = Object(cause)
-  // Vite replaces a missing package by a module that throws an error without a code.
+  // Vite replaces a missing package by a module that throws an error with no code.
   const isMissing = /^(ERR_)?MODULE_NOT_FOUND$/.test(code) || String(message).startsWith("Could not resolve")
   const what = isMissing ? "needs a package that is not installed" : `could not be loaded (${String(cause)})`
   const how = plugin.install === undefined || !isMissing ? "" : ` Run: ${plugin.install}`
-  return unavailable(`The store "${plugin.name}" ${what}. Nothing was opened.${how}`, { cause })
+  return invalidInput(`The store "${plugin.name}" ${what}. Nothing was opened.${how}`, { cause })
 }
 
 const memory: Plugin<{}> = {

@@ -21,7 +21,7 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
-import { commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
+import { closed, commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { readReplies, writeBatch } from "./internal/redis/commitCodec.ts"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
@@ -237,7 +237,7 @@ const openingError =
     toStoreError(storeLabel, failureOf(cause), cause)
 
 const asStoreError = (error: unknown): StoreError =>
-  error instanceof CallFailed ? error.error : unavailable("The store is closed. Nothing was written.", { cause: error })
+  error instanceof CallFailed ? error.error : closed("The store is closed. Nothing was written.", { cause: error })
 
 /** Sends a call until it is answered, and decodes the response. `toError` also gets what `decode` throws. */
 const callServer = <A>(

@@ -117,7 +117,7 @@ describe("Backends", () => {
       const message = yield* refusal(Layer.provide(Backends.layer("absent"), registry))
       assert.strictEqual(
         message,
-        `Unavailable: The store "absent" needs a package that is not installed. Nothing was opened. Run: npm install no-such-package-of-weft`
+        `InvalidInput: The store "absent" needs a package that is not installed. Nothing was opened. Run: npm install no-such-package-of-weft`
       )
     })
   )

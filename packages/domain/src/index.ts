@@ -43,6 +43,7 @@ export {
   type StoreStatics
 } from "./transaction/Store.ts"
 export {
+  Closed,
   CommitUnknown,
   Corrupt,
   Denied,
@@ -52,6 +53,7 @@ export {
   Overloaded,
   SchemaMismatch,
   StoreError,
+  Unauthenticated,
   Unavailable,
   Undecodable,
   UnsupportedEffect

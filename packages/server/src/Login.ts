@@ -46,7 +46,7 @@ export interface Options<I extends Identity, R> {
 /** The login of an application, whose users are of type `I`. */
 export interface Login<in out I extends Identity, out R = never> extends AnyLogin<R> {
   /**
-   * What `authenticate` has returned for the caller of a function or a query. Fails with `Denied` for any other caller.
+   * What `authenticate` has returned for the caller of a function or a query. Fails with `Unauthenticated` for any other caller.
    *
    * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
    */

@@ -10,7 +10,7 @@
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type * as RpcClient from "effect/rpc/RpcClient"
-import { unavailable } from "@weft/domain/internal/errors"
+import { commitUnknown } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Cluster } from "./protocol/AdminRpcs.ts"
 import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
@@ -74,4 +74,7 @@ export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scop
 )
 
 const unknown = (loss: string) =>
-  unavailable(`The server did not answer: ${loss}. Perhaps it has done what you asked for. List the members to see it`)
+  commitUnknown(
+    `The server did not answer: ${loss}. Perhaps it has done what you asked for. List the members to see it`,
+    { client: "", sequence: 0 }
+  )

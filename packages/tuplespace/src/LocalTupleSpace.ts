@@ -13,7 +13,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { inMillis } from "@weft/domain/extension"
 import { isPauseNear, withoutYield } from "@weft/domain/internal"
-import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
+import { invalidInput, limitExceeded, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { typeId } from "@weft/domain/core/typeId"
 import { type Entry, SpaceTable } from "./core/SpaceTable.ts"
@@ -180,7 +180,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   /** If the space is full, removes expired tuples first. */
   private putIfRoom(tuple: T, expiresAtMillis: number, now: number): Effect.Effect<void, StoreError> {
     if (!this.hasRoom(1) && (this.table.expire(now) === 0 || !this.hasRoom(1))) {
-      return Effect.fail(this.limitExceeded("maxTuples"))
+      return Effect.fail(this.refusalAt("maxTuples"))
     }
     return this.put(tuple, expiresAtMillis)
   }
@@ -231,7 +231,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     if (found !== undefined) return Effect.succeed(toResult(found))
     const compiled = this.compileOrError(template)
     if (StoreError.is(compiled)) return Effect.fail(compiled)
-    if (this.table.waitingCount >= this.limits.maxWaiters) return Effect.fail(this.limitExceeded("maxWaiters"))
+    if (this.table.waitingCount >= this.limits.maxWaiters) return Effect.fail(this.refusalAt("maxWaiters"))
     return Effect.map(this.waitInQueue(compiled, template as ReadonlyArray<unknown>, isTake), toResult)
   }
 
@@ -302,7 +302,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return Effect.flatMap(this.matchAll(template, false, undefined, identity), (found) => {
       const invalid = found.find(({ tuple }) => !into.isTuple(tuple))
       if (invalid !== undefined) return Effect.fail(into.invalidTuple(invalid.tuple))
-      if (!into.hasRoom(found.length)) return Effect.fail(into.limitExceeded("maxTuples"))
+      if (!into.hasRoom(found.length)) return Effect.fail(into.refusalAt("maxTuples"))
       for (const entry of found) {
         if (isTake) this.table.remove(entry)
         if (entry.expiresAtMillis !== Infinity) into.expiringTuples++
@@ -355,11 +355,13 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return invalidInput(message)
   }
 
-  private limitExceeded(limit: "maxWaiters" | "maxTuples"): StoreError {
+  private refusalAt(limit: "maxWaiters" | "maxTuples"): StoreError {
     const max = this.limits[limit]
     const what = limit === "maxWaiters" ? "waiting takes and reads" : "tuples, including leased ones and dead letters"
     const message = `Space "${this.name}" is at its limit of ${max} ${what} (${limit}). This one was refused. Retry later, or raise ${limit}`
-    return limitExceeded(message, { limit, max, actual: max + 1 })
+    return limit === "maxWaiters"
+      ? overloaded(message, { limit, max })
+      : limitExceeded(message, { limit, max, actual: max + 1 })
   }
 }
 

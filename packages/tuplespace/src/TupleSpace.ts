@@ -95,7 +95,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * Removes and returns the oldest match. Waits in order of arrival if there is none. An interrupted take removes
    * nothing.
    *
-   * - Errors: `LimitExceeded` if more than `maxWaiters` wait.
+   * - Errors: `Overloaded` if more than `maxWaiters` wait.
    * - Conflicts: other takers of the same tuple.
    * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a ticket in the store, and no polling.
    *
@@ -256,7 +256,7 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   readonly predicates?: Ps | undefined
   /** Returns of a leased tuple before it becomes a dead letter. Default 5. */
   readonly maxReturns?: number | undefined
-  /** Takes and reads that may wait at once. The next one fails with `LimitExceeded`. Default 100,000. */
+  /** Takes and reads that may wait at once. The next one fails with `Overloaded`. Default 100,000. */
   readonly maxWaiters?: number | undefined
   /**
    * Tuples that fit into the space, including leased ones and dead letters. If it is full, `out` fails with

@@ -21,7 +21,7 @@ it.live("the 100,001st waiter is refused, and those before it are served", () =>
     for (let i = 1; i < 100_000; i++) yield* Effect.forkChild(space.take(["job", i]))
     yield* Effect.yieldNow
     const refused = yield* Effect.flip(space.take(["job", any]))
-    assert.deepStrictEqual(refused.reason._tag === "LimitExceeded" && [refused.reason.limit, refused.reason.max], [
+    assert.deepStrictEqual(refused.reason._tag === "Overloaded" && [refused.reason.limit, refused.reason.max], [
       "maxWaiters",
       100_000
     ])

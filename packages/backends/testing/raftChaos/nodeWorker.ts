@@ -64,7 +64,7 @@ const end =
     )
 
 const failed = ({ message, reason }: StoreError): Answer => {
-  if (reason._tag === "Unavailable") return { _tag: "Refused", message }
+  if (reason._tag === "Unavailable" || reason._tag === "Closed") return { _tag: "Refused", message }
   return reason._tag === "CommitUnknown" ? { _tag: "Unknown" } : { _tag: "Wrong", message }
 }
 

@@ -19,7 +19,7 @@ import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
 import { deservesCall } from "./callsInFlight.ts"
 import { rangeName } from "./rangeName.ts"
 import type { ReadCache } from "./ReadCache.ts"
-import { closedError, invalidInput } from "./errors.ts"
+import { closedError, invalidInput, isStoreFailure } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
 
 export interface Options {
@@ -185,7 +185,7 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
         split(reads, indexes, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
         return Effect.succeed(true)
       }
-      const isUnavailable = exit.cause.reasons.some((reason) => reason._tag === "Fail" && reason.error.isOutage)
+      const isUnavailable = exit.cause.reasons.some((reason) => reason._tag === "Fail" && isStoreFailure(reason.error))
       if (reads.length === 1 || isUnavailable) {
         for (const read of reads) finish(read, Exit.failCause(exit.cause))
         return Effect.succeed(!isUnavailable)

@@ -2,34 +2,71 @@
  * The error of every store operation. `StoreError.reason` says what happened, to which key, what it means for the data
  * and what to do next. Handle one reason with `Effect.catchReason("StoreError", "Unavailable", ...)`.
  *
+ * Each reason answers two questions. `isRetryable`: is it safe to repeat the call, and may that succeed?
+ * `mayHaveTakenEffect`: may the call have changed data?
+ *
  * Conflicts between transactions are not errors. They go to the retry policy.
  */
 import * as Schema from "effect/Schema"
 import { typeId } from "../core/typeId.ts"
 
-/**
- * The cause of `Unavailable` if the store works again only when this process opens it again. Clients of a server get
- * another cause, because the server may start again without them.
- */
-export class Stopped extends Error {
-  static readonly is = typeId(this, "Stopped")
-}
-
-/** The store cannot be reached or is closed. Nothing was written by this call. */
+/** The store cannot be reached for now. Nothing was written by this call. */
 export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable", {
   message: Schema.String,
+  /**
+   * - `Restoring`: a restore of the store is not complete.
+   * - `StoreMissing`: the tables of the store are gone from its database.
+   * - `StoreLost`: a server answers, but its store does not.
+   * - `ServerFault`: a server has a defect, which its log shows.
+   * - `Overtaken`: a later call of this client has taken effect first. A retry would take effect after that call.
+   * - `HandshakeEnded`: the other side closed a new connection.
+   */
+  code: Schema.optionalKey(
+    Schema.Literals(["Restoring", "StoreMissing", "StoreLost", "ServerFault", "Overtaken", "HandshakeEnded"])
+  ),
   cause: Schema.optionalKey(Schema.Defect())
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return true
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
 /**
- * The server gets more work than it can do in time, and has refused this call. Nothing was changed. Retry with a backoff.
- * `limit` is the name of the setting, and `max` its value.
+ * This process has closed the store or the client, or the store has stopped, for example because its disk has failed.
+ * Nothing was written by this call, and no call succeeds until the process opens the store again. If the store of a
+ * server closes, its clients get `Unavailable`, because the server may start again.
+ */
+export class Closed extends Schema.TaggedError<Closed>()("Closed", {
+  message: Schema.String,
+  cause: Schema.optionalKey(Schema.Defect())
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
+
+/**
+ * Too many calls, commits or requests wait, in this process or in a server. This call was refused, and changed nothing.
+ * Retry with a backoff. `limit` is the name of the setting, and `max` its value.
  */
 export class Overloaded extends Schema.TaggedError<Overloaded>()("Overloaded", {
   message: Schema.String,
   limit: Schema.String,
   max: Schema.Number
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return true
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
 /** The commit was sent, but no response came. It took effect once or not at all. `Store.outcome(id)` tells which. */
 export class CommitUnknown extends Schema.TaggedError<CommitUnknown>()("CommitUnknown", {
@@ -37,51 +74,125 @@ export class CommitUnknown extends Schema.TaggedError<CommitUnknown>()("CommitUn
   client: Schema.String,
   sequence: Schema.Int,
   cause: Schema.optionalKey(Schema.Defect())
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return true
+  }
+}
 
 /** The caller may not do this. Nothing was written. */
 export class Denied extends Schema.TaggedError<Denied>()("Denied", {
   message: Schema.String,
+  /**
+   * - `Certificate`: one side of a connection to a server does not trust the other's certificate.
+   * - `SessionEnded`: the session under which a client has sent the call is over.
+   */
+  code: Schema.optionalKey(Schema.Literals(["Certificate", "SessionEnded"])),
   key: Schema.optionalKey(Schema.String)
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
-/** A named limit would be exceeded. Nothing was written. */
+/** The caller is not logged in, or its login has expired. Nothing was written. Log in, and connect again. */
+export class Unauthenticated extends Schema.TaggedError<Unauthenticated>()("Unauthenticated", {
+  message: Schema.String
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
+
+/** Something is too large for a named limit. Nothing was written. A store that is only busy says `Overloaded`. */
 export class LimitExceeded extends Schema.TaggedError<LimitExceeded>()("LimitExceeded", {
   message: Schema.String,
   limit: Schema.String,
   max: Schema.Number,
   actual: Schema.Number,
   key: Schema.optionalKey(Schema.String)
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
-/** A value or an argument is invalid. Nothing was sent to the store. */
+/** A value, an argument or a setting is invalid, or a package is not installed. Nothing was sent to the store. */
 export class InvalidInput extends Schema.TaggedError<InvalidInput>()("InvalidInput", {
   message: Schema.String,
+  /**
+   * - `IdempotencyKeyReused`: an earlier call had the same key and another payload.
+   * - `NotEmpty`: a restore needs `replace`, because the store has data.
+   */
+  code: Schema.optionalKey(Schema.Literals(["IdempotencyKeyReused", "NotEmpty"])),
+  cause: Schema.optionalKey(Schema.Defect()),
   key: Schema.optionalKey(Schema.String)
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
 /**
  * A stored value does not decode with the collection's Schema. It is unchanged, except over RPC if only the client can't
- * decode the result of a write. The message then says that the call has taken effect.
+ * decode the result of a write.
  */
 export class Undecodable extends Schema.TaggedError<Undecodable>()("Undecodable", {
   message: Schema.String,
   key: Schema.String,
   /** The number of the newer schema that the value was written under, if that is the cause. */
-  newerSchema: Schema.optionalKey(Schema.Int)
-}) {}
+  newerSchema: Schema.optionalKey(Schema.Int),
+  /** `ResultOfWrite`: a remote write has taken effect, and only its result is unreadable. */
+  code: Schema.optionalKey(Schema.Literal("ResultOfWrite"))
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return this.code === "ResultOfWrite"
+  }
+}
 
 /** Stored bytes are corrupted: a checksum or a format is wrong. They are not returned. */
 export class Corrupt extends Schema.TaggedError<Corrupt>()("Corrupt", {
   message: Schema.String,
   key: Schema.optionalKey(Schema.String)
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
 /** The collection was stored under a schema that is incompatible with this process's. Nothing was read or written. */
 export class SchemaMismatch extends Schema.TaggedError<SchemaMismatch>()("SchemaMismatch", {
   message: Schema.String,
   collection: Schema.String
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
 /** Another entry has the same key in a unique index. Nothing was written. */
 export class NotUnique extends Schema.TaggedError<NotUnique>()("NotUnique", {
@@ -89,12 +200,26 @@ export class NotUnique extends Schema.TaggedError<NotUnique>()("NotUnique", {
   index: Schema.String,
   /** The other entry. */
   key: Schema.String
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
 /** The installed Effect reads or writes values in another format than Weft's. The store was not opened. */
 export class UnsupportedEffect extends Schema.TaggedError<UnsupportedEffect>()("UnsupportedEffect", {
   message: Schema.String
-}) {}
+}) {
+  get isRetryable(): boolean {
+    return false
+  }
+  get mayHaveTakenEffect(): boolean {
+    return false
+  }
+}
 
 export const Reason = Schema.Union([
   Unavailable,
@@ -107,12 +232,11 @@ export const Reason = Schema.Union([
   SchemaMismatch,
   NotUnique,
   UnsupportedEffect,
-  Overloaded
+  Overloaded,
+  Closed,
+  Unauthenticated
 ])
 export type Reason = typeof Reason.Type
-
-/** The limits on how many requests may wait. Exceeding one means that the store is busy, not that a request is large. */
-const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
 
 /** A failed store operation. See `reason`. */
 export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", { reason: Reason }) {
@@ -121,30 +245,23 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
   override get message(): string {
     return `${this.reason._tag}: ${this.reason.message}`
   }
-  /** Whether the same call may succeed later. `false` for `CommitUnknown`: ask `Store.outcome` first. */
+
+  /** Whether it is safe to repeat the call, and that may succeed: `Unavailable` and `Overloaded`. */
   get isRetryable(): boolean {
-    const { reason } = this
-    return reason._tag === "Overloaded" || (reason._tag === "Unavailable" && !Stopped.is(reason.cause))
+    return this.reason.isRetryable
+  }
+
+  /** Whether the failed commit may have changed data: `CommitUnknown`, and `Undecodable` for the result of a remote write. */
+  get mayHaveTakenEffect(): boolean {
+    return this.reason.mayHaveTakenEffect
   }
 
   /**
-   * Whether the store could not be reached, was overloaded, or did not answer. Any other call would have failed, too.
-   * Unlike `isRetryable`, it doesn't say that a retry is safe.
+   * Whether the failure can pass by itself: it is retryable, or a commit got no response. Retry by this only if the call
+   * is idempotent.
    */
   get isOutage(): boolean {
-    const { _tag } = this.reason
-    return _tag === "Unavailable" || _tag === "Overloaded" || _tag === "CommitUnknown"
-  }
-
-  /** Whether it is an outage, or too many requests were waiting. All other errors come again if the call is repeated. */
-  get isTemporary(): boolean {
-    const { reason } = this
-    return this.isOutage || (reason._tag === "LimitExceeded" && limitsOfWaiting.includes(reason.limit))
-  }
-
-  /** Whether the store no longer serves this process, however often it asks. Then nothing can wait for a change. */
-  get endsWaits(): boolean {
-    return this.reason._tag === "Denied" || (this.reason._tag === "Unavailable" && !this.isRetryable)
+    return this.reason.isRetryable || this.reason._tag === "CommitUnknown"
   }
 }
 

@@ -1,6 +1,8 @@
 /**
  * One constructor for each reason of `StoreError`. Each takes the message, and then the other fields of its reason.
  *
+ * The tests at the end are for decisions that several parts make, so that all decide alike.
+ *
  * A message says what happened and to which key, what that means for the data, and what to do next.
  */
 import * as Reasons from "./StoreError.ts"
@@ -13,9 +15,11 @@ const constructorOf =
     Reasons.make(new Reason({ message, ...details } as Fields))
 
 export const unavailable = /* @__PURE__ */ constructorOf(Reasons.Unavailable)
+export const closed = /* @__PURE__ */ constructorOf(Reasons.Closed)
 export const overloaded = /* @__PURE__ */ constructorOf(Reasons.Overloaded)
 export const commitUnknown = /* @__PURE__ */ constructorOf(Reasons.CommitUnknown)
 export const denied = /* @__PURE__ */ constructorOf(Reasons.Denied)
+export const unauthenticated = /* @__PURE__ */ constructorOf(Reasons.Unauthenticated)
 export const limitExceeded = /* @__PURE__ */ constructorOf(Reasons.LimitExceeded)
 export const invalidInput = /* @__PURE__ */ constructorOf(Reasons.InvalidInput)
 export const undecodable = /* @__PURE__ */ constructorOf(Reasons.Undecodable)
@@ -26,6 +30,31 @@ export const unsupportedEffect = /* @__PURE__ */ constructorOf(Reasons.Unsupport
 
 /** The error of a call after the store was closed. */
 export const closedError = (): Reasons.StoreError =>
-  unavailable(
+  closed(
     "The store was closed while this process still used it. Nothing was written. Keep its Layer open until all fibers have ended."
   )
+
+type CodeOf<Reason> = "code" extends keyof Reason ? NonNullable<Reason["code"]> : never
+
+/** No two reasons share a code. */
+type Code = { [R in Reasons.Reason as R["_tag"]]: CodeOf<R> }[Reasons.Reason["_tag"]]
+
+/** Whether a value is a `StoreError` whose reason has this code. */
+export const hasCode = (error: unknown, code: Code): boolean =>
+  Reasons.StoreError.is(error) && "code" in error.reason && error.reason.code === code
+
+/** Whether a value is a `StoreError` that can pass by itself. */
+export const isOutage = (error: unknown): boolean => Reasons.StoreError.is(error) && error.isOutage
+
+/** Whether the store has failed, and not this call. Any other call would have failed, too. */
+export const isStoreFailure = (error: Reasons.StoreError): boolean => error.isOutage || error.reason._tag === "Closed"
+
+/** Whether the caller lacks a right or a login. */
+export const isDenial = (error: unknown): boolean =>
+  Reasons.StoreError.is(error) && (error.reason._tag === "Denied" || error.reason._tag === "Unauthenticated")
+
+/** Whether the store no longer serves this process, however often it asks. Then nothing can wait for a change. */
+export const endsWaits = (error: Reasons.StoreError): boolean => error.reason._tag === "Closed" || isDenial(error)
+
+/** Whether a smaller request may succeed. */
+export const isTooLarge = ({ reason }: Reasons.StoreError): boolean => reason._tag === "LimitExceeded"

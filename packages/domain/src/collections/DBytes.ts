@@ -22,7 +22,7 @@ import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { blockBytes, clearItems } from "./base/Items.ts"
-import { isTooLarge } from "../transaction/scan.ts"
+import { isTooLarge } from "../backend/errors.ts"
 
 /** A part of the bytes: from the offset `from` (0) to before `until` (the end). */
 export interface Part {

@@ -70,6 +70,7 @@ import { deleteRowsAt, positionsOf } from "./inbox/rows.ts"
 import { toSql } from "./inbox/toSql.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
 import { withoutPromise } from "../transaction/run/promises.ts"
+import { isStoreFailure } from "../backend/errors.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -547,7 +548,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
    */
   #completeOrFail(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return Effect.catch(this.#complete(job, result), (error) =>
-      error.isTemporary ? Effect.fail(error) : this.#fail(job, Cause.fail(error), error)
+      isStoreFailure(error) ? Effect.fail(error) : this.#fail(job, Cause.fail(error), error)
     )
   }
 

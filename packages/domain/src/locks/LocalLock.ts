@@ -27,7 +27,7 @@ import { withoutPromise } from "../transaction/run/promises.ts"
 export interface Options<P> {
   /** Schema of the paths. Default: strings split at `/`, and tuples of key parts. */
   readonly path?: Lock.PathSchema<P> | undefined
-  /** Requests that may wait at once. The next one fails with `LimitExceeded`. Default 100,000. */
+  /** Requests that may wait at once. The next one fails with `Overloaded`. Default 100,000. */
   readonly maxWaiters?: number | undefined
 }
 

@@ -121,7 +121,7 @@ export interface RequestOptions {
  *
  * - Errors: `LockError`, with the reasons `LockLost`, `Deadlock`, `AlreadyHeld`, and `LockTimeout` if the request has a
  *   `timeout`. `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
- *   refuses, and `InvalidInput` for a bad argument. `LimitExceeded` if more than `maxWaiters` requests wait.
+ *   refuses, and `InvalidInput` for a bad argument. `Overloaded` if more than `maxWaiters` requests wait.
  */
 export interface AnyLock<out R = never> {
   /**

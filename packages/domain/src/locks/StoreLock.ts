@@ -45,7 +45,7 @@ export interface Options<P, Id = Store> {
   /** Schema of the paths. Default: strings split at `/`, and tuples of key parts. */
   readonly path?: Lock.PathSchema<P> | undefined
   /**
-   * Requests that may wait at once, over all processes of the store. The next one fails with `LimitExceeded`. Default
+   * Requests that may wait at once, over all processes of the store. The next one fails with `Overloaded`. Default
    * 100,000.
    */
   readonly maxWaiters?: number | undefined

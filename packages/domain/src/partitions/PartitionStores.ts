@@ -10,6 +10,7 @@ import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Markers from "./marker.ts"
+import { isStoreFailure } from "../backend/errors.ts"
 
 /** The stores of a set of partitions in this process. */
 export interface PartitionStores<out E> {
@@ -22,8 +23,7 @@ export interface PartitionStores<out E> {
   readonly fork: <A, X>(self: Effect.Effect<A, X>) => Effect.Effect<Fiber.Fiber<A, X>>
 }
 
-/** Whether a store did not answer, or was busy. */
-export const isTemporary = (error: unknown): error is StoreError => StoreError.is(error) && error.isTemporary
+const hasStoreFailed = (error: unknown): error is StoreError => StoreError.is(error) && isStoreFailure(error)
 
 interface Slot<E> {
   partition?: Markers.Partition
@@ -88,7 +88,7 @@ const start = Effect.fnUntraced(function* <E>(
   const results = yield* Effect.forEach(
     slots,
     (_, index) =>
-      Effect.catchIf(Effect.map(look(index), Result.succeed), isTemporary, (error) =>
+      Effect.catchIf(Effect.map(look(index), Result.succeed), hasStoreFailed, (error) =>
         Effect.succeed(Result.fail(error))
       ),
     { concurrency: "unbounded" }

@@ -19,7 +19,7 @@ import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../backend/Backend.ts"
-import { invalidInput } from "../backend/errors.ts"
+import { invalidInput, isOutage } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { DJobs, Run, WorkerOptions } from "../jobs/DJobs.ts"
 import { SharedSlots } from "../jobs/worker/SharedSlots.ts"
@@ -154,7 +154,7 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E>(
   const options: SharingOptions = { ...given, slots: new SharedSlots(concurrency) }
   const serve = (index: number) =>
     Effect.flatMap(
-      Effect.retry(stores.at(index), { while: PartitionStores.isTemporary, schedule: Schedule.spaced(storeBackoff) }),
+      Effect.retry(stores.at(index), { while: isOutage, schedule: Schedule.spaced(storeBackoff) }),
       (store) =>
         Effect.provideService(
           Effect.raceFirst(jobs.worker(handler, options), relay.sweep(jobs.name, outbox, index)),

@@ -47,9 +47,9 @@ export interface Opened {
 /** `outdated`: the store has begun a new epoch. The client must end its work and close the session. */
 export type State = "open" | "gone" | "outdated"
 
-/** The error for a call under a session that has ended. Clients recognize this error by its `key`. */
+/** The error for a call under a session that has ended. */
 const ended = (): StoreError =>
-  denied("The session of this call has ended. Nothing was done. Open another one", { key: "weft-session" })
+  denied("The session of this call has ended. Nothing was done. Open another one", { code: "SessionEnded" })
 
 /** What one server knows of the clients' sessions in one store. */
 interface Known {
@@ -153,7 +153,7 @@ export const close = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<void, 
 
 /**
  * Returns the context in which `Sessions.current` is a client's session. If that has ended, `Sessions.current` fails with
- * `Denied`, whose key is `weft-session`.
+ * `Denied`, whose code is `SessionEnded`.
  */
 export const contextOf = (store: StoreKey<any>, id: string): Context.Context<never> =>
   Context.make(OfClient, { store, session: attach(store, id) })

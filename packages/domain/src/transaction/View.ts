@@ -150,7 +150,7 @@ export const make = <A, R, Id = Store>(
       Effect.forever(Effect.retry(reported, { schedule: backoffs, while: () => !engine.isClosing }))
     )
     const unlessFailed = Effect.suspend(() =>
-      failure?.isTemporary === false ? Effect.fail(failure) : Effect.succeed(computed.value)
+      failure?.isOutage === false ? Effect.fail(failure) : Effect.succeed(computed.value)
     )
     const current = Effect.andThen(unlessFailed, Effect.andThen(age.untilRecent, unlessFailed))
     const getFromCopy = inAttempt((attempt) =>

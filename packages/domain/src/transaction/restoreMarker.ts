@@ -2,7 +2,7 @@
  * Keeps processes away from a store that is being restored, or whose restore was killed. Such a store has the cell
  * `restoreMarker`. A process reads it before it uses a collection or opens a session, and again in each new epoch.
  */
-import { unavailable } from "../backend/errors.ts"
+import { hasCode, unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Range } from "../core/commits/Commit.ts"
 import { restoreMarker } from "../core/SystemKeys.ts"
@@ -12,9 +12,9 @@ const notComplete =
   "The store is being restored from a backup, so it has only a part of its data. Nothing was read or written. " +
   "Try again when the restore has ended. If it was stopped, run it again"
 
-export const restoreNotComplete = (): StoreError => unavailable(notComplete)
+export const restoreNotComplete = (): StoreError => unavailable(notComplete, { code: "Restoring" })
 
-export const isRestoreNotComplete = ({ reason }: StoreError): boolean => reason.message === notComplete
+export const isRestoreNotComplete = (error: StoreError): boolean => hasCode(error, "Restoring")
 
 /** Throws `StoreError` (`Unavailable`) unless the store is complete. */
 export const refuseDuringRestore = (tx: TxView): void => {

@@ -11,7 +11,7 @@ import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend, ReadReply } from "../backend/Backend.ts"
-import { unavailable } from "../backend/errors.ts"
+import { isTooLarge, unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { restoreNotComplete } from "./restoreMarker.ts"
 import type { Cell, Change, Entry, KeyChange } from "../core/commits/Commit.ts"
@@ -28,8 +28,6 @@ const pageItems = 1024
  * Whether a response or a transaction was too large for the store. Read or write less at once then. Values can be
  * large, and each item of a map can have many index cells.
  */
-export const isTooLarge = ({ reason }: StoreError): boolean => reason._tag === "LimitExceeded"
-
 /**
  * Makes a step that handles up to `limit()` items, at first `most`. If the store refuses the step as too large, it runs
  * again with a quarter of the items. Later runs of the same effect keep the lower limit.

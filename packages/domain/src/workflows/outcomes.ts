@@ -8,6 +8,7 @@ import * as Schema from "effect/Schema"
 import { StoreError } from "../backend/StoreError.ts"
 import { Store } from "../transaction/Store.ts"
 import type { Outcome } from "./Executions.ts"
+import { isOutage } from "../backend/errors.ts"
 
 /** The Schemas of an activity, a `DurableDeferred` or a workflow. */
 export interface Schemas {
@@ -84,13 +85,14 @@ const isSqlOutage = (reason: unknown): boolean =>
   field(reason, "_tag") === "AuthenticationError" ||
   postgresOutage.test(String(field(field(reason, "cause"), "code")))
 
-const isOutage = (error: unknown): boolean =>
+/** Whether an error says nothing of the step, so that the step must run again. */
+const isForeign = (error: unknown): boolean =>
   StoreError.is(error)
-    ? error.isTemporary || !ownFaults.includes(error.reason._tag)
+    ? !ownFaults.includes(error.reason._tag)
     : field(error, "_tag") === "SqlError" && isSqlOutage(field(error, "reason"))
 
 /** Effect's own interfaces, such as `KeyValueStore`, wrap the error of their store. */
-const isOutageDefect = (defect: unknown): boolean => isOutage(defect) || isOutage(field(defect, "cause"))
+const isForeignDefect = (defect: unknown): boolean => isForeign(defect) || isForeign(field(defect, "cause"))
 
 /**
  * Whether a failure says nothing about the workflow: a store or a database is away, or this version of the code can't
@@ -98,7 +100,7 @@ const isOutageDefect = (defect: unknown): boolean => isOutage(defect) || isOutag
  */
 export const stalls = (cause: Cause.Cause<unknown>): boolean =>
   cause.reasons.some((reason) =>
-    reason._tag === "Die" ? isOutageDefect(reason.defect) : isOutage(field(reason, "error"))
+    reason._tag === "Die" ? isForeignDefect(reason.defect) : isForeign(field(reason, "error"))
   )
 
 const backoff = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")])
@@ -107,7 +109,7 @@ const backoff = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced
 export const despiteOutages = <A, E, R>(self: Effect.Effect<A, E, R>, isOver: () => boolean): Effect.Effect<A, E, R> =>
   Effect.retry(self, {
     schedule: backoff,
-    while: (error) => StoreError.is(error) && error.isTemporary && !error.endsWaits && !isOver()
+    while: (error) => isOutage(error) && !isOver()
   }) as Effect.Effect<A, E, R>
 
 /** Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage. */

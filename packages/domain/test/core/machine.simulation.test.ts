@@ -44,7 +44,7 @@ const count = (batch: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply
     if (reply._tag === "Committed") tally[isChained ? "chained" : "committed"]++
     else if (reply._tag === "TooOld") tally.TooOld++
     // Only servers deny something. A machine knows no rights.
-    else if (reply._tag === "Refused") tally[reply.reason === "Denied" ? "InvalidInput" : reply.reason]++
+    else if (reply._tag === "Refused") tally[reply.reason === "LimitExceeded" ? reply.reason : "InvalidInput"]++
     else if (reply.dependsOn !== undefined) tally.dependsOn++
     else tally[reply.keys.length > 0 ? "keys" : reply.ranges.length > 0 ? "ranges" : "again"]++
   })

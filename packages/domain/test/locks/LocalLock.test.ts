@@ -37,7 +37,7 @@ describe("LocalLock", () => {
         const fibers: Array<Fiber.Fiber<void, unknown>> = []
         for (let i = 0; i < waiters; i++) fibers.push(yield* start(Effect.sync(() => void ran++)))
         const error = yield* Effect.flip(tree.write("/a").withLock(Effect.void))
-        assert.deepInclude(error.reason, { _tag: "LimitExceeded", limit: "maxWaiters", actual: waiters + 1 })
+        assert.deepInclude(error.reason, { _tag: "Overloaded", limit: "maxWaiters", max: waiters })
         yield* Deferred.succeed(gate, undefined)
         yield* Fiber.join(holder)
         for (const fiber of fibers) yield* Fiber.join(fiber)

@@ -154,7 +154,7 @@ describe("retry policies", () => {
     )
     const failed = results.flatMap((result) => (result._tag === "Failure" ? [result.failure.reason] : []))
     expect(failed.length).toBe(3)
-    expect(failed[0]).toMatchObject({ _tag: "LimitExceeded", limit: "maxQueuedRequests", max: 2, actual: 3 })
+    expect(failed[0]).toMatchObject({ _tag: "Overloaded", limit: "maxQueuedRequests", max: 2 })
   })
 
   it.each([

@@ -11,7 +11,7 @@ import * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { make as storeError, Stopped, type StoreError, Unavailable } from "../../src/backend/StoreError.ts"
+import { Closed, make as storeError, type StoreError } from "../../src/backend/StoreError.ts"
 import * as DJobs from "../../src/jobs/DJobs.ts"
 import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import * as Lock from "../../src/locks/Lock.ts"
@@ -59,7 +59,7 @@ it("a worker ends with an error when its store has stopped permanently", () =>
     Effect.gen(function* () {
       const backend = later(MemoryBackend.make())
       const started = yield* Deferred.make<void>()
-      const stopped = storeError(new Unavailable({ message: "its file was removed", cause: new Stopped("removed") }))
+      const stopped = storeError(new Closed({ message: "its file was removed" }))
       const orStopped = <A>(self: Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> =>
         Effect.suspend(() => (Deferred.isDoneUnsafe(started) ? Effect.fail(stopped) : self))
       const stopping: Backend["Service"] = {

@@ -127,7 +127,7 @@ for (const [name, backend] of Object.entries(backends)) {
           for (let i = 0; i < 10; i++) yield* Effect.yieldNow
           expect([queued.pollUnsafe(), heldBack.pollUnsafe()]).toEqual([undefined, undefined])
           yield* Scope.close(scope, Exit.void)
-          expect(yield* Effect.flip(Fiber.join(queued))).toMatchObject({ reason: { _tag: "Unavailable" } })
+          expect(yield* Effect.flip(Fiber.join(queued))).toMatchObject({ reason: { _tag: "Closed" } })
           yield* Fiber.await(heldBack)
           yield* Fiber.interrupt(holder)
         })

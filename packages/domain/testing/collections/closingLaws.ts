@@ -58,7 +58,7 @@ const short: typeof endless = {
 }
 
 const isTyped = (error: unknown): boolean =>
-  (StoreError.StoreError.is(error) && error.reason._tag === "Unavailable") ||
+  (StoreError.StoreError.is(error) && error.reason._tag === "Closed") ||
   (Lock.LockError.is(error) && error.reason._tag === "LockLost")
 
 /** Waits for all fibers. Each must have failed with a typed error. */

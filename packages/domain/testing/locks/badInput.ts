@@ -107,7 +107,7 @@ export const badInputTests = (
         assert.deepStrictEqual(yield* waitUntilFree(tree), [])
       }))
 
-    test("a request above maxWaiters gets LimitExceeded, and does not affect earlier ones and free locks", () =>
+    test("a request above maxWaiters gets Overloaded, and does not affect earlier ones and free locks", () =>
       Effect.gen(function* () {
         const tree = yield* options.tree({ maxWaiters: 2 })
         const gate = yield* Deferred.make<void>()
@@ -122,7 +122,7 @@ export const badInputTests = (
           yield* settle
         }
         const error = yield* Effect.flip(tree.write("/a").withLock(Effect.void))
-        assert.deepInclude(error.reason, { _tag: "LimitExceeded", limit: "maxWaiters", max: 2 })
+        assert.deepInclude(error.reason, { _tag: "Overloaded", limit: "maxWaiters", max: 2 })
         assert.strictEqual(yield* tree.write("/b").withLock(Effect.succeed(7)), 7)
         yield* Fiber.interrupt(fibers.pop()!)
         const later = yield* Effect.forkChild(tree.write("/a").withLock(work))

@@ -35,7 +35,7 @@ const countReserved = Operation.make(Store, "reserved", (tx) =>
 )
 
 const limitOf = (error: { readonly reason: { readonly _tag: string } }): string =>
-  error.reason._tag === "LimitExceeded" && "limit" in error.reason ? String(error.reason.limit) : error.reason._tag
+  error.reason._tag === "Overloaded" && "limit" in error.reason ? String(error.reason.limit) : error.reason._tag
 
 const makeHelpers = (limited: LimitedLock, observer: Process) => {
   const { lock, requests } = limited

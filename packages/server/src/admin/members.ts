@@ -6,7 +6,7 @@ import * as Option from "effect/Option"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Replica } from "@weft/backends/internal"
-import { unavailable } from "@weft/domain/internal/errors"
+import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import type { RaftError } from "@weft/raft/RaftError"
 import { checkMember, MemberRpcs, refuse } from "../protocol/MemberRpcs.ts"
@@ -49,4 +49,6 @@ const onlyAdministrators = "Only administrators may see and change the members. 
 const noCluster = "The store of this server is not a Raft cluster, so it has no members. Nothing was changed"
 
 const clusterFailed = ({ reason }: RaftError) =>
-  unavailable(`The cluster did not do it: ${reason.message}`, { cause: reason })
+  reason._tag === "OutcomeUnknown"
+    ? commitUnknown(reason.message, { client: "", sequence: 0 })
+    : unavailable(`The cluster did not do it: ${reason.message}`, { cause: reason })

@@ -16,6 +16,7 @@ import {
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isStoreFailure } from "@weft/domain/internal/errors"
 import type { Collection, Status, Subscription, Workflow } from "../protocol/AdminAnswers.ts"
 import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { partsOf } from "./contents.ts"
@@ -210,7 +211,7 @@ export const check = (
   return checked.pipe(
     Effect.tap(({ problems, queue }) => Effect.orDie(validate({ problems, queue }))),
     Effect.catchIf(
-      (error) => !error.isOutage,
+      (error) => !isStoreFailure(error),
       ({ reason }) => Effect.succeed(unreadable(entry.kind, reason.message, true))
     ),
     Effect.catchDefect((defect) => Effect.succeed(unreadable(entry.kind, String(defect), true)))
@@ -293,7 +294,7 @@ const orUnreadable = ({ user }: Viewer, what: string, check: Read<ReadonlyArray<
   }
   return check.pipe(
     Effect.catchIf(
-      (error) => !error.isOutage,
+      (error) => !isStoreFailure(error),
       ({ reason }) => (reason._tag === "Denied" ? Effect.succeed([]) : unreadable(reason.message))
     ),
     Effect.catchDefect((defect) => unreadable(String(defect)))

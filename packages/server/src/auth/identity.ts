@@ -2,9 +2,8 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
-import { denied } from "@weft/domain/internal/errors"
+import { unauthenticated } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { loginKey } from "../protocol/introduction.ts"
 import { covers, nameOfEndUser, type Need, nobody, type Rights } from "./needs.ts"
 import { User } from "./Rights.ts"
 
@@ -102,8 +101,8 @@ export const isGranted = (fiber: Fiber.Fiber<unknown, unknown>, needs: ReadonlyA
 
 export const noUser: Effect.Effect<never, StoreError> = Effect.suspend(() =>
   Effect.fail(
-    denied("This call needs a user, and its caller is not logged in. Nothing was changed. Log in, and connect again", {
-      key: loginKey
-    })
+    unauthenticated(
+      "This call needs a user, and its caller is not logged in. Nothing was changed. Log in, and connect again"
+    )
   )
 )

@@ -5,8 +5,8 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Cookies from "effect/http/Cookies"
 import * as Schema from "effect/Schema"
-import { Denied, type Reason, StoreError, Unavailable } from "@weft/domain/StoreError"
-import { type Claims, loginKey } from "../protocol/introduction.ts"
+import { type Reason, StoreError, Unauthenticated, Unavailable } from "@weft/domain/StoreError"
+import type { Claims } from "../protocol/introduction.ts"
 import type { Refused } from "./refusals.ts"
 import { type Caller, callerOf, type Identity, type Implementation, type Request } from "./identity.ts"
 
@@ -33,7 +33,7 @@ const nameOf = (error: unknown): string => {
 }
 
 const refusal = (why: string): Effect.Effect<never, Reason> =>
-  Effect.fail(new Denied({ message: `${why}. Nothing was read or written. Log in, and connect again`, key: loginKey }))
+  Effect.fail(new Unauthenticated({ message: `${why}. Nothing was read or written. Log in, and connect again` }))
 
 /** Returns the function that finds the caller of a connection. It runs `authenticate` with the services of its fiber. */
 export const logInBy = (login: Implementation<any>, refused: Refused) => {

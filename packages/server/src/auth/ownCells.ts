@@ -20,18 +20,17 @@ import { jsonOf } from "@weft/domain/core/values/JsonValue"
 import type { Value } from "@weft/domain/core/values/Value"
 import { decodeString } from "@weft/domain/core/values/ValueCodec"
 import { checkAction } from "@weft/domain/internal"
-import { LimitExceeded } from "@weft/domain/StoreError"
+import { Overloaded } from "@weft/domain/StoreError"
 import { isTicket, recordAt } from "./Access.ts"
 
 /** Sessions that one user may have open over the raw store. Servers hold as many more for its clients. */
 export const maxSessions = 4096
 
-export const tooManySessions = (user: string): LimitExceeded =>
-  new LimitExceeded({
+export const tooManySessions = (user: string): Overloaded =>
+  new Overloaded({
     message: `User ${JSON.stringify(user)} has ${maxSessions} sessions open (maxSessions). No further one was opened. Wait until some have ended, or give some clients another user`,
     limit: "maxSessions",
-    max: maxSessions,
-    actual: maxSessions + 1
+    max: maxSessions
   })
 
 const { exists, heartbeat } = Cells.prefixes

@@ -6,11 +6,10 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { outsideLocks, type StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
-import { denied } from "@weft/domain/internal/errors"
+import { denied, isDenial, unauthenticated } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { outsideTransactions } from "@weft/domain/internal"
-import { loginKey } from "../protocol/introduction.ts"
 import { isGranted, LoggedIn } from "./identity.ts"
 import { allOf, covers, mayHaveSessions, missingRight, type Need, nobody, type Rights } from "./needs.ts"
 import { rights, User } from "./Rights.ts"
@@ -55,6 +54,10 @@ export const rightsOf = (user: string): Effect.Effect<Option.Option<Rights>, Sto
       : Effect.map(entryOf(user), (entry) => Option.some(allOf([endUser.rights, Option.getOrUndefined(entry)])))
   )
 
+/** A visitor without a login may have the right once logged in. */
+const refusalOf = (user: string, message: string): StoreError =>
+  user === nobody ? unauthenticated(message) : denied(message)
+
 const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   Effect.withFiber((fiber) =>
     isGranted(fiber, needs)
@@ -62,7 +65,7 @@ const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, St
       : Effect.flatMap(rightsOf(user), (found) => {
           const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
           if (missing === undefined) return Effect.void
-          return Effect.fail(denied(missingRight(user, missing), user === nobody ? { key: loginKey } : {}))
+          return Effect.fail(refusalOf(user, missingRight(user, missing)))
         })
   )
 
@@ -72,7 +75,7 @@ export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(U
   return Effect.flatMap(rightsOf(user), (found) => {
     if (Option.exists(found, mayHaveSessions)) return Effect.void
     const message = `User ${JSON.stringify(user)} may neither write nor lock, and so can't have a session. Ask an administrator for the right`
-    return Effect.fail(denied(message))
+    return Effect.fail(refusalOf(user, message))
   })
 })
 
@@ -142,7 +145,7 @@ export type Permit = <A, E>(run: Effect.Effect<A, E, any>) => Effect.Effect<A, E
 
 /** Does nothing without the right. */
 export const ifPermitted = (permit: Permit, run: Effect.Effect<unknown, StoreError, any>) =>
-  Effect.catchReason(Effect.asVoid(permit(run)), "StoreError", "Denied", () => Effect.void)
+  Effect.catchIf(Effect.asVoid(permit(run)), isDenial, () => Effect.void)
 
 /** Interrupts a call when `failure` fails, and fails with the same error. If the call has ended first, its result counts. */
 const interruptedBy = <A, E, R>(

@@ -5,20 +5,21 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Reply } from "@weft/domain/core/commits/Commit"
 import { shared } from "@weft/domain/core/SystemKeys"
 import { StoreError } from "@weft/domain/StoreError"
+import { isDenial } from "@weft/domain/internal/errors"
 import type { Refused } from "./refusals.ts"
 
 type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
 /** A process does not know that its user may only read, so its report is no attempt to get past the rights. */
-const isDenial = (reply: Reply): reply is Denial =>
+const isDeniedCommit = (reply: Reply): reply is Denial =>
   reply._tag === "Refused" && reply.reason === "Denied" && reply.key?.startsWith(shared.reports) !== true
 
 /** Returns a function that reports an error if it is a denial. */
 export const reportDenial =
   (refused: Refused) =>
   (error: unknown): Effect.Effect<void> =>
-    StoreError.is(error) && error.reason._tag === "Denied"
-      ? refused({ what: "call", reason: "Denied", message: error.reason.message })
+    StoreError.is(error) && isDenial(error)
+      ? refused({ what: "call", reason: error.reason._tag, message: error.reason.message })
       : Effect.void
 
 /** Returns the same store. The messages of denials name the user. */
@@ -30,7 +31,9 @@ export const withRefusals = (backend: Backend["Service"], refused: Refused): Bac
     read: (request) => Effect.tapError(backend.read(request), reportError),
     commit: (requests) =>
       Effect.tap(Effect.tapError(backend.commit(requests), reportError), (replies) =>
-        replies.some(isDenial) ? Effect.forEach(replies.filter(isDenial), report, { discard: true }) : Effect.void
+        replies.some(isDeniedCommit)
+          ? Effect.forEach(replies.filter(isDeniedCommit), report, { discard: true })
+          : Effect.void
       ),
     changes: (request) => Stream.tapError(backend.changes(request), reportError)
   }

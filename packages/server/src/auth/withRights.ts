@@ -143,11 +143,11 @@ const verdictsOn = (
 
 const nothingStored: Stored = { records: new Map(), sessions: 0, version: 0 }
 
-const beyondLimit = ({ actual, limit, max, message }: StoreError.LimitExceeded): Reply => ({
+const beyondLimit = ({ limit, max, message }: StoreError.Overloaded): Reply => ({
   _tag: "Refused",
-  reason: "LimitExceeded",
+  reason: "Overloaded",
   message,
-  exceeded: { limit, max, actual }
+  exceeded: { limit, max, actual: max + 1 }
 })
 
 const readableKeys = (

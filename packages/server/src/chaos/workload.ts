@@ -16,9 +16,9 @@ import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { hasCode } from "@weft/domain/internal/errors"
 import * as Client from "../Client.ts"
 import * as Collections from "../Collections.ts"
-import { wasOvertaken } from "../protocol/callOrder.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import * as ServerFunction from "../ServerFunction.ts"
 import * as ServerQuery from "../ServerQuery.ts"
@@ -163,7 +163,7 @@ export const keepJournal = Effect.fnUntraced(function* (name: string, isOver: ()
     Effect.matchEffect(remote.journal.publish([name, number]), {
       onSuccess: () => Effect.succeed([number]),
       onFailure: (error) =>
-        error.reason._tag === "Overloaded" || wasOvertaken(error) ? Effect.succeed([]) : Effect.fail(error)
+        error.reason._tag === "Overloaded" || hasCode(error, "Overtaken") ? Effect.succeed([]) : Effect.fail(error)
     })
   const write = Effect.gen(function* () {
     const calls: Array<Fiber.Fiber<ReadonlyArray<number>, StoreError>> = []

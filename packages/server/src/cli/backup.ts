@@ -13,6 +13,7 @@ import * as Backup from "@weft/domain/Backup"
 import * as Version from "@weft/domain/core/commits/Version"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
+import { hasCode } from "@weft/domain/internal/errors"
 import { checkAddress, fileOf, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
 import { toggle } from "./flags.ts"
 import { settingsOf } from "./file.ts"
@@ -158,7 +159,7 @@ export const restore = Command.make(
       Effect.flatMap((summary) => printSummary(json, from, summary)),
       (self) => showFileError(self, state),
       Effect.catchIf(
-        (error) => StoreError.is(error) && error.message.includes("`replace: true`"),
+        (error) => hasCode(error, "NotEmpty"),
         () => refuse("The store is not empty. Nothing was changed. To replace all that it has, add --replace.")
       ),
       showStoreError

@@ -43,7 +43,7 @@ const urlOf = (scheme: string, host: string, { address }: Pick<SocketServer["Ser
 const untilStopped = Effect.flatMap(Backend, ({ read }) =>
   read({ keys: [], ranges: [] }).pipe(
     Effect.catchIf(
-      ({ isRetryable, reason }) => isRetryable || reason._tag !== "Unavailable",
+      ({ reason }) => reason._tag !== "Closed",
       () => Effect.void
     ),
     Effect.delay("1 second"),

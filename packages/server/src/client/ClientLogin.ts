@@ -8,10 +8,9 @@ import * as Layer from "effect/Layer"
 import * as Random from "effect/Random"
 import * as Redacted from "effect/Redacted"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
-import * as Schema from "effect/Schema"
 import { limitExceeded } from "@weft/domain/internal/errors"
-import { Denied, Unavailable } from "@weft/domain/StoreError"
-import { introduceOver, type Lines, loginKey, type ServerState } from "../protocol/introduction.ts"
+import { Unavailable } from "@weft/domain/StoreError"
+import { introduceOver, type Lines, type ServerState } from "../protocol/introduction.ts"
 import { steadyMillis } from "./callTimeouts.ts"
 import type { Connection, Link } from "./dial.ts"
 
@@ -80,8 +79,6 @@ const within = <A>(max: number, line: A): A => {
     { limit: "maxRequestBytes", max, actual }
   )
 }
-
-export const isLoginRefusal = (error: unknown): boolean => Schema.is(Denied)(error) && error.key === loginKey
 
 /** The first attempt to renew is at most this long before the expiry. Each later one has half of the time left. */
 const maxLeadMillis = 60_000

@@ -13,7 +13,7 @@ import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { inMillis, Lease, Renewals, SessionEnd, SessionLost, unlessCutOff } from "@weft/domain/internal/client"
-import { unavailable } from "@weft/domain/internal/errors"
+import { closed, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
 import { background, type Fork } from "./background.ts"
@@ -197,12 +197,12 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
   const context = yield* Effect.context()
   const connection: Connection = { ...options, clock: yield* Clock.Clock, fork: yield* background }
   const sessions = new Map<string, ClientSession>()
-  const closed = unavailable("its connection was closed")
+  const closedError = closed("its connection was closed")
   let isClosed = false
   yield* Effect.addFinalizer(() => {
     isClosed = true
     const open = [...sessions.values()].filter((session) => !session.isLost())
-    for (const session of open) session.abandon(closed)
+    for (const session of open) session.abandon(closedError)
     return Effect.forEach(open, ({ close }) => close, { concurrency: "unbounded", discard: true })
   })
   const session = (store = defaultStore): Effect.Effect<ClientSession> =>
@@ -212,7 +212,7 @@ export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connectio
       const next = new ClientSession(connection, store)
       sessions.set(store, next)
       const lease = fiber.getRef(Lease) ?? Context.get(context, Lease)
-      if (isClosed) next.abandon(closed)
+      if (isClosed) next.abandon(closedError)
       else connection.fork(next.live(lease === undefined ? Effect.undefined : inMillis("A lease", lease)))
       return Effect.succeed(next)
     })

@@ -19,7 +19,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
 import { HolderSessions, unlessCutOff, untilCutOff } from "@weft/domain/internal/client"
-import { commitUnknown, denied, undecodable } from "@weft/domain/internal/errors"
+import { commitUnknown, denied, isOutage, isStoreFailure, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
@@ -51,7 +51,7 @@ export interface RemoteOptions {
   readonly timeout?: Duration.Input | undefined
   /**
    * Maximum number of calls, waits and streams at once, including retried ones. The next one fails with
-   * `LimitExceeded` and is not sent. Default 10,000.
+   * `Overloaded` and is not sent. Default 10,000.
    */
   readonly maxCalls?: number | undefined
 }
@@ -175,9 +175,9 @@ const writer = (
       )
     const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, { unknown: lost })
     const schedule = Schedule.upTo(retry, { duration: timeoutMillis() })
-    const requeued = Effect.retry(asked, { schedule, while: (error) => error.isTemporary }).pipe(
+    const requeued = Effect.retry(asked, { schedule, while: isOutage }).pipe(
       Effect.onError((cause) => warn(Cause.hasFails(cause) ? whyUnanswered(cause) : "the client was closed")),
-      Effect.mapError((error) => (error.isTemporary ? lost(error.reason.message) : error)),
+      Effect.mapError((error) => (isStoreFailure(error) ? lost(error.reason.message) : error)),
       Effect.andThen(() => {
         ids.release(id)
         const isOld = connection.clock.currentTimeMillisUnsafe() - sinceMillis > deduplicationMillis
@@ -234,7 +234,10 @@ export const isTooLong = (error: unknown): boolean =>
   StoreError.is(error) && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
 
 const unreadableResult = (tag: string, why: string): StoreError =>
-  undecodable(`${tag} has taken effect, but this client can't read its result. Do not repeat it. ${why}`, { key: tag })
+  undecodable(`${tag} has taken effect, but this client can't read its result. Do not repeat it. ${why}`, {
+    key: tag,
+    code: "ResultOfWrite"
+  })
 
 const unknownOutcome = (tag: string, id: CallId, loss: string): StoreError => {
   const [name, operation] = tag.split(/\.(?=call(?:WithKey)?$)/)

@@ -19,7 +19,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type { RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { overloaded } from "@weft/domain/internal/errors"
+import { closed, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { orderHeader } from "../protocol/callOrder.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
@@ -133,7 +133,28 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
     return send({ headers: all })
   }
 
-  return { ...servers, client, clock, failoverMillis, fork, sendQueue, protocol, retry, start, timeoutMillis, waits }
+  /** No retry helps a caller whose client is closed. */
+  const orClosed = <E>(error: E): E | StoreError =>
+    isClosed && StoreError.is(error) && error.isRetryable
+      ? closed(
+          "The client was closed while this process still used it. Nothing was changed. Keep its Layer open until all fibers have ended"
+        )
+      : error
+
+  return {
+    ...servers,
+    orClosed,
+    client,
+    clock,
+    failoverMillis,
+    fork,
+    sendQueue,
+    protocol,
+    retry,
+    start,
+    timeoutMillis,
+    waits
+  }
 })
 
 type Opened = Omit<Effect.Success<ReturnType<typeof open>>, "client">
@@ -176,7 +197,7 @@ const behindBurst = (tag: string, max: number): StoreError =>
   )
 
 /** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
-const asking = ({ clock, hurry, leave, sendQueue, protocol, retry, start, timeoutMillis, waits }: Opened) => {
+const asking = ({ clock, hurry, leave, orClosed, sendQueue, protocol, retry, start, timeoutMillis, waits }: Opened) => {
   /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
   const retried = <A, E>(
     call: Call,
@@ -209,7 +230,7 @@ const asking = ({ clock, hurry, leave, sendQueue, protocol, retry, start, timeou
       millis,
       retry,
       waits: waits.has(tag)
-    })
+    }).pipe(Effect.mapError(orClosed))
   }
 
   return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
@@ -249,7 +270,7 @@ const listening =
     send: (payload: P, sent: Sent) => Stream.Stream<A, E>,
     resumption?: Resumption<P, A>
   ) => {
-    const { sendQueue, start, unresumable } = connection
+    const { orClosed, sendQueue, start, unresumable } = connection
     const opened = (next: P) =>
       Effect.suspend(() => {
         const queued = sendQueue.add()
@@ -263,7 +284,7 @@ const listening =
     return Stream.catchCause(stream, (cause): Stream.Stream<never, StoreError> =>
       Retry.isAnswer(cause)
         ? Stream.failCause(withoutDefect(call, cause))
-        : Stream.fail(Retry.denialOf(cause) ?? Retry.notAnswered(call.tag, Retry.whyUnanswered(cause)))
+        : Stream.fail(Retry.denialOf(cause) ?? orClosed(Retry.notAnswered(call.tag, Retry.whyUnanswered(cause))))
     )
   }
 

@@ -5,7 +5,8 @@
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import { type CallId, maxLeadMillis, serverMillisOf, toHeaders } from "../protocol/callId.ts"
+import { type CallId, maxLeadMillis, toHeaders } from "../protocol/callId.ts"
+import { isClockSkew } from "../protocol/protocolError.ts"
 
 /** The id and the time of one call. */
 export interface Dated {
@@ -31,11 +32,11 @@ export const datedCalls = Effect.map(Clock.Clock, (clock) => {
       },
       freeze: () => void (isFrozen = true),
       corrects: (error) => {
-        const [serverMillis, now] = [serverMillisOf(error), clock.currentTimeMillisUnsafe()]
+        const now = clock.currentTimeMillisUnsafe()
         // The time of a call that is really old must not be renewed.
         const isOld = Math.abs(now - sinceMillis) > maxLeadMillis
-        if (serverMillis === undefined || isFrozen || wasCorrected || isOld) return false
-        offsetMillis = serverMillis - now
+        if (!isClockSkew(error) || isFrozen || wasCorrected || isOld) return false
+        offsetMillis = error.serverMillis - now
         return (wasCorrected = true)
       }
     }

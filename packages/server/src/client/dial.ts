@@ -7,11 +7,10 @@ import type * as Layer from "effect/Layer"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
 import type * as Scope from "effect/Scope"
 import type * as Socket from "effect/socket/Socket"
-import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied } from "@weft/domain/StoreError"
 import type { Server } from "../protocol/address.ts"
-import type { ServerState } from "../protocol/introduction.ts"
+import { isFinalRefusal, type ServerState } from "../protocol/introduction.ts"
 
 /** An open connection. These are the members of Node's `Socket` that a client needs. */
 export interface Link {
@@ -48,6 +47,7 @@ export interface Transport<L extends Link> {
 export const certificateError = (error: { readonly code?: unknown; readonly message: string } | undefined) =>
   /CERT|UNABLE_TO_VERIFY/.test(String(error?.code))
     ? new Denied({
+        code: "Certificate",
         message: `The client does not trust the server's certificate: ${error?.message}. Nothing was sent. Check the server's name, and set tls.ca to its authority`
       })
     : undefined
@@ -81,8 +81,7 @@ export const dial = <L extends Link>(
       const isComplete = all.length === servers.length
       const best = open.find(({ isLate }) => isLate !== true) ?? (isComplete || isSettling ? open[0] : undefined)
       if (best !== undefined) Deferred.doneUnsafe(result, Effect.succeed(best))
-      else if (isComplete)
-        Deferred.doneUnsafe(result, Effect.fail(errors.find((error) => Schema.is(Denied)(error)) ?? errors[0]!))
+      else if (isComplete) Deferred.doneUnsafe(result, Effect.fail(errors.find(isFinalRefusal) ?? errors[0]!))
     }
     const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
       connect(server, sockets).pipe(

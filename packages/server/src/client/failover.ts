@@ -15,13 +15,14 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Socket from "effect/socket/Socket"
 import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { Denied } from "@weft/domain/StoreError"
+import { Unauthenticated } from "@weft/domain/StoreError"
 import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
 import { Backoff } from "./Backoff.ts"
-import { isLoginRefusal, renewed } from "./ClientLogin.ts"
+import { renewed } from "./ClientLogin.ts"
 import { type Connection, dial, type Link, type Transport } from "./dial.ts"
 import { Servers } from "./Servers.ts"
+import { isFinalRefusal } from "../protocol/introduction.ts"
 
 /**
  * For `RpcClient.layerProtocolSocket`. Its own time limit for pings counts only whole messages, so it would break a
@@ -118,8 +119,8 @@ class Failover<L extends Link> {
   #reconnect(): Effect.Effect<Connection<L>, Socket.SocketError> {
     const timeouts = this.#timeouts
     const dialed = Effect.mapError(dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis), (cause) => {
-      this.#needsLogin = isLoginRefusal(cause)
-      this.#isDenied ||= Schema.is(Denied)(cause)
+      this.#needsLogin = Schema.is(Unauthenticated)(cause)
+      this.#isDenied ||= isFinalRefusal(cause)
       return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
     })
     return Effect.andThen(this.backoff.wait(timeouts.backoffMillis, this.#needsLogin), dialed)

@@ -3,9 +3,10 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type FenceName, fencesHeader, hasNoSession, lostFenceOf, sessionHeader } from "../protocol/sessionHeaders.ts"
+import { type FenceName, fencesHeader, hasNoSession, sessionHeader } from "../protocol/sessionHeaders.ts"
 import { type ClientSession, type Connection, UnderSession } from "./ClientSession.ts"
 import type { Headers } from "./connection.ts"
+import { type FenceLost, isFenceLost } from "../protocol/protocolError.ts"
 
 /** A lock that a client holds, as the calls under it name it. */
 export interface RemoteFence {
@@ -72,10 +73,9 @@ const fenced = <A>(
   const gone = fences.find((fence) => !fence.isHeld())
   if (gone !== undefined) return lose(gone)
   const names = JSON.stringify(fences.map(({ name }) => name))
-  return Effect.catch(send({ ...headers, [fencesHeader]: names }), (error) => {
-    const lost = fences[lostFenceOf(error) ?? -1]
-    return lost === undefined ? Effect.fail(error) : lose(lost)
-  })
+  return Effect.catch(send({ ...headers, [fencesHeader]: names }), (error: StoreError | FenceLost) =>
+    isFenceLost(error) ? lose(fences[error.index]!) : Effect.fail(error)
+  )
 }
 
 const lose = (fence: RemoteFence): Effect.Effect<never> => {

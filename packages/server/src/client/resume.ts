@@ -4,7 +4,7 @@ import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { isFault } from "../protocol/protocolError.ts"
+import { hasCode } from "@weft/domain/internal/errors"
 import { steadyMillis } from "./callTimeouts.ts"
 import { denialOf, hasLostStore, isAnswer, refusalForNow, wasNotSent } from "./retry.ts"
 
@@ -56,7 +56,7 @@ export const resuming = <P, A, E>(
       if (!(isPatient && hasBegun) && now - outageMillis > timeoutMillis()) return false
       if (!isAnswer(cause)) return denialOf(cause) === undefined
       const refusal = refusalForNow(cause)
-      const isTransient = refusal?.isRetryable === true && !isFault(refusal)
+      const isTransient = refusal !== undefined && !hasCode(refusal, "ServerFault")
       return leave !== undefined && hasLostStore(refusal) ? Effect.as(leave, true) : isPatient && isTransient
     }
     const schedule: Schedule.Schedule<unknown, Cause.Cause<E>> = retry

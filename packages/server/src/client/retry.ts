@@ -7,12 +7,12 @@ import * as Schedule from "effect/Schedule"
 import { RpcClientError } from "effect/rpc/RpcClientError"
 import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
-import { Denied, make, StoreError } from "@weft/domain/StoreError"
-import { unavailable } from "@weft/domain/internal/errors"
-import { isClockSkew, speaksOfOneCopy } from "../protocol/callId.ts"
-import { wasOvertaken } from "../protocol/callOrder.ts"
-import { awaitsStore, isFault } from "../protocol/protocolError.ts"
+import { make, StoreError } from "@weft/domain/StoreError"
+import { hasCode, unavailable } from "@weft/domain/internal/errors"
+import { speaksOfOneCopy } from "../protocol/callId.ts"
+import { type ClockSkew, isClockSkew } from "../protocol/protocolError.ts"
 import type { Dated } from "./datedCalls.ts"
+import { isFinalRefusal } from "../protocol/introduction.ts"
 
 export const retryOf = ({ backoffMillis }: Timeouts): Schedule.Schedule<unknown> =>
   Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced(backoffMillis)]))
@@ -48,7 +48,7 @@ export const wasNotSent = (cause: Cause.Cause<unknown>): boolean =>
 export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined => {
   const reason = cause.reasons[0]
   const denial = reason?._tag === "Fail" ? notOpened(reason.error) : undefined
-  return Schema.is(Denied)(denial) ? make(denial) : undefined
+  return isFinalRefusal(denial) ? make(denial) : undefined
 }
 
 /** Whether no other copy of a call could have another result. */
@@ -99,10 +99,10 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
   /** The last response, if that was a refusal. */
   let refusal: StoreError | undefined
   /** A refusal of the last copy must not hide that a lost one may have taken effect. */
-  const refused = (error: StoreError) =>
-    unknown !== undefined && (isLost ? speaksOfOneCopy(error, waits) : isClockSkew(error))
-      ? unknown(error.reason.message)
-      : error
+  const refused = (error: StoreError | ClockSkew): StoreError => {
+    if (isClockSkew(error)) return unknown?.(error.message) ?? notAnswered(tag, error.message)
+    return unknown !== undefined && isLost && speaksOfOneCopy(error, waits) ? unknown(error.reason.message) : error
+  }
   /** Returns the end of the call, or fails if it needs another copy. */
   const judge = (cause: Cause.Cause<E>): Effect.Effect<Effect.Effect<A, StoreError>, void> => {
     const wasSent = endCopy()
@@ -111,7 +111,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       // A test's clock is wrong, too, and would never end a backoff.
       if (dated?.corrects(Cause.squash(cause))) return next
       const leaving = hasLostStore(refusal) ? leave : undefined
-      if (refusal === undefined || !(isLost || leaving !== undefined || awaitsStore(refusal)))
+      if (refusal === undefined || !(isLost || leaving !== undefined || hasCode(refusal, "StoreLost")))
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
       lastLoss = refusal.message
       return Effect.andThen(leaving ?? Effect.void, again)
@@ -165,13 +165,11 @@ const retryAfter = <A>(call: Effect.Effect<A, void>, retry: Schedule.Schedule<un
 export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
   for (const failure of cause.reasons) {
     if (failure._tag !== "Fail" || !StoreError.is(failure.error)) continue
-    const { reason } = failure.error
-    const isBusy = reason._tag === "Overloaded" || (reason._tag === "LimitExceeded" && reason.limit === "maxCalls")
-    if (isBusy || (reason._tag === "Unavailable" && !wasOvertaken(failure.error))) return failure.error
+    if (failure.error.isRetryable && !hasCode(failure.error, "Overtaken")) return failure.error
   }
   return undefined
 }
 
 /** Whether a server can't reach its store, so that another one may do better. */
 export const hasLostStore = (refused: StoreError | undefined): refused is StoreError =>
-  refused?.reason._tag === "Unavailable" && !isFault(refused)
+  refused?.reason._tag === "Unavailable" && !hasCode(refused, "ServerFault")

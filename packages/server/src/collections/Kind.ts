@@ -22,6 +22,7 @@ import type { CallId } from "../protocol/callId.ts"
 import type { Change, Frame, Opening } from "../protocol/liveFrames.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import type { Done } from "../serve/calls/RecentCalls.ts"
+import type { ClockSkew } from "../protocol/protocolError.ts"
 
 /** Requeues what a call has taken. */
 export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
@@ -52,7 +53,9 @@ export interface ServerCall {
   /** Returns `false` if this server does not have that stream. */
   changeLive(change: Change): Effect.Effect<boolean>
   /** Runs a change of a member in the server's memory at most once, and not after a later call of its pipeline. */
-  readonly once: <A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>) => Effect.Effect<A, E | StoreError, any>
+  readonly once: <A, E>(
+    run: (done: Done<A>) => Effect.Effect<A, E, any>
+  ) => Effect.Effect<A, E | ClockSkew | StoreError, any>
   /** The sessions of the calling user in the store of the member. */
   readonly sessions: Sessions
   /** Takes and releases locks in the store of the member, under the session of the call. */
@@ -117,7 +120,7 @@ interface Described extends Options<Schema.Constraint> {
 /** An operation with the payload `P`, one result `A`, and the errors `E` and `StoreError`. */
 export interface Call<in out P, out A, out E> extends Described {
   readonly mode: Exclude<Mode, "feed">
-  readonly run: (payload: P, server: ServerCall) => Effect.Effect<A, E | StoreError, any>
+  readonly run: (payload: P, server: ServerCall) => Effect.Effect<A, E | ClockSkew | StoreError, any>
   /** For an operation that writes, and has one outcome for all calls with the same key. */
   readonly keyOf?: ((payload: any) => IdempotencyKey) | undefined
 }
@@ -125,7 +128,7 @@ export interface Call<in out P, out A, out E> extends Described {
 /** An operation whose result is a stream. */
 export interface Feed<in out P, in out A, out E> extends Described {
   readonly mode: "feed"
-  readonly run: (payload: P, server: ServerCall) => Stream.Stream<A, E | StoreError, any>
+  readonly run: (payload: P, server: ServerCall) => Stream.Stream<A, E | ClockSkew | StoreError, any>
   /** With this, a client opens the stream again after a lost connection. Otherwise it fails with `Unavailable`. */
   readonly resume?: Resume<P, A> | undefined
 }

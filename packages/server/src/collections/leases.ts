@@ -24,6 +24,7 @@ import {
   type Restore
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
+import { isStoreFailure } from "@weft/domain/internal/errors"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
 import { RequestId } from "./locks/fields.ts"
@@ -148,7 +149,7 @@ const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, res
 const isOverloaded = (error: StoreError) => error.reason._tag === "Overloaded"
 
 /** A result that can't be sent or stored makes the run a failure. Such an error is sent only as text. */
-const isRefusedResult = (error: StoreError) => !error.isRetryable && error.reason._tag !== "CommitUnknown"
+const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
 
 /** Waits for an item. Call it in an uninterruptible region, whose `restore` this is. The caller must end the lease. */
 export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>

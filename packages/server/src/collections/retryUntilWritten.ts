@@ -12,7 +12,7 @@ import * as MutableHashMap from "effect/MutableHashMap"
 import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { limitExceeded } from "@weft/domain/internal/errors"
+import { isOutage, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Remote, type RemoteShape } from "../client/Remote.ts"
 
@@ -45,9 +45,9 @@ const inTurn = <A>(key: unknown, update: Effect.Effect<A, StoreError, Remote>) =
         queue.delete(turn)
         if (queue.size === 0) MutableHashMap.remove(all, key)
         // In an outage, each caller would wait for the time limits of all before it.
-        const isOutage = Option.exists(Exit.findErrorOption(exit), (error) => error.isOutage)
+        const wakesAll = Option.exists(Exit.findErrorOption(exit), isOutage)
         const [first] = queue
-        return Effect.forEach(isOutage ? [...queue] : first === undefined ? [] : [first], (next) => next.open)
+        return Effect.forEach(wakesAll ? [...queue] : first === undefined ? [] : [first], (next) => next.open)
       })
   )
 
@@ -69,9 +69,9 @@ export const retryUntilWritten = <A>(
         const seen = yield* read
         if (yield* write(seen)) return seen
       }
-      return yield* limitExceeded(
+      return yield* overloaded(
         `${name} changed under each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
-        { limit: "maxSwapAttempts", max: maxSwapAttempts, actual: maxSwapAttempts + 1 }
+        { limit: "maxSwapAttempts", max: maxSwapAttempts }
       )
     })
   )

@@ -81,7 +81,7 @@ export const withMetrics = (backend: Backend["Service"]): ServedStore => {
     Effect.andThen(
       Metric.update(Metric.withAttributes(errors, { reason: reason._tag }), 1),
       // Others are mistakes of a client.
-      ["Unavailable", "CommitUnknown", "Corrupt"].includes(reason._tag)
+      ["Unavailable", "Closed", "CommitUnknown", "Corrupt"].includes(reason._tag)
         ? warn((count) => `The store has failed ${count === 1 ? "once" : `${count} times`}. Last: ${reason.message}`)
         : Effect.void
     )
@@ -99,7 +99,7 @@ export const withMetrics = (backend: Backend["Service"]): ServedStore => {
     commit: (batch) =>
       timed(backend.commit(batch), commitMillis).pipe(
         Effect.tapError(({ reason }) =>
-          reason._tag === "Unavailable"
+          reason._tag === "Unavailable" || reason._tag === "Closed"
             ? Effect.flatMap(Clock.currentTimeMillis, (now) => Metric.update(lastRefusal, Math.floor(now / 1000)))
             : Effect.void
         ),

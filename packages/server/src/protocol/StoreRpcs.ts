@@ -121,7 +121,7 @@ const CommitReply = wire<OnWire<Reply>>(
     }),
     Schema.TaggedStruct("TooOld", { versionWatermark: Version, version: Version }),
     Schema.TaggedStruct("Refused", {
-      reason: Schema.Literals(["InvalidInput", "LimitExceeded", "Denied"]),
+      reason: Schema.Literals(["InvalidInput", "LimitExceeded", "Denied", "Overloaded"]),
       key: Schema.optional(Key),
       message: Schema.String,
       exceeded: Schema.optional(Schema.Struct({ limit: Schema.String, max: Schema.Number, actual: Schema.Number }))

@@ -9,9 +9,10 @@
  */
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
-import { commitUnknown, denied, invalidInput } from "@weft/domain/internal/errors"
-import { StoreError } from "@weft/domain/StoreError"
-import { hasNoSession, lostFenceOf } from "./sessionHeaders.ts"
+import { commitUnknown, invalidInput, isDenial } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { hasNoSession } from "./sessionHeaders.ts"
+import { ClockSkew } from "./protocolError.ts"
 
 export interface CallId {
   /** A secret of the client. Secret results are encrypted with it. */
@@ -68,30 +69,18 @@ export const late = (id: CallId): Effect.Effect<never, StoreError> =>
   )
 
 /** The refusal of a copy whose time is out of bounds. It tells the client the server's time. */
-export const clockSkew = (atMillis: number, nowMillis: number): StoreError => {
+export const clockSkew = (atMillis: number, nowMillis: number): ClockSkew => {
   const minutes = Math.round(Math.abs(nowMillis - atMillis) / 60_000)
   const when = atMillis < nowMillis ? `${minutes} minutes ago` : `${minutes} minutes in the future`
-  return denied(`By the server's clock the call began ${when}, so the server can't tell whether it has run before`, {
-    key: `${header} ${Math.floor(nowMillis)}`
+  return new ClockSkew({
+    message: `By the server's clock the call began ${when}, so the server can't tell whether it has run before`,
+    serverMillis: Math.floor(nowMillis)
   })
 }
-
-/** Returns the `nowMillis` of `clockSkew`, or `undefined` for other errors. */
-export const serverMillisOf = (error: unknown): number | undefined => {
-  const key = StoreError.is(error) && error.reason._tag === "Denied" ? error.reason.key : undefined
-  return key?.startsWith(`${header} `) ? Number(key.slice(header.length)) : undefined
-}
-
-export const isClockSkew = (error: unknown): boolean => serverMillisOf(error) !== undefined
 
 /**
  * Whether a refusal says nothing of the other copies of a call, which may have run, or may still run. After a lost copy,
  * the outcome is then unknown. A lost session or lock stops all copies, and the take of a call that `waits` is requeued.
  */
 export const speaksOfOneCopy = (error: unknown, waits: boolean): boolean =>
-  isClockSkew(error) ||
-  (!waits &&
-    StoreError.is(error) &&
-    error.reason._tag === "Denied" &&
-    !hasNoSession(error) &&
-    lostFenceOf(error) === undefined)
+  !waits && isDenial(error) && !hasNoSession(error)

@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
-import { limitExceeded } from "@weft/domain/internal/errors"
+import { overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
 /** Calls that one connection may have in flight, if nothing else is said. */
@@ -10,7 +10,7 @@ export const defaultMaxCalls = 10_000
 
 type Refuse = (error: StoreError) => Effect.Effect<never, StoreError>
 
-/** Counts the calls or streams of one connection. Beyond `max`, the next one fails with `LimitExceeded`. */
+/** Counts the calls or streams of one connection. Beyond `max`, the next one fails with `Overloaded`. */
 export class Open {
   readonly #limit: string
   readonly #max: number
@@ -76,7 +76,7 @@ export class Open {
 
 /** The error of a call beyond a limit. `side`: who has this option. */
 export const tooManyCalls = (name: string, limit: string, max: number, side: string): StoreError =>
-  limitExceeded(
+  overloaded(
     `${name} was not started: this connection has ${max} calls or streams in flight already (${limit}). Nothing was read or written. Wait until some have ended, or raise ${limit} of the ${side}`,
-    { limit, max, actual: max + 1 }
+    { limit, max }
   )

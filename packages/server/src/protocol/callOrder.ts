@@ -3,7 +3,6 @@
  * function, form a pipeline. The client sends them in order (`client/SendQueue.ts`), and the server commits them in that order
  * (`serve/calls/Pipelines.ts`).
  */
-import type { StoreError } from "@weft/domain/StoreError"
 
 export const orderHeader = "weft-order"
 
@@ -27,9 +26,3 @@ export const orderOf = (text: string | undefined): Order | undefined => {
   if (match === null) return undefined
   return { pipeline: match[1]!, number: Number(match[2]), previous: Number(match[3]), followsUnknown: match[4] !== "" }
 }
-
-/** Name of the cause of `Unavailable` if a later call of the pipeline has taken effect first. No retry can change that. */
-export const overtakenName = "Overtaken"
-
-export const wasOvertaken = ({ reason }: StoreError): boolean =>
-  reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === overtakenName

@@ -22,8 +22,8 @@ export const Proof = Schema.fromJsonString(
   Schema.Struct({ proof: Schema.optionalKey(Schema.String), ...Claims.fields })
 )
 
-/** The `key` of `Denied` if the caller has to log in. */
-export const loginKey = "login"
+/** Whether a handshake has failed in a way that no retry changes. */
+export const isFinalRefusal = Schema.is(Schema.Union([StoreError.Denied, StoreError.Unauthenticated]))
 
 const ServerState = Schema.Struct({
   /** The store of the server does not answer at the moment. The client should prefer another server. */
@@ -117,15 +117,12 @@ const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<str
       })
   })
 
-const endedText = "The connection ended during the handshake"
-
 /** That is no sign of another protocol: a visitor may leave a page at any time, and a server may stop. */
 export const endedEarly = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({
-    message: `${endedText}: ${why}. Nothing was read or written. If that repeats, check the address, and whether both sides use TLS`
+    code: "HandshakeEnded",
+    message: `The connection ended during the handshake: ${why}. Nothing was read or written. If that repeats, check the address, and whether both sides use TLS`
   })
-
-export const hasEndedEarly = ({ message }: StoreError.Reason): boolean => message.startsWith(endedText)
 
 export const noWeft = (why: string): StoreError.Reason =>
   new StoreError.Unavailable({

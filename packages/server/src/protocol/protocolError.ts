@@ -14,11 +14,23 @@ import { wire } from "./Wire.ts"
  */
 export class ServerDefect extends Schema.TaggedError<ServerDefect>()("ServerDefect", { message: Schema.String }) {}
 
+/** The time of a call is too far from the server's (`callId.ts`), so this copy did nothing. The client corrects it. */
+export class ClockSkew extends Schema.TaggedError<ClockSkew>()("@weft/ClockSkew", {
+  message: Schema.String,
+  serverMillis: Schema.Number
+}) {}
+
+/** A lock that fences the call is lost, so the call did nothing. `index`: which one in the header (`sessionHeaders.ts`). */
+export class FenceLost extends Schema.TaggedError<FenceLost>()("@weft/FenceLost", { index: Schema.Int }) {}
+
+export const isClockSkew: (error: unknown) => error is ClockSkew = Schema.is(ClockSkew)
+export const isFenceLost: (error: unknown) => error is FenceLost = Schema.is(FenceLost)
+
+const commonFailures = [StoreError, ServerDefect, ClockSkew, FenceLost]
+
 /** All that a call can fail with. `error`: the errors that its operation declares. */
 export const failuresOf = (error: Schema.Constraint | undefined) =>
-  wire<unknown>(
-    Schema.Union(error === undefined ? [StoreError, ServerDefect] : [StoreError, ServerDefect, wire(error)])
-  )
+  wire<unknown>(Schema.Union(error === undefined ? commonFailures : [...commonFailures, wire(error)]))
 
 /** Returns the defect that came instead of a response, if any. */
 export const defectOf = (cause: Cause.Cause<unknown>): { readonly defect: unknown } | undefined => {
@@ -36,23 +48,9 @@ export const misunderstanding = (call: string, defect: unknown): string =>
 export const protocolError = (call: string, defect: unknown): StoreError =>
   denied(`${misunderstanding(call, defect)}. Nothing was changed`)
 
-/** Whether a call has succeeded, and only its result does not fit the client's Schema. */
+/** Whether a call has succeeded, and only its result does not fit the client's Schema. Effect has no code for that. */
 export const isUnreadableResult = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && /\n\s+at \["value"\]/.test(defect.message)
 
 /** Whether the server has refused a call that it does not know. */
 export const isUnknownCall = (defect: unknown): boolean => textOf(defect).startsWith("Unknown request tag")
-
-/** Name of the cause of `Unavailable` if the handler of a call has a defect. */
-export const faultName = "ServerFault"
-
-/** Name of the cause of `Unavailable` if a server refuses calls until its store answers again. */
-export const lostStoreName = "StoreLost"
-
-/** Whether a server waits for its store. So its client should wait, too. */
-export const awaitsStore = ({ reason }: StoreError): boolean =>
-  reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === lostStoreName
-
-/** Whether a server has failed by a fault of its own, which other servers of its store probably have, too. */
-export const isFault = ({ reason }: StoreError): boolean =>
-  reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === faultName

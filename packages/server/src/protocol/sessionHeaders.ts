@@ -4,8 +4,7 @@
  * of another client.
  */
 import * as Schema from "effect/Schema"
-import { denied } from "@weft/domain/internal/errors"
-import { StoreError } from "@weft/domain/StoreError"
+import { hasCode } from "@weft/domain/internal/errors"
 
 export const sessionHeader = "weft-session"
 export const fencesHeader = "weft-fences"
@@ -32,20 +31,5 @@ export const FencesHeader = Schema.fromJsonString(Schema.Array(Fence))
 /** The member whose calls open, renew and close the sessions in a store. No record has a member of this name. */
 export const sessionsTag = (store: string): string => `sessions of ${store}`
 
-const keyOf = (error: unknown): string | undefined =>
-  StoreError.is(error) && error.reason._tag === "Denied" ? error.reason.key : undefined
-
 /** Whether a call did nothing, because the store does not have its session. */
-export const hasNoSession = (error: unknown): boolean => keyOf(error) === sessionHeader
-
-/** The error of a call whose lock is gone. `index` is its place in the header. */
-export const fenceLost = (index: number): StoreError =>
-  denied("The lock under which this call ran is lost. Nothing was read or written. Take the lock again", {
-    key: `${fencesHeader} ${index}`
-  })
-
-/** Returns the `index` of `fenceLost`, or `undefined` for other errors. */
-export const lostFenceOf = (error: unknown): number | undefined => {
-  const [header, index] = keyOf(error)?.split(" ") ?? []
-  return header === fencesHeader ? Number(index) : undefined
-}
+export const hasNoSession = (error: unknown): boolean => hasCode(error, "SessionEnded")

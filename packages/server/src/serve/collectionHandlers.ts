@@ -35,6 +35,7 @@ import { redactErrors } from "./redactErrors.ts"
 import { withPositions } from "./store/withPositions.ts"
 import { type Done, RecentCalls } from "./calls/RecentCalls.ts"
 import type { WorkLimits } from "./limits/Workload.ts"
+import type { ClockSkew } from "../protocol/protocolError.ts"
 
 /** Options of a server of collections. */
 export interface ServerOptions extends WorkLimits {
@@ -79,7 +80,7 @@ class MemberCall implements ServerCall {
     return calls
   }
 
-  once<A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>): Effect.Effect<A, E | StoreError, any> {
+  once<A, E>(run: (done: Done<A>) => Effect.Effect<A, E, any>): Effect.Effect<A, E | ClockSkew | StoreError, any> {
     return this.recentCalls.once(this.id, (done) => this.pipelined?.checkedInMemory(run(done)) ?? run(done))
   }
 

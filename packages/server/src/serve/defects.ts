@@ -6,16 +6,17 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
-import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
+import { CommitUnknown, make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
 import { ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
-import { defectOf, faultName, ServerDefect } from "../protocol/protocolError.ts"
+import { defectOf, ServerDefect } from "../protocol/protocolError.ts"
 
 const reasonOf = (what: string, commit: CommitId | undefined) =>
   commit === undefined
     ? new Unavailable({
         message: `${what}. Nothing was changed. The log of the server has more`,
-        cause: Object.assign(new Error(what), { name: faultName })
+        code: "ServerFault"
       })
     : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
 
@@ -42,12 +43,22 @@ const failedAsDefect = (name: string, defect: unknown): Effect.Effect<never, Ser
     (what) => new ServerDefect({ message: `${what}. Nothing was changed. The log of the server has more` })
   )
 
+/** `Closed` would tell a client to give up. But this server may start again, and another one may have the store. */
+export const closedAsUnavailable = <E>(error: E): E | StoreError =>
+  StoreError.is(error) && error.reason._tag === "Closed" ? unavailable(`On the server: ${error.reason.message}`) : error
+
 /** For the calls of a store and for upkeep, whose callers are parts of Weft, and can wait for a server that works. */
 export const withoutDefects = <A, R>(
   name: string,
   call: Effect.Effect<A, StoreError, R>,
   commit?: CommitId
-): Effect.Effect<A, StoreError, R> => Effect.catchDefect(call, (defect) => failed(name, defect, commit))
+): Effect.Effect<A, StoreError, R> =>
+  Effect.catchCause(call, (cause) => {
+    const died = defectOf(cause)
+    return died === undefined
+      ? Effect.failCause(Cause.map(cause, closedAsUnavailable))
+      : failed(name, died.defect, commit)
+  })
 
 /** For the calls of an application, which should see a bug as a bug. */
 export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E, R>) =>
@@ -55,10 +66,12 @@ export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E
 
 const catchingDefects =
   <F>(fail: (name: string, defect: unknown) => Effect.Effect<never, F>) =>
-  <A, E, R>(name: string, feed: Stream.Stream<A, E, R>): Stream.Stream<A, E | F, R> =>
-    Stream.catchCause(feed, (cause): Stream.Stream<never, E | F> => {
+  <A, E, R>(name: string, feed: Stream.Stream<A, E, R>): Stream.Stream<A, E | F | StoreError, R> =>
+    Stream.catchCause(feed, (cause): Stream.Stream<never, E | F | StoreError> => {
       const died = defectOf(cause)
-      return died === undefined ? Stream.failCause(cause) : Stream.fromEffect(fail(name, died.defect))
+      return died === undefined
+        ? Stream.failCause(Cause.map(cause, closedAsUnavailable))
+        : Stream.fromEffect(fail(name, died.defect))
     })
 
 export const streamWithoutDefects = catchingDefects(failed)

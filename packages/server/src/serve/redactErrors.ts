@@ -14,7 +14,6 @@ import {
   undecodable
 } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { usedKeyMark } from "./calls/idempotency.ts"
 import { refusals } from "../auth/refusals.ts"
 
 /** Returns `undefined` for a reason that is only about the caller. */
@@ -25,7 +24,7 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
     case "NotUnique":
       return notUnique(message, { index: reason.index, key: "" })
     case "InvalidInput":
-      return reason.key === usedKeyMark ? undefined : invalidInput(message)
+      return reason.code === "IdempotencyKeyReused" ? undefined : invalidInput(message)
     case "LimitExceeded":
       // `actual` could be the size of another user's value.
       return limitExceeded(message, { limit: reason.limit, max: reason.max, actual: reason.max })
@@ -35,14 +34,14 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
       return corrupt(message)
     case "SchemaMismatch":
       return schemaMismatch(message, { collection: reason.collection })
-    case "Unavailable": {
-      // The name of the cause tells a client whether to try again (`protocol/protocolError.ts`).
-      const name = reason.cause instanceof Error ? reason.cause.name : "Error"
-      return unavailable(message, { cause: Object.assign(new Error(message), { name }) })
-    }
+    case "Unavailable":
+      return unavailable(message, reason.code && { code: reason.code })
+    case "Closed":
+      return unavailable(message)
     case "CommitUnknown":
       return commitUnknown(message, { client: reason.client, sequence: reason.sequence })
     case "Denied":
+    case "Unauthenticated":
     case "Overloaded":
     case "UnsupportedEffect":
       return undefined

@@ -38,7 +38,7 @@ const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithColle
   return { port, locally: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }
 })
 
-const needsLogin = { _tag: "Denied", key: "login" }
+const needsLogin = { _tag: "Unauthenticated" }
 const cookie = (jwt: string) => ({ headers: () => ({ cookie: `theme=dark; jwt=${jwt}` }) })
 
 describe("a login", () => {

@@ -215,7 +215,7 @@ describe("a user", () => {
         for (const writes of odd) expect(yield* ada.send(writes), JSON.stringify(writes)).toBe("Denied")
         const many = Array.from({ length: maxSessions }, (_, i) => open(`ada/${i}`))
         expect(yield* ada.send(many.flat())).toBe("Committed")
-        expect(yield* ada.send(open("ada/x"))).toBe("LimitExceeded")
+        expect(yield* ada.send(open("ada/x"))).toBe("Overloaded")
       })
     ))
 

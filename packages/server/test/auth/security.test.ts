@@ -175,7 +175,7 @@ describe("limits", () => {
           const follow = Stream.runDrain(changes({ from: 0, values: false }))
           const open = yield* Effect.forEach([1, 2], () => Effect.forkChild(follow, { startImmediately: true }))
           const error = yield* Effect.flip(follow)
-          expect(error.reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxSubscriptions", max: 2 })
+          expect(error.reason).toMatchObject({ _tag: "Overloaded", limit: "maxSubscriptions", max: 2 })
           // A stream that ends makes room for the next one.
           yield* Fiber.interruptAll(open)
           yield* Effect.provide(total.increment, Store.layer(RemoteStore.layer({ url })))

@@ -50,8 +50,8 @@ it("all servers refuse: nothing was written", async () => {
 })
 
 it("a server with too many calls of this client says so at once, and keeps its connection", async () => {
-  const max = { message: "too many calls", limit: "maxCalls", max: 1, actual: 2 }
-  const busy = StoreError.make(new StoreError.LimitExceeded(max))
+  const max = { message: "too many calls", limit: "maxCalls", max: 1 }
+  const busy = StoreError.make(new StoreError.Overloaded(max))
   let isLeft = false
   const leave = Effect.sync(() => void (isLeft = true))
   const asked = untilAnswered(Effect.fail(busy), retries(Schedule.forever, leave))

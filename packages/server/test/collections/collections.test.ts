@@ -279,9 +279,7 @@ describe("errors say what happened", () => {
       () =>
         Effect.gen(function* () {
           const limitOf = <A>(self: Effect.Effect<A, StoreError, Collections.Remote>) =>
-            Effect.map(Effect.flip(self), ({ reason }) =>
-              reason._tag === "LimitExceeded" ? reason.limit : reason._tag
-            )
+            Effect.map(Effect.flip(self), ({ reason }) => (reason._tag === "Overloaded" ? reason.limit : reason._tag))
           const waits = [
             yield* Effect.forkChild(client.inbox.take, { startImmediately: true }),
             yield* Effect.forkChild(client.inbox.take, { startImmediately: true })

@@ -224,7 +224,7 @@ it("a connection can't have more calls in flight than maxCalls of the server", (
       const program = Effect.gen(function* () {
         const waits = yield* Effect.forkChild(Effect.all([client.inbox.take, client.inbox.take], { concurrency: 2 }))
         // It is refused as soon as both wait.
-        expect(yield* reasonOf(Effect.forever(client.notes.get("a")))).toBe("LimitExceeded")
+        expect(yield* reasonOf(Effect.forever(client.notes.get("a")))).toBe("Overloaded")
         // Another connection has calls of its own.
         yield* connect(client.inbox.offerAll([1, 2]))
         expect((yield* Fiber.join(waits)).toSorted()).toEqual([1, 2])

@@ -100,7 +100,7 @@ describe.for(Object.entries(servers))("in %s", ([, start]) => {
         const port = yield* start(0)
         const headers = { cookie: `jwt=${yield* sign("ada")}`, origin: `http://127.0.0.1:${port}` }
         expect(yield* (yield* visit(port, { headers: () => headers })).on(remote.name({}))).toBe("login:ada")
-        expect((yield* (yield* visit(port)).on(reasonOf(remote.notes.size)))._tag).toBe("Denied")
+        expect((yield* (yield* visit(port)).on(reasonOf(remote.notes.size)))._tag).toBe("Unauthenticated")
         expect(yield* statusOf(`ws://127.0.0.1:${port}/weft?a=b`)).toBe(101)
         expect(yield* statusOf(`ws://127.0.0.1:${port}/weft`, "https://other.example")).toBe(403)
         expect(yield* statusOf(`ws://127.0.0.1:${port}/other`)).toBe(404)

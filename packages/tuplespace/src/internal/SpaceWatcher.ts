@@ -23,6 +23,7 @@ import {
   type StoreShape
 } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
+import { endsWaits } from "@weft/domain/internal/errors"
 import type { Compiled, Predicates } from "../core/Template.ts"
 import * as matchInStore from "./matchInStore.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
@@ -230,7 +231,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   /** If the store refuses to be followed, nothing else would end what waits for it. */
   private tellRefusal(error: StoreError): void {
-    if (!error.endsWaits) return
+    if (!endsWaits(error)) return
     // They read the store, and get its error.
     for (const reader of this.readers) reader.lookAgain()
     const before = this.isFollowing

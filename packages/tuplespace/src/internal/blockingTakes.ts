@@ -13,7 +13,7 @@ import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Sessions from "@weft/domain/internal/Sessions"
-import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
+import { invalidInput, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isNewFor } from "../core/matchTakers.ts"
 import { type Compiled, doesMatch, keyOfPlainTemplate, fieldToText, PredicateFailed } from "../core/Template.ts"
@@ -370,9 +370,9 @@ const doesTupleMatch = <T extends ReadonlyArray<unknown>>(
 // Errors ---------------------------------------------------------------------------------------------------------------
 
 export const tooManyWaiters = ({ name, maxWaiters }: TakeContext<any>): Failure =>
-  limitExceeded(
+  overloaded(
     `Space "${name}" is at its limit of ${maxWaiters} waiting takes and reads in this process (maxWaiters). This one was refused. Retry later, or raise maxWaiters`,
-    { limit: "maxWaiters", max: maxWaiters, actual: maxWaiters + 1 }
+    { limit: "maxWaiters", max: maxWaiters }
   )
 
 /** Runs a look-up. If a predicate throws, the caller gets an error. */

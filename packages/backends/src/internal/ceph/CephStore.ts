@@ -4,7 +4,7 @@
  */
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import { unavailable } from "@weft/domain/internal/errors"
+import { closed } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Cluster } from "./Cluster.ts"
 import { Committer } from "./Committer.ts"
@@ -94,7 +94,7 @@ export class CephStore {
       this.flusher.flushIfDue()
     }
     const message = `${storeLabel} is closed. Nothing was read or written. Open it again.`
-    this.closed = unavailable(message)
+    this.closed = closed(message)
   }
 
   /** Connects and reads the log. Rejects with a `StoreError`. */

@@ -5,7 +5,7 @@
  * Pointers are bigints. The declarations have no named types: koffi keeps those for the whole process, and a second
  * copy of this module could not declare them again.
  */
-import { unavailable } from "@weft/domain/internal/errors"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
 /** The part of koffi that is used. It has no types of its own here, because the package is optional. */
@@ -161,4 +161,4 @@ const importKoffi = async (): Promise<Koffi> => {
 }
 
 const notInstalled = (what: string, how: string, cause: unknown): StoreError =>
-  unavailable(`The Ceph store needs ${what}. Nothing was opened. Run: ${how}`, { cause })
+  invalidInput(`The Ceph store needs ${what}. Nothing was opened. Run: ${how}`, { cause })

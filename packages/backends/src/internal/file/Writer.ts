@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Wanted, WaitingStreams } from "@weft/domain/core/machine/WaitingStreams"
-import { commitUnknown, limitExceeded } from "@weft/domain/internal/errors"
+import { commitUnknown, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { FileStore } from "./FileStore.ts"
 import * as SqliteError from "./sqliteError.ts"
@@ -37,7 +37,7 @@ const maxIdleIterations = 16
 /** Maximum number of requests in one transaction. It limits how long the event loop is blocked. */
 const requestsPerTransaction = 2048
 
-/** Maximum number of batches that wait to be written. The next one fails with `LimitExceeded`. */
+/** Maximum number of batches that wait to be written. The next one fails with `Overloaded`. */
 export const maxWaitingBatches = 65_536
 
 type Respond = (reply: Effect.Effect<ReadonlyArray<Reply>, StoreError>) => void
@@ -385,7 +385,7 @@ const syncFailedElsewhere = (path: string): StoreError =>
   )
 
 const queueFull = (path: string): StoreError =>
-  limitExceeded(
+  overloaded(
     `Too many commits are waiting to be written to the store in ${path} (maxWaitingBatches is ${maxWaitingBatches}, in batches). Nothing of this one was written. Try again later.`,
-    { limit: "maxWaitingBatches", max: maxWaitingBatches, actual: maxWaitingBatches + 1 }
+    { limit: "maxWaitingBatches", max: maxWaitingBatches }
   )

@@ -3,7 +3,7 @@
  * package works there, and only opening a file store fails.
  */
 import type * as Sqlite from "node:sqlite"
-import { unavailable } from "@weft/domain/internal/errors"
+import { invalidInput } from "@weft/domain/internal/errors"
 
 /**
  * Opens a database. Throws a `StoreError` if this Node has no `node:sqlite`, or one without the calls that Weft needs.
@@ -13,7 +13,7 @@ export const connect = (file: string, options: Sqlite.DatabaseSyncOptions): Sqli
   if (sqlite !== undefined && "setReturnArrays" in sqlite.StatementSync.prototype) {
     return new sqlite.DatabaseSync(file, options)
   }
-  throw unavailable(
+  throw invalidInput(
     `The file store needs Node 22.19 or later, but not Node 23. This is Node ${process.versions.node}. The store in ${file} was not opened. Use a newer Node.`
   )
 }

@@ -3,7 +3,7 @@
  *
  * The codes are those of https://www.sqlite.org/rescode.html. `node:sqlite` has the extended code in `errcode`.
  */
-import { corrupt, denied, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import { closed, corrupt, denied, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 
 /** Whether `node:fs` reports a missing permission. */
@@ -92,10 +92,7 @@ export const stoppedError = (
   path: string,
   why: string,
   data = "Acknowledged commits are safe."
-): StoreError.StoreError =>
-  unavailable(`The store in ${path} has stopped: ${why}. ${data} Open the store again.`, {
-    cause: new StoreError.Stopped(why)
-  })
+): StoreError.StoreError => closed(`The store in ${path} has stopped: ${why}. ${data} Open the store again.`)
 
 /** Largest log row that SQLite takes, in bytes. It has the values before and after each change. */
 export const maxRowBytes = 1_000_000_000

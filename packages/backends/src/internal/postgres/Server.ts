@@ -9,7 +9,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
-import { unavailable } from "@weft/domain/internal/errors"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { CallFailed, callFailed, maxRowBytes, transientMillis, wantsOtherTls } from "./postgresError.ts"
 
@@ -73,7 +73,7 @@ const importDriver = async () => {
     return { pool: await import("@effect/sql-pg/PgPool"), connection: await import("@effect/sql-pg/PgConnection") }
   } catch (cause) {
     const message = `The store "postgres" needs a package that is not installed. Nothing was opened. Run: npm install @effect/sql-pg`
-    throw unavailable(message, { cause })
+    throw invalidInput(message, { cause })
   }
 }
 

@@ -6,7 +6,7 @@
 import * as Data from "effect/Data"
 import type { SqlError } from "effect/sql/SqlError"
 import { maxEpoch } from "@weft/domain/core/commits/Version"
-import { corrupt, denied, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import { corrupt, denied, hasCode, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { sqlStates } from "./openSql.ts"
 
@@ -44,8 +44,7 @@ export const transientMillis = ({ kind }: CallFailed, isOpening: boolean): numbe
 const missingStates = /^(3F000|42883|42P01|42704)/
 
 /** Whether a call has failed because the schema, or a part of it, is gone. */
-export const isMissing = ({ reason }: StoreError): boolean =>
-  reason._tag === "Unavailable" && missingStates.test(Object(reason.cause).code)
+export const isMissing = (error: StoreError): boolean => hasCode(error, "StoreMissing")
 
 const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
   [/^(28|42501)/, "denied"],
@@ -69,7 +68,7 @@ const refusal =
 /** What a server without TLS, `pg_hba.conf`, PgBouncer, Neon and Node say to a connection that has TLS, or lacks it. */
 const otherTls = /does not support TLS|(SSL|no) encryption|SSL required|insecure|certificate/i
 
-/** Whether a server may accept a connection with TLS that it has refused without, or the other way round. */
+/** Whether a server may accept a connection with TLS that it has refused without, or the other way round. PostgreSQL has no code for that. */
 export const wantsOtherTls = ({ reason }: SqlError): boolean => otherTls.test(Object(reason.cause).message)
 
 /** Classifies an error of the driver. `isSent`: whether the statement had a connection. */
@@ -81,12 +80,14 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   const known = kindsByState.find(([pattern]) => pattern.test(state))?.[1]
   const failed = (kind: Kind) => new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" })
   if (!isSent) {
+    // The driver has no code for a refusal of TLS.
     const isRefused = _tag === "AuthenticationError" || refusal.test(message)
     return failed(isRefused ? "denied" : (known ?? "unreachable"))
   }
   // Only an ERROR of the server proves that nothing was written. A FATAL one can follow the commit, as can a pooler's.
   const isRolledBack = (fields.severityUnlocalized ?? fields.severity) === "ERROR" && !state.startsWith("08")
   if (!isRolledBack) return failed("lost")
+  // PostgreSQL has no code of its own for a value beyond 1 GB.
   return failed(known ?? (/invalid memory alloc|string buffer/.test(message) ? "tooLarge" : "other"))
 }
 
@@ -124,7 +125,8 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
     }
     default: {
       const [what, advice] = outages[kind]
-      return unavailable(text(what, advice), { cause })
+      const isGone = missingStates.test(Object(cause).code)
+      return unavailable(text(what, advice), isGone ? { cause, code: "StoreMissing" } : { cause })
     }
   }
 }

@@ -5,8 +5,8 @@ import { apply } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { Value } from "@weft/domain/core/values/Value"
-import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
-import * as StoreError from "@weft/domain/StoreError"
+import { closed, commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import type * as StoreError from "@weft/domain/StoreError"
 import { RaftError } from "@weft/raft/RaftError"
 import type { RaftNode } from "@weft/raft/RaftNode"
 import { isKnown } from "./requestCodec.ts"
@@ -131,8 +131,7 @@ const isUnknown = ({ reason }: RaftError): boolean => reason._tag === "OutcomeUn
 /** Nothing was written. */
 export const fromRaftError = (error: Error): StoreError.StoreError => {
   const hasStopped = RaftError.is(error) && error.reason._tag === "Stopped"
-  const cause = hasStopped ? new StoreError.Stopped(error.message, { cause: error }) : error
-  return unavailable(`${error.message}.`, { cause })
+  return (hasStopped ? closed : unavailable)(`${error.message}.`, { cause: error })
 }
 
 const unknownCommit = (requests: ReadonlyArray<CommitRequest>, cause?: RaftError): StoreError.StoreError => {

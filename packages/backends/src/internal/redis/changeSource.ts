@@ -40,6 +40,6 @@ export const changeSource = (connection: Connection, server: Server, storeLabel:
           Effect.asVoid
         )
     }),
-    isTransient: (error) => error.reason._tag === "Unavailable" && error.isRetryable
+    isTransient: (error) => error.isRetryable
   }
 }

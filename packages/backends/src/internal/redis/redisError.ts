@@ -5,7 +5,7 @@
  * The client never retries a call that it has sent. It rejects a call with a lost reply in the same way as one that it
  * never sent. So the error codes decide.
  */
-import { corrupt, denied, invalidInput, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import { closed, corrupt, denied, invalidInput, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { classNameOf } from "./redisPackage.ts"
 
@@ -97,6 +97,7 @@ export const failureOf = (error: unknown): Failure => {
   if (unsent.has(name)) return "refused"
   if (name === "MaxCommandRedirectionsError") return "refused"
   if (!answered.has(name)) return "unknown"
+  // The client has no code on its errors. That of Redis is the first word of the message.
   return failuresByCode.find(([pattern]) => pattern.test(error.message))?.[1] ?? "fault"
 }
 
@@ -139,7 +140,7 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
         `Keys of ${storeLabel} are missing or corrupted (${detail}). The namespace is not served. Check maxmemory-policy, keep a copy, then restore a backup.`
       )
     case "closed":
-      return unavailable(`${storeLabel} is closed. Nothing was read or written. Open it again.`)
+      return closed(`${storeLabel} is closed. Nothing was read or written. Open it again.`)
     case "fault":
       return unavailable(
         `The Redis server of ${storeLabel} refused a script of this store (${detail}). Nothing was written. Please report it.`,

@@ -23,6 +23,7 @@ export const loadRedis = async (): Promise<typeof Redis> => {
 /** The name of an error's class, as the package exports it. */
 export const classNameOf = (error: Error): string => classNames.get(error.constructor) ?? error.constructor.name
 
+/** A bundle of esbuild throws an error with no code if it lacks `require`. */
 const explained = (error: unknown): unknown =>
   error instanceof Error && error.message.startsWith("Dynamic require")
     ? new Error(

@@ -9,9 +9,9 @@
  * 5. It runs the cleanup actions, as if all processes of the backup had died. Then it deletes the marker.
  */
 import * as Effect from "effect/Effect"
-import { invalidInput, unavailable } from "../../backend/errors.ts"
+import { invalidInput, isTooLarge, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { inSmallSteps, isTooLarge } from "../../transaction/scan.ts"
+import { inSmallSteps } from "../../transaction/scan.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -192,7 +192,8 @@ export class Restorer {
 
 const notEmpty = (): StoreError =>
   invalidInput(
-    "The store is not empty. Nothing was changed. To replace all that it has by the backup, add `replace: true`"
+    "The store is not empty. Nothing was changed. To replace all that it has by the backup, add `replace: true`",
+    { code: "NotEmpty" }
   )
 
 export const withoutEpochs = (): StoreError =>

@@ -17,7 +17,8 @@ import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { inSmallSteps, isTooLarge, nextPageLength } from "../../transaction/scan.ts"
+import { inSmallSteps, nextPageLength } from "../../transaction/scan.ts"
+import { isTooLarge } from "../../backend/errors.ts"
 
 /** Removes an item, if it is stored. Returns whether the item was there and had not expired. */
 export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boolean => {

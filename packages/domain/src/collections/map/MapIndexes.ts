@@ -22,13 +22,14 @@ import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import type { KeyOf } from "../../schema/Key.ts"
-import { inSmallSteps, isTooLarge } from "../../transaction/scan.ts"
+import { inSmallSteps } from "../../transaction/scan.ts"
 import { holdersOf, type IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
 import { codeOf, verifyIfNewCode } from "./indexVerification.ts"
 import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
 import { openCells, TotalCounters } from "./TotalCells.ts"
+import { isDenial, isTooLarge } from "../../backend/errors.ts"
 
 /**
  * The text of `of` does not show the functions that it calls. So each process checks so many entries at each end of the
@@ -38,8 +39,6 @@ const sampleItems = 16
 
 /** A build logs its progress each time it has indexed so many more entries. */
 const entriesPerReport = 50_000
-
-export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "Denied"
 
 /** The indexes and totals in the options of a map. */
 export interface Declarations<K, V> {
@@ -335,7 +334,7 @@ export class MapIndexes<K, V> {
     const store = yield* this.operation((tx) => tx.store)
     const { indexes } = this.#inStore(store)
     const mayNotWrite = (error: StoreError) =>
-      isDenied(error) || error === this.base.registration.fenceIn(store).refusal
+      isDenial(error) || error === this.base.registration.fenceIn(store).refusal
     for (const declared of this.declared) {
       const begin = Effect.flatMap(this.#choose(declared, indexes), (index) =>
         Effect.andThen(verifyIfNewCode(this, declared, index, 1), this.#buildStep(index))

@@ -12,10 +12,11 @@ import { followIndex, type Row } from "./followIndex.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRecords.ts"
-import { isDenied, type MapIndexes } from "./MapIndexes.ts"
+import type { MapIndexes } from "./MapIndexes.ts"
 import type { MapIndex } from "./MapTypes.ts"
 import { planPage } from "./pages.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
+import { isDenial } from "../../backend/errors.ts"
 
 /**
  * A read inside a transaction indexes changed entries only in memory, and undoes these writes afterwards. If that needs
@@ -74,7 +75,7 @@ export const read = <K, V, P extends Plan, A>(
     })
   return Effect.withFiber((fiber) =>
     attemptOf(fiber) === undefined
-      ? Effect.catchIf(operation(maxIndexWrites, true), isDenied, () => operation(maxIndexWrites, false))
+      ? Effect.catchIf(operation(maxIndexWrites, true), isDenial, () => operation(maxIndexWrites, false))
       : operation(maxUndoneWrites, false)
   )
 }

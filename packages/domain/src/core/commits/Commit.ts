@@ -252,7 +252,7 @@ export interface TooOld {
 export interface Refused {
   readonly _tag: "Refused"
   /** `Denied`: a server between the process and the store does not allow it. Stores themselves know no rights. */
-  readonly reason: "InvalidInput" | "LimitExceeded" | "Denied"
+  readonly reason: "InvalidInput" | "LimitExceeded" | "Denied" | "Overloaded"
   readonly key?: Key | undefined
   readonly message: string
   /** Only with `LimitExceeded`: the name of the limit, the most that it allows, and what the request has. */

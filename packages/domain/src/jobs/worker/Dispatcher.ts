@@ -48,7 +48,7 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { LeasedHandlers, Unreadable } from "../../collections/queue/leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../../collections/queue/leases/leasedRuns.ts"
 import type { SharedSlots } from "./SharedSlots.ts"
-import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
+import { inSmallerBatches } from "./inSmallerBatches.ts"
 import { missesDeadline } from "../stored/deadlines.ts"
 import { maxTakenJobs } from "../stored/JobCells.ts"
 import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
@@ -57,6 +57,7 @@ import type { JobStates } from "../stored/JobStates.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { startMillis } from "../stored/newJob.ts"
 import { type Running, storeBackoff } from "./runWorker.ts"
+import { isStoreFailure, isTooLarge } from "../../backend/errors.ts"
 
 /** What a dispatcher needs of its queue. */
 export interface Dispatched<A, B> {
@@ -220,7 +221,9 @@ export class Dispatcher<A, B> {
     // The completions may be why the round has failed: a result is invalid, or all together are too large. That must
     // not stop the worker. `#undo` has ended each of these runs in a transaction of its own, where only the bad run
     // fails.
-    return Effect.catch(undone, (error) => (open.length > 0 && !error.isTemporary ? Effect.void : Effect.fail(error)))
+    return Effect.catch(undone, (error) =>
+      open.length > 0 && !isStoreFailure(error) ? Effect.void : Effect.fail(error)
+    )
   }
 
   #write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {

@@ -21,13 +21,14 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { Relay } from "../inbox/Relay.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
-import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
+import { inSmallerBatches } from "./inSmallerBatches.ts"
 import { controlsKey } from "../stored/controls.ts"
 import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import * as Gates from "../stored/gates.ts"
 import type { TimedState } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
+import { isTooLarge } from "../../backend/errors.ts"
 
 /**
  * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.

@@ -5,9 +5,7 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
-
-/** Whether the store has refused a request for its size. */
-export const isTooLarge = (error: StoreError): boolean => error.reason._tag === "LimitExceeded" && !error.isTemporary
+import { isTooLarge } from "../../backend/errors.ts"
 
 /**
  * Runs a transaction for at most `max` jobs. If the transaction is too large for the store, runs it again for fewer

@@ -94,7 +94,7 @@ export const runWorker = ({
       Effect.forever(
         Effect.catch(self, (error) =>
           Effect.flatMap(isClosing, (ends) =>
-            error.isTemporary && !error.endsWaits && !ends
+            error.isOutage && !ends
               ? Effect.andThen(
                   Effect.logWarning(
                     `${label}: the store does not answer, or is busy. The worker tries again. ${error.message}`

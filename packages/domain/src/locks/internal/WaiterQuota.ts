@@ -46,7 +46,7 @@ export interface WaitingProcess {
 }
 
 /**
- * Runs a wait that counts towards the limit of its queue. Fails with `LimitExceeded` if the limit is reached. Costs a
+ * Runs a wait that counts towards the limit of its queue. Fails with `Overloaded` if the limit is reached. Costs a
  * commit only if the reservation has to grow.
  */
 export const withinQuota = <A, E, Id>(

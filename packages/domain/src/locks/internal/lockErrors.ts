@@ -8,7 +8,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import { type NodeMode, S } from "../../core/locks/LockRules.ts"
 import * as Lock from "../LockTree.ts"
-import { invalidInput, limitExceeded } from "../../backend/errors.ts"
+import { invalidInput, overloaded } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
@@ -101,9 +101,9 @@ export const tooManyWaitersInStore = (what: string, max: number): StoreError =>
   waiterLimitError(`${max} over all processes`, what, max)
 
 const waiterLimitError = (limit: string, what: string, max: number): StoreError =>
-  limitExceeded(
+  overloaded(
     `Too many requests are waiting for the ${what} (maxWaiters is ${limit}). Nothing was taken. Retry later, or raise maxWaiters`,
-    { limit: "maxWaiters", max, actual: max + 1 }
+    { limit: "maxWaiters", max }
   )
 
 /** The least and the greatest value of the number that each of these tools is made with. */

@@ -24,6 +24,7 @@ import type { StoreClient } from "./StoreClient.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "./timers.ts"
 import type { Waiter, Waiters } from "./Waiters.ts"
+import { endsWaits } from "../../backend/errors.ts"
 
 /** Backoff before a broken feed resumes, in milliseconds. Doubles from the first value to the second. */
 const firstRestartMillis = 5
@@ -217,7 +218,7 @@ export class ChangeFeed {
           const error = Option.getOrUndefined(Exit.findErrorOption(exit))
           // The stream failed for a reason that may last, such as a revoked token or a server's limit of streams. The
           // waiters would then hang without an error. So each waiter reads the store, and fails if that read is refused, too.
-          const mayLast = error !== undefined && (error.endsWaits || error.reason._tag === "LimitExceeded")
+          const mayLast = error !== undefined && (endsWaits(error) || error.reason._tag === "Overloaded")
           const checked = mayLast ? this.recheckWaiters() : Effect.void
           return Effect.andThen(checked, Effect.sleep(backoff))
         }
@@ -264,7 +265,7 @@ export class ChangeFeed {
       (blocked) => {
         const checked = Effect.retry(reader.fetcher.check(blocked.attempt), {
           schedule: Schedule.spaced(gapRetryMillis),
-          while: (error) => !error.endsWaits
+          while: (error) => !endsWaits(error)
         })
         return Effect.match(checked, {
           onFailure: (error) => {

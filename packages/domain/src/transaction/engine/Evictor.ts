@@ -17,6 +17,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import { inBackground, sleepUntil } from "./timers.ts"
+import { endsWaits } from "../../backend/errors.ts"
 
 /** A collection whose values can expire. */
 export interface ExpiringCollection {
@@ -108,8 +109,8 @@ export class Evictor {
     const visit = Effect.gen(function* () {
       const now = yield* storeNow(backend)
       // A user who may only read leaves the eviction to others.
-      const next = yield* Effect.catch(evict, ({ endsWaits }) =>
-        Effect.succeed(endsWaits ? undefined : now + retryMillis)
+      const next = yield* Effect.catch(evict, (error) =>
+        Effect.succeed(endsWaits(error) ? undefined : now + retryMillis)
       )
       if (next !== undefined) watched.dueMillis = Math.min(watched.dueMillis, next)
       return next !== undefined && next > now

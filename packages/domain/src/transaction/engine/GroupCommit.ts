@@ -157,7 +157,7 @@ export class GroupCommit {
   /** The error for further commits if the queue is full, else `undefined`. */
   get overload(): StoreError | undefined {
     const max = this.engine.options.maxQueuedRequests
-    return this.queue.length < max ? undefined : tooManyQueued(max, this.queue.length + 1)
+    return this.queue.length < max ? undefined : tooManyQueued(max)
   }
 
   /** Removes a commit that was not sent yet. Returns `false` if it is too late. */

@@ -18,7 +18,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { keyAndVersion, resolveTakes, sizeOf } from "../../core/commits/Writes.ts"
-import { commitUnknown, limitExceeded, unavailable } from "../../backend/errors.ts"
+import { commitUnknown, overloaded, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { typeId } from "../../core/typeId.ts"
 
@@ -294,11 +294,11 @@ export const unknownCommit = (client: string, sequence: number, cause: { readonl
   )
 
 /** Returns the error for a commit that finds `max` others in the queue. */
-export const tooManyQueued = (max: number, actual: number): StoreError =>
-  limitExceeded(
+export const tooManyQueued = (max: number): StoreError =>
+  overloaded(
     `${max} commits already wait for the store (maxQueuedRequests). Nothing was written. ` +
       "Run fewer transactions at once, or raise maxQueuedRequests.",
-    { limit: "maxQueuedRequests", max, actual }
+    { limit: "maxQueuedRequests", max }
   )
 
 /**

@@ -28,7 +28,7 @@ export interface EngineOptions {
   readonly priorityHoldMillis: number
   /** How long another process may have priority without renewing it, by this process's clock. Default 1,000. */
   readonly priorityLeaseMillis: number
-  /** How many commits may wait for the batches in flight. Further ones fail with `LimitExceeded`. Default 65,536. */
+  /** How many commits may wait for the batches in flight. Further ones fail with `Overloaded`. Default 65,536. */
   readonly maxQueuedRequests: number
   /**
    * How often this process writes the figures of its named transactions and its jobs to the store, for the web page. 0

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import type { Refused, Reply } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { denied, invalidInput, limitExceeded } from "../../backend/errors.ts"
+import { denied, invalidInput, limitExceeded, overloaded } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AttemptState } from "./AttemptState.ts"
 import type { StoreClient } from "./StoreClient.ts"
@@ -83,5 +83,6 @@ export const refusedError = (reply: Refused): StoreError => {
   const key = reply.key === undefined ? {} : { key: reply.key }
   if (reason === "InvalidInput") return invalidInput(message, key)
   if (reason === "Denied") return denied(message, key)
+  if (reason === "Overloaded") return overloaded(message, { limit: exceeded.limit, max: exceeded.max })
   return limitExceeded(message, { ...exceeded, ...key })
 }

@@ -24,6 +24,7 @@ import { fencesOf } from "./LockFences.ts"
 import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
 import { weftVersion } from "../../backend/copies.ts"
 import { isSameClock } from "../../backend/hostClock.ts"
+import { isStoreFailure, isTooLarge } from "../../backend/errors.ts"
 
 /** Number of fibers that one transaction takes for at most. */
 const maxGroupFibers = 1_024
@@ -139,7 +140,7 @@ export class GroupTake<A> {
         // A limit was exceeded, so this tries again with half as many items. If `taken` is still 0, the read has
         // failed, because the items for all `fibers` were too large for one response.
         const count = this.taken === 0 ? this.fibers : this.taken
-        if (error.reason._tag !== "LimitExceeded" || count < 2) return Effect.fail(error)
+        if (!isTooLarge(error) || count < 2) return Effect.fail(error)
         this.maxFibers = Math.floor(count / 2)
         return this.takeForAll(source)
       }
@@ -196,7 +197,7 @@ export class GroupTake<A> {
 /** Whether a failure is an error of the store, which all fibers would get. */
 const isOfStore = (exit: Exit.Failure<unknown, StoreError>): boolean => {
   const error = Exit.findErrorOption(exit)
-  return error._tag === "Some" && error.value.isOutage
+  return error._tag === "Some" && isStoreFailure(error.value)
 }
 
 /** Takes from a collection, together with other fibers where possible. */

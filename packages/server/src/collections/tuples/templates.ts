@@ -10,6 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/internal/client"
 import { wire, type Wire } from "../../protocol/Wire.ts"
 import type { Call, ServerCall } from "../Kind.ts"
+import type { ClockSkew } from "../../protocol/protocolError.ts"
 
 export const templateField = { template: Schema.String }
 
@@ -32,7 +33,7 @@ const fieldsAt = (tuple: SchemaAST.AST, index: number): ReadonlyArray<SchemaAST.
     ast._tag !== "Arrays" ? [Schema.Unknown.ast] : index < ast.elements.length ? [ast.elements[index]!] : ast.rest
   )
 
-type Run<P, A> = (template: any, p: P, server: ServerCall) => Effect.Effect<A, StoreError, any>
+type Run<P, A> = (template: any, p: P, server: ServerCall) => Effect.Effect<A, ClockSkew | StoreError, any>
 
 /**
  * Converts the templates of a space. A value that JSON would change, such as a `Date`, is encoded by the space's Schema.
@@ -64,7 +65,7 @@ export const templatesOf = (
     "encoded" in field ? Schema.decodeSync(codecAt(i))(field.encoded) : fromData([field])[0]
   const parse = (template: string) => JSON.parse(template).map(fieldFromData)
   /** For the server. The space checks the template. */
-  const decode = (p: WithTemplate, server: ServerCall): Effect.Effect<any, StoreError, any> =>
+  const decode = (p: WithTemplate, server: ServerCall): Effect.Effect<any, ClockSkew | StoreError, any> =>
     Effect.tap(Effect.try({ try: () => parse(p.template), catch: (error) => invalid(name, String(error)) }), (fields) =>
       prepare(fields, p, server)
     )

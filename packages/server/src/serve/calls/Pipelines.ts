@@ -28,10 +28,9 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { reserved } from "../../auth/needs.ts"
 import { User } from "../../auth/Rights.ts"
-import { isClockSkew } from "../../protocol/callId.ts"
 import { defaultMaxCalls } from "../../protocol/callLimits.ts"
-import { type Order, overtakenName, wasOvertaken } from "../../protocol/callOrder.ts"
-import { isFault, lostStoreName } from "../../protocol/protocolError.ts"
+import type { Order } from "../../protocol/callOrder.ts"
+import { isClockSkew } from "../../protocol/protocolError.ts"
 import { isPrivate } from "../privateStores.ts"
 import { aloneInPipeline, lastOfPipeline } from "./RecentPipelines.ts"
 
@@ -156,8 +155,8 @@ export class PipelinedCall {
 
   /** `last`: the highest number that the pipeline has recorded. */
   #refusal(last: number): Effect.Effect<never, StoreError> | undefined {
-    if (last > this.#order.number) return refusal(overtakenName, "a later call of this client has taken effect first")
-    if (this.#followsFailure) return refusal(lostStoreName, "the store has failed at the call before it")
+    if (last > this.#order.number) return refusal("Overtaken", "a later call of this client has taken effect first")
+    if (this.#followsFailure) return refusal("StoreLost", "the store has failed at the call before it")
     return undefined
   }
 
@@ -279,16 +278,18 @@ export class PipelinedCall {
   }
 }
 
-const refusal = (name: string, why: string): Effect.Effect<never, StoreError> => {
+const refusal = (code: "Overtaken" | "StoreLost", why: string): Effect.Effect<never, StoreError> => {
   const message = `The call was not run, because ${why}. Nothing was changed. Repeat it only if its order does not matter`
-  return Effect.fail(unavailable(message, { cause: Object.assign(new Error(why), { name }) }))
+  return Effect.fail(unavailable(message, { code }))
 }
 
-const mayComeAgain = (error: unknown): boolean =>
-  StoreError.is(error) &&
-  (error.reason._tag === "CommitUnknown" ||
-    isClockSkew(error) ||
-    (error.reason._tag === "Unavailable" && !isFault(error) && !wasOvertaken(error)))
+/** Whether the client sends a call again by itself after this error (`client/retry.ts`). */
+const mayComeAgain = (error: unknown): boolean => {
+  if (!StoreError.is(error)) return isClockSkew(error)
+  const { reason } = error
+  if (reason._tag === "Unavailable") return reason.code !== "ServerFault" && reason.code !== "Overtaken"
+  return reason._tag === "CommitUnknown"
+}
 
 interface Ordered {
   /** The store in whose transaction the operation runs, if any. */

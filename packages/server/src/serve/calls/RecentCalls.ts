@@ -23,6 +23,7 @@ import {
   clockSkew
 } from "../../protocol/callId.ts"
 import { finalErrorOf, type Outcome } from "./outcomes.ts"
+import type { ClockSkew } from "../../protocol/protocolError.ts"
 
 /** The last call of a series. */
 interface LastCall {
@@ -66,9 +67,9 @@ export class RecentCalls {
   once<A, E = StoreError, R = never>(
     id: CallId | undefined,
     run: (done: Done<A>) => Effect.Effect<A, E, R>
-  ): Effect.Effect<A, E | StoreError, R> {
+  ): Effect.Effect<A, E | ClockSkew | StoreError, R> {
     if (id === undefined) return run(identity)
-    return Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
+    return Effect.withFiber((fiber): Effect.Effect<A, E | ClockSkew | StoreError, R> => {
       const own = { ...id, series: ownSeries(fiber, id) }
       const last = this.#last.get(own.series)
       const clock = fiber.getRef(Clock.Clock)
@@ -93,8 +94,8 @@ export class RecentCalls {
         const now = clock.currentTimeMillisUnsafe()
         // A take may have waited for hours, so age alone is no reason to refuse it.
         const oldest = Math.min(this.#forgottenMillis, now - maxAgeMillis)
-        const isClockSkew = atMillis !== undefined && (atMillis <= oldest || atMillis > now + maxLeadMillis)
-        return isClockSkew ? Effect.fail(clockSkew(atMillis, now)) : begin()
+        const isSkewed = atMillis !== undefined && (atMillis <= oldest || atMillis > now + maxLeadMillis)
+        return isSkewed ? Effect.fail(clockSkew(atMillis, now)) : begin()
       }
       if (last.sequence > id.sequence || last.state === "left") return late(id)
       // The same call had this outcome.

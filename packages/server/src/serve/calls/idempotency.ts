@@ -24,7 +24,7 @@ import { requeueTaken, type TakenItems, itemsTakenBy } from "@weft/domain/core/c
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { attemptOf } from "@weft/domain/internal"
-import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
+import { invalidInput, isDenial, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { sharedByCopies } from "@weft/domain/internal/copies"
@@ -178,15 +178,10 @@ interface Call extends Taker {
 
 type Run<A> = Effect.Effect<A, unknown, any>
 
-const isDenied = (error: unknown): boolean => StoreError.is(error) && error.reason._tag === "Denied"
-
-/** The `key` of the error for an idempotency key that had another payload. */
-export const usedKeyMark = "idempotencyKey"
-
 const usedKey = (name: string): StoreError =>
   invalidInput(
     `An earlier call of ${JSON.stringify(name)} had the same idempotency key and another payload. Its outcome stands, and this call did nothing. Use a new key for each thing that is to happen`,
-    { key: usedKeyMark }
+    { code: "IdempotencyKeyReused" }
   )
 
 /** Returns a function that runs calls, and stores their outcomes in the store. */
@@ -254,7 +249,7 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
       if (Option.isNone(found)) return Effect.failCause(cause)
       const failure = Effect.succeed(Exit.fail(found.value))
       // A key does not keep a denial, so the caller can use it again when it has the right.
-      const isRefused = isDenied(found.value)
+      const isRefused = isDenial(found.value)
       // Without a label, because reports and spans would show a second call, and one that has succeeded.
       return Tx.transactWith(byId(fiber, call, isRefused ? failure : byKey(fiber, call, failure), isRefused), { store })
     })

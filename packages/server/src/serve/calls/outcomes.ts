@@ -5,10 +5,10 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
-import { commitUnknown } from "@weft/domain/internal/errors"
+import { commitUnknown, isStoreFailure } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { type CallId, serverMillisOf, shownId } from "../../protocol/callId.ts"
-import { failuresOf } from "../../protocol/protocolError.ts"
+import { type CallId, shownId } from "../../protocol/callId.ts"
+import { failuresOf, isClockSkew } from "../../protocol/protocolError.ts"
 import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { decrypt, encrypt, hasRedacted } from "./secrets.ts"
@@ -20,10 +20,8 @@ export type Outcome<A> = Exit.Exit<A, unknown>
  * client may send the same call again.
  */
 export const finalErrorOf = (cause: Cause.Cause<unknown>): Option.Option<unknown> =>
-  Option.filter(
-    Cause.hasInterrupts(cause) ? Option.none() : Cause.findErrorOption(cause),
-    (error) =>
-      !StoreError.is(error) || !(error.isTemporary || hasNoSession(error) || serverMillisOf(error) !== undefined)
+  Option.filter(Cause.hasInterrupts(cause) ? Option.none() : Cause.findErrorOption(cause), (error) =>
+    StoreError.is(error) ? !(isStoreFailure(error) || hasNoSession(error)) : !isClockSkew(error)
   )
 
 /** The first character of a text says what follows. A result is plain JSON, which begins with neither. */

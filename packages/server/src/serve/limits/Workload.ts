@@ -15,7 +15,7 @@ import { Lane, type Policy, type Turn } from "./Lane.ts"
 import { refusals } from "../../auth/refusals.ts"
 
 export interface WorkLimits {
-  /** Calls, waits and streams that each connection may have in flight. The next one fails with `LimitExceeded`. Default 10,000. */
+  /** Calls, waits and streams that each connection may have in flight. The next one fails with `Overloaded`. Default 10,000. */
   readonly maxCalls?: number | undefined
   /**
    * How long a call may wait for its turn under overload, in milliseconds. Then it fails with `Overloaded`. The calls of a

@@ -216,7 +216,7 @@ export class Reader implements Holder {
 
   /** An outage ends the stream instead, so that the client tries again, perhaps at another server. */
   #refuse(subscription: Subscription, error: StoreError): void {
-    if (error.reason._tag === "Unavailable" && error.isRetryable) return this.#end(error)
+    if (error.reason._tag === "Unavailable" || error.reason._tag === "Closed") return this.#end(error)
     if (subscription.refusal !== undefined || this.#subscriptions.get(subscription.id) !== subscription) return
     subscription.refusal = error
     this.#refusals++

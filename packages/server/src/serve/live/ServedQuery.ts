@@ -5,7 +5,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { JsonCodec, readOnly } from "@weft/domain/internal"
-import { limitExceeded } from "@weft/domain/internal/errors"
+import { isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { currentCaller, noticingIdentity } from "../../auth/identity.ts"
@@ -14,7 +14,7 @@ import { errorMark, valueMark } from "../../protocol/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
 import { wire } from "../../protocol/Wire.ts"
-import { reportingDefects } from "../defects.ts"
+import { closedAsUnavailable, reportingDefects } from "../defects.ts"
 import { redactErrors } from "../redactErrors.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
 import type { ResultText } from "./ResultText.ts"
@@ -31,8 +31,6 @@ export const failureText: (error: unknown) => Effect.Effect<ResultText> = encode
   errorMark,
   failuresOf(undefined)
 )
-
-export const isOutage = (error: unknown): error is StoreError => StoreError.is(error) && error.isRetryable
 
 export class ServedQuery {
   /** For logs and errors. */
@@ -53,7 +51,8 @@ export class ServedQuery {
     this.#valueText = encoderOf("result", valueMark, query.success)
     const errorText = encoderOf("error", errorMark, failuresOf(query.error))
     const shown = redactErrors(this.label)
-    this.#errorText = hasEndUsers ? (error) => Effect.flatMap(shown(error), errorText) : errorText
+    this.#errorText = (error) =>
+      hasEndUsers ? Effect.flatMap(shown(error), errorText) : errorText(closedAsUnavailable(error))
   }
 
   /**
@@ -71,7 +70,7 @@ export class ServedQuery {
         const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(currentCaller, body) : body, this.name))
         return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
           const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
-          return isOutage(error) ? Effect.fail(error) : Effect.succeed(outcome)
+          return StoreError.is(error) && isStoreFailure(error) ? Effect.fail(error) : Effect.succeed(outcome)
         })
       }
     })

@@ -19,10 +19,11 @@ import {
   untilOutdated
 } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isOutage } from "@weft/domain/internal/errors"
 import { withoutIdentity } from "../../auth/identity.ts"
 import { errorMark, maxHoldMillis } from "../../protocol/liveFrames.ts"
 import type { ResultText } from "./ResultText.ts"
-import { isOutage, type Outcome, type ServedQuery } from "./ServedQuery.ts"
+import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
 
 /** What a query gives at each version from `from` to `until`. */
 export class Result {

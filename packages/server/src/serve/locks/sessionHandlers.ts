@@ -20,6 +20,7 @@ import { requireAnyRight, rightsOf } from "../../auth/permitted.ts"
 import { User } from "../../auth/Rights.ts"
 import * as Header from "../../protocol/sessionHeaders.ts"
 import { digest } from "../calls/secrets.ts"
+import { FenceLost } from "../../protocol/protocolError.ts"
 
 /** The stores that a server's members are in, by the keys of their services. */
 export type Stores = ReadonlyMap<string, StoreKey<any>>
@@ -103,7 +104,7 @@ const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Con
 
 /** Lets every transaction of a call read the records of its locks, as under a lock of this process. */
 const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<A, E, R>) =>
-  Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
+  Effect.withFiber((fiber): Effect.Effect<A, E | FenceLost | StoreError, R> => {
     const names = Option.getOrUndefined(decodeFences(text))
     if (!names?.every(({ store }) => stores.has(store))) return malformed(Header.fencesHeader)
     let lost: number | undefined
@@ -114,11 +115,13 @@ const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<
       markLost: () => void (lost = index)
     }))
     const outdated = fences.findIndex(({ engine }, index) => ClientLocks.isOutdated(engine, names[index]!.stamp))
-    if (outdated >= 0) return Effect.fail(Header.fenceLost(outdated))
-    return Effect.catchCause(Effect.provideService(call, Fences, fences), (cause): Effect.Effect<A, E | StoreError> =>
-      lost !== undefined && Cause.hasInterruptsOnly(cause)
-        ? Effect.fail(Header.fenceLost(lost))
-        : Effect.failCause(cause)
+    if (outdated >= 0) return Effect.fail(new FenceLost({ index: outdated }))
+    return Effect.catchCause(
+      Effect.provideService(call, Fences, fences),
+      (cause): Effect.Effect<A, E | FenceLost | StoreError> =>
+        lost !== undefined && Cause.hasInterruptsOnly(cause)
+          ? Effect.fail(new FenceLost({ index: lost }))
+          : Effect.failCause(cause)
     )
   })
 
@@ -127,7 +130,7 @@ export const underHeaders = <A, E, R>(
   stores: Stores,
   headers: Headers,
   call: Effect.Effect<A, E, R>
-): Effect.Effect<A, E | StoreError, R> => {
+): Effect.Effect<A, E | FenceLost | StoreError, R> => {
   const { [Header.fencesHeader]: fences, [Header.sessionHeader]: session } = headers
   const fenced = fences === undefined ? call : underFences(stores, fences, call)
   return session === undefined

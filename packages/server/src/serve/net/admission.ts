@@ -17,13 +17,12 @@ import type { Identity } from "../../auth/Authenticator.ts"
 import { type Caller, contextOfCaller } from "../../auth/identity.ts"
 import { batchWrites } from "../../protocol/batchWrites.ts"
 import { greet, type ServerState, refuse } from "../../protocol/handshake.ts"
-import { type Claims, hasEndedEarly } from "../../protocol/introduction.ts"
+import type { Claims } from "../../protocol/introduction.ts"
 import type { TokenCheck } from "../../protocol/tokenProof.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "../../auth/refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "../limits/backpressure.ts"
 import { ChunkPace, measuredPace } from "../limits/ChunkPace.ts"
-import { certificateKey } from "./tls.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { WebSocketStream } from "./webSockets.ts"
 
@@ -136,7 +135,8 @@ export const admitClients = (
                 // `unauthenticated` has closed it, and has reported why.
                 if (unauthenticated.hasClosed(socket)) return Effect.void
                 // The client has left, as a page does at a login. The server has refused nothing.
-                if (hasEndedEarly(reason)) return Effect.sync(() => void socket.destroy())
+                if (reason._tag === "Unavailable" && reason.code === "HandshakeEnded")
+                  return Effect.sync(() => void socket.destroy())
                 const who = socket.remoteAddress ?? "a client that has left"
                 refuse(stream, reason)
                 return refused({
@@ -178,7 +178,7 @@ export const admitClients = (
 }
 
 const labelOf = (reason: StoreError.Reason): string => {
-  if (reason._tag === "Denied" && reason.key === certificateKey) return "Tls"
+  if (reason._tag === "Denied" && reason.code === "Certificate") return "Tls"
   return "limit" in reason ? reason.limit : reason._tag
 }
 

@@ -9,9 +9,6 @@ import { Denied } from "@weft/domain/StoreError"
 import { certificatesIn, dropsAuthority } from "@weft/raft/internal"
 import type { Refused } from "../../auth/refusals.ts"
 
-/** The `key` of `Denied` for a certificate. */
-export const certificateKey = "certificate"
-
 /** PEM strings. */
 export interface ServerCertificates {
   readonly cert: string
@@ -78,7 +75,7 @@ export class TlsTerminator {
     if (this.#trusted.has(socket)) return undefined
     const why = String((socket as tls.TLSSocket).authorizationError)
     const message = `The client's certificate is missing, or the server does not trust it (${why}). Nothing was read or written. Set tls.cert and tls.key to a valid certificate of the server's authority`
-    return new Denied({ message, key: certificateKey })
+    return new Denied({ message, code: "Certificate" })
   }
 
   /** Returns a server that passes the connections of `plain` after their handshake. The caller must ask `refusalOf`. */

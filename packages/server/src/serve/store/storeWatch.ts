@@ -9,9 +9,8 @@ import * as Option from "effect/Option"
 import { Replica } from "@weft/backends/internal"
 import { Backend } from "@weft/domain/Backend"
 import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Timeouts"
-import { unavailable } from "@weft/domain/internal/errors"
+import { endsWaits, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { lostStoreName } from "../../protocol/protocolError.ts"
 
 export interface StoreWatch {
   /** Whether the store is late with a response. Clients should prefer another server then. */
@@ -36,7 +35,7 @@ export const watchStore = Effect.fnUntraced(function* (timeouts: Timeouts) {
     Effect.match(probe, {
       onSuccess: hasLeader,
       onFailure: (error) => {
-        hasStopped = error.endsWaits
+        hasStopped = endsWaits(error)
         return !error.isRetryable
       }
     }),
@@ -84,6 +83,5 @@ const lostStore = (isRaft: boolean, millis: number): StoreError => {
   const message = isRaft
     ? `The server has had no leader for more than ${millis} ms. Nothing was read or written. Check that it reaches a majority of its cluster`
     : `The store of the server has not answered for more than ${millis} ms. Nothing was read or written. Check that the store runs, and that the server reaches it`
-  const cause = Object.assign(new Error(message), { name: lostStoreName })
-  return unavailable(message, { cause })
+  return unavailable(message, { code: "StoreLost" })
 }

@@ -42,7 +42,7 @@ export class Replacement {
       return Number(db.prepare("SELECT version FROM batches ORDER BY seq DESC LIMIT 1").get()?.["version"] ?? 0)
     } catch (error) {
       if (StoreError.is(error) || SqliteError.isFull(error)) throw error
-      if (error instanceof Error && error.message.includes("locked")) throw inUse(file)
+      if (SqliteError.isBusy(error)) throw inUse(file)
       // The file is too corrupt to tell.
       return undefined
     } finally {

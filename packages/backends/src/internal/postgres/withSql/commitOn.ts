@@ -96,6 +96,7 @@ const explain = Effect.fnUntraced(function* (
   if (Object.values<unknown>(sqlStates).includes(code)) return yield* tooOld
   // The server has restarted since the store last asked.
   if (code === withSqlStates.otherDatabase && (yield* askDatabaseId(options)) !== databaseId) return yield* tooOld
+  // PostgreSQL has no code or field that says which schema is missing.
   const namesStore = message?.includes(store.schema.slice(1, -1)) === true
   if (code === withSqlStates.otherDatabase || (namesStore && (code === "3F000" || code === "42883")))
     return yield* otherDatabase(label)
