@@ -83,6 +83,11 @@ const rules: ReadonlyArray<Rule> = [
     line: /"resolved": "https?:/,
     message: "the lock file names a registry: install with omit-lockfile-registry-resolved=true (.npmrc)"
   },
+  {
+    files: /(?<!\/scale)\.ts$/,
+    line: /\benv(\.|\[")WEFT_SCALE/,
+    message: "use isFullScale (@weft/domain/testing/scale)"
+  },
   { files: /\.md$/, line: /\b(TODO|FIXME)\b/, message: "unfinished work: do it now or open an issue" },
   {
     files: /\.tsx?$/,

@@ -9,6 +9,7 @@ import { expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import { Backend, DMap, Migrations, Store } from "@weft/domain"
 import * as RemoteStore from "@weft/server/RemoteStore"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
 import { checkSample } from "../packages/server/test/sampleChecks.ts"
 import { freePort } from "../packages/server/test/support/freePort.ts"
@@ -78,7 +79,7 @@ const sumOfAccounts = Stream.runFold(
   (sum, [, balance]) => sum + balance
 )
 
-const timeout = process.env["WEFT_SCALE"] === "full" ? 1_800_000 : 900_000
+const timeout = isFullScale ? 1_800_000 : 900_000
 
 onRedis("weft backup and weft restore", ({ address }) => {
   it(

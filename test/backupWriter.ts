@@ -2,10 +2,11 @@
 import { Effect, Option, Schema } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { DMap, Store, Tx } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
 
 export const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
 
-export const accountCount = process.env["WEFT_SCALE"] === "full" ? 1_000_000 : 30_000
+export const accountCount = isFullScale ? 1_000_000 : 30_000
 
 /** A prime, so that the steps reach accounts everywhere. */
 const stride = 7_919

@@ -4,6 +4,7 @@
  */
 import { join } from "node:path"
 import { assert, it } from "@effect/vitest"
+import { isFullScale } from "@weft/domain/testing/scale"
 import type { Api, Request } from "../bench/applications/requestsChild.ts"
 import { benchmarks } from "../bench/benchmarks.ts"
 import type { Part, Subject } from "../bench/lib.ts"
@@ -13,12 +14,10 @@ import { describeUnless } from "../packages/backends/test/services/describeUnles
 import { withoutPostgres } from "../packages/backends/test/services/postgres.ts"
 import { withoutRedis } from "../packages/backends/test/services/redis.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-
 /** Workloads by the start of their name. All others need several processes, which take seconds to start. */
 const samples: ReadonlyArray<readonly [benchmark: string, workload: string]> = [
   ["retwis", "file, by an index"],
-  ...(isFull ? [["transfers", "served, 1 ms each way, 4 processes, functions"] as const] : [])
+  ...(isFullScale ? [["transfers", "served, 1 ms each way, 4 processes, functions"] as const] : [])
 ]
 
 /** On a busy machine, no operation may end in so short a time. Then this measures for longer. */
@@ -41,7 +40,7 @@ const calls: Readonly<Record<Request, readonly [reads: number, batches: number]>
   lock: [1, 3]
 }
 
-const goals = isFull ? Object.entries(benchmarks).filter(([name]) => name !== "cold-start") : []
+const goals = isFullScale ? Object.entries(benchmarks).filter(([name]) => name !== "cold-start") : []
 
 describeUnless(withoutRedis() ?? withoutPostgres(), "a benchmark runs and passes its checks", () => {
   for (const [name, start] of samples) {

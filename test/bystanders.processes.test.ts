@@ -9,6 +9,7 @@ import { type Backend, DJobs, DMap, Store, Tx } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as RemoteStore from "@weft/server/RemoteStore"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
 import { serve } from "../packages/server/test/support/served.ts"
@@ -66,7 +67,7 @@ const writeForeign = (commits: number) =>
   })
 
 const seed = Prng.chooseSeed()
-const rounds = process.env["WEFT_SCALE"] === "full" ? 400 : 8
+const rounds = isFullScale ? 400 : 8
 
 const toQueue = Stream.toQueue({ capacity: "unbounded" })
 

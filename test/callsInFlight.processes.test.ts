@@ -13,6 +13,7 @@ import * as Serializability from "@weft/domain/testing/Serializability"
 import { until } from "@weft/domain/testing/until"
 import * as Workloads from "@weft/domain/testing/Workloads"
 import * as RemoteStore from "@weft/server/RemoteStore"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
 import { serve } from "../packages/server/test/support/served.ts"
@@ -85,7 +86,6 @@ const openProcess = Effect.fnUntraced(function* (url: string, onOverlap: (line: 
 
 const names = DMap.make("names", { key: Schema.String, value: Schema.Int })
 const total = DCounter.make("total")
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 const register = (address: Effect.Effect<string, unknown, Scope.Scope>): void => {
   it.live.each([
@@ -130,7 +130,7 @@ const register = (address: Effect.Effect<string, unknown, Scope.Scope>): void =>
         (change) => "key" in change && change.key === "last"
       )
       const followed = yield* Effect.forkChild(run(Stream.runCollect(changes)))
-      for (let round = 0; cuts < (isFull ? 100 : 3); round++) {
+      for (let round = 0; cuts < (isFullScale ? 100 : 3); round++) {
         const recorder = new History.Recorder()
         const workloads = [
           Workloads.opacity(`bank ${round}`, { accounts: 8 }),

@@ -7,6 +7,7 @@ import { expect } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import { DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
 import { epochOf } from "@weft/domain/core/commits/Version"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { temporaryDirectory } from "../packages/backends/test/services/kit.ts"
 import { onPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
@@ -73,7 +74,7 @@ onPostgres("development on PostgreSQL", ({ address, server, url }) => {
       const epoch = Effect.map(Tx.versioned(users.size), ({ version }) => epochOf(version))
       const first = yield* epoch
       yield* Effect.forkChild(mails.worker(Effect.succeed))
-      for (let test = process.env["WEFT_SCALE"] === "full" ? 2000 : 10; test > 0; test--) {
+      for (let test = isFullScale ? 2000 : 10; test > 0; test--) {
         yield* users.set(`${test}`, test)
         expect(yield* users.values()).toEqual([test])
         expect(yield* Effect.flatMap(mails.add(test, { id: "same" }), mails.awaitResult)).toBe(test)

@@ -9,16 +9,16 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { Tx } from "@weft/domain"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { memoryDirectory } from "../packages/backends/test/file/support.ts"
 import { serverOf } from "../packages/backends/test/redis/support.ts"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { withoutRedis } from "../packages/backends/test/services/redis.ts"
 import { faults, parts, storeAt, sums, totals, turns } from "./flowWorker.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = chooseSeed()
-const [groups, flows, children, kills] = isFull ? [1_000, 1_000, 100, 40] : [40, 40, 10, 3]
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run test/flows.processes.test.ts`
+const [groups, flows, children, kills] = isFullScale ? [1_000, 1_000, 100, 40] : [40, 40, 10, 3]
+const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run test/flows.processes.test.ts`
 
 const upTo = (length: number) => Array.from({ length }, (_, i) => i)
 
@@ -65,7 +65,7 @@ const scenario = (address: string) =>
   }).pipe(Effect.scoped, Effect.provide(storeAt(address)))
 
 const title = `${flows * children} jobs in ${groups} groups and ${flows} flows, by 4 processes with ${kills} kills`
-const timeout = isFull ? 3_600_000 : 300_000
+const timeout = isFullScale ? 3_600_000 : 300_000
 
 it.live(
   `on a file: ${title}`,

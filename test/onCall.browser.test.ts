@@ -14,13 +14,14 @@ import { expect, it, onTestFinished } from "vitest"
 import * as PostgresBackend from "@weft/backends/PostgresBackend"
 import { Backend, Store } from "@weft/domain"
 import * as Page from "@weft/server/Page"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { missing, until } from "../packages/backends/test/services/kit.ts"
 import { startPostgres, withoutPostgres } from "../packages/backends/test/services/postgres.ts"
 import { exported, isOpen, isProviderUp, refunded, refunds, stock, whyRefundsFail } from "./onCall/shop.ts"
 
 const maxClicks = 4
-const failingRefunds = process.env["WEFT_SCALE"] === "full" ? 300 : 20
+const failingRefunds = isFullScale ? 300 : 20
 const [minute, hour] = [60_000, 3_600_000]
 
 /** Runs a process whose time begins at `millis`. With a monotonic time of its own, it does not follow the store's clock. */

@@ -14,14 +14,14 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { DCounter, Sessions, Store } from "@weft/domain"
 import * as Page from "@weft/server/Page"
 import { rights } from "@weft/server/Rights"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { customers, invoices, mails } from "../apps/billing/src/data.ts"
 import { leader } from "../apps/billing/src/reminders.ts"
 import { seed } from "../apps/billing/src/seed.ts"
 import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../packages/backends/test/services/kit.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const sizes = isFull
+const sizes = isFullScale
   ? { customers: 50_000, invoices: 50_000, deadMails: 200, counters: 999 }
   : { customers: 120, invoices: 60, deadMails: 3, counters: 69 }
 const maxClicks = 4

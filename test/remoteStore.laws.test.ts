@@ -9,11 +9,12 @@ import { provideStore } from "@weft/domain/testing/internal/provideStore"
 import { storeSuites } from "../packages/backends/test/services/storeSuites.ts"
 import { openRemote } from "../packages/server/test/support/connection.ts"
 import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
+import { isFullScale } from "@weft/domain/testing/scale"
 
 const calls = new StoreCalls()
 let stores = 0
 
-if (process.env["WEFT_SCALE"] === "full") storeSuites(() => `${++stores}`, openRemote)
+if (isFullScale) storeSuites(() => `${++stores}`, openRemote)
 else
   LockSuite.suite("locks", {
     settle: calls.settle,

@@ -8,6 +8,7 @@ import { expect, it } from "vitest"
 import { builtIn } from "@weft/backends/BackendRegistry"
 import * as Backends from "@weft/backends/Backends"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { cephFromText } from "../packages/backends/src/internal/ceph/settings.ts"
 import { raftOptionsOf } from "../packages/backends/src/internal/raft/settings.ts"
 import { nodeUrls } from "../packages/backends/src/internal/redis/settings.ts"
@@ -18,7 +19,7 @@ import { directory } from "../packages/server/test/support/serveProcess.ts"
 const seed = Prng.chooseSeed()
 const prng = new Prng.Prng(seed)
 const replay = `replay: WEFT_SEED=${seed} npx vitest run test/secrets.processes.test.ts`
-const count = process.env["WEFT_SCALE"] === "full" ? 1000 : 15
+const count = isFullScale ? 1000 : 15
 
 const marks = [..."@@??&&==//::#%,.+;[]\\\"' \n\0é", "%40", "//", "\ud800", "6379"]
 

@@ -12,6 +12,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Store, Tx } from "@weft/domain"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { customers, invoices } from "../../apps/billing/src/data.ts"
 import { dollars, type Invoice } from "../../apps/billing/src/model.ts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
@@ -19,7 +20,7 @@ import { missing } from "../../packages/backends/test/services/kit.ts"
 import { type Proxy, proxy } from "../../packages/server/test/support/connection.ts"
 import { root } from "../../scripts/files.ts"
 
-const commits = process.env["WEFT_SCALE"] === "full" ? 1_000 : 60
+const commits = isFullScale ? 1_000 : 60
 const app = join(root, "apps", "billing")
 const secret = "only for this test, and 32 letters"
 const patience = { timeout: 170_000, interval: 10 }

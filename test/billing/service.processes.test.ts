@@ -7,6 +7,7 @@ import { join } from "node:path"
 import { promisify } from "node:util"
 import { Effect } from "effect"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { weftServe } from "../../packages/server/test/support/serveProcess.ts"
@@ -34,7 +35,7 @@ beforeAll(async () => {
   for (const [, path, code] of blocks) fs.writeFileSync(inHome("half", path!), code!)
   fs.writeFileSync(inHome("half", "package.json"), `{ "type": "module" }`)
   fs.writeFileSync(inHome("half", "tsconfig.json"), /^```json\n(.*?)^```/ms.exec(guide)![1]!)
-  const check = process.env["WEFT_SCALE"] === "full" ? "tsc >&2 && " : ""
+  const check = isFullScale ? "tsc >&2 && " : ""
   await bundle("half", check + /^npx (esbuild .*)$/m.exec(guide)![1]!)
 
   fs.cpSync(join(app, "src"), inHome("whole", "src"), { recursive: true })

@@ -13,12 +13,12 @@ import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import * as SessionSuite from "@weft/domain/testing/SessionSuite"
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { sampleTests } from "../../packages/backends/test/services/sampleTests.ts"
 import { newFiles } from "../tuples/files.ts"
 import { suiteOptions } from "../tuples/suiteOptions.ts"
 import { loadCopy, loadWeft, second } from "./loadCopy.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const copy = await loadWeft(second)
 const newFile = newFiles()
 sampleTests(3)
@@ -38,7 +38,7 @@ withOtherTx.suite("the store and transactions of another copy, on a file", {
 const calls = new StoreCalls()
 const backends = {
   "in memory": copy.MemoryBackend.layer,
-  ...(isFull && { "on a file": () => FileBackend.layer({ path: newFile() }) })
+  ...(isFullScale && { "on a file": () => FileBackend.layer({ path: newFile() }) })
 }
 
 for (const [where, backend] of Object.entries(backends)) {
@@ -60,7 +60,7 @@ SessionSuite.suite("sessions in the store of another copy", {
   })
 })
 
-const addresses = { "on a file": () => `file:${newFile()}`, ...(isFull && { "in memory": () => "memory" }) }
+const addresses = { "on a file": () => `file:${newFile()}`, ...(isFullScale && { "in memory": () => "memory" }) }
 
 for (const [where, address] of Object.entries(addresses)) {
   TupleSpaceSuite.suite(

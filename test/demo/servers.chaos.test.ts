@@ -10,17 +10,17 @@ import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { weftServe } from "../../packages/server/test/support/serveProcess.ts"
 import { drawing } from "../../apps/demo/src/draw.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 7)
-const files = isFull ? 600 : 40
-const kills = isFull ? 60 : 2
-const processes = isFull ? 4 : 2
+const files = isFullScale ? 600 : 40
+const kills = isFullScale ? 60 : 2
+const processes = isFullScale ? 4 : 2
 const timeout = 600_000
 
 const main = fileURLToPath(new URL("../../apps/demo/src/main.ts", import.meta.url))
@@ -71,7 +71,7 @@ it(`the concordance on a server: ${name}`, { timeout }, async () => {
 })
 
 // The same program as on Redis, so these run only at full size.
-if (isFull) {
+if (isFullScale) {
   onPostgres("the concordance on PostgreSQL", ({ address }) => {
     it(name, () => compare(address()), timeout)
   })

@@ -4,12 +4,12 @@ import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option, References } from "effect"
 import * as Tx from "@weft/domain/Tx"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { freePort } from "../../packages/server/test/support/freePort.ts"
 import { Account, active, balances, layer, runs, violations } from "./clusterWorker.ts"
 import { directory } from "./stores.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const [count, kills] = isFull ? ([4_000, 10] as const) : ([48, 1] as const)
+const [count, kills] = isFullScale ? ([4_000, 10] as const) : ([48, 1] as const)
 
 /** Starts runners of one cluster. All are killed with the scope. */
 const cluster = Effect.gen(function* () {
@@ -58,7 +58,7 @@ describe("a cluster on a file", () => {
             const least = ((kill + 1) * count) / (kills + 1) / 2
             yield* Tx.transact(Effect.flatMap(runs.size, (size) => Tx.check(size >= least)))
             yield* signal(`runner ${kill}`, "SIGKILL")
-            if (isFull) yield* start(`runner ${kill + 2}`)
+            if (isFullScale) yield* start(`runner ${kill + 2}`)
           }
           const answers = yield* Fiber.join(sending)
           const payments = numbers.filter((n) => n % 2 === 0)
@@ -84,11 +84,11 @@ describe("a cluster on a file", () => {
         })
         yield* Effect.provide(program, layer(file, {}, true))
       }).pipe(Effect.scoped, Effect.provideService(References.MinimumLogLevel, "Error")),
-    isFull ? 3_600_000 : 600_000
+    isFullScale ? 3_600_000 : 600_000
   )
 
   // Clients notice a paused runner after ten seconds.
-  it.live.skipIf(!isFull)(
+  it.live.skipIf(!isFullScale)(
     "(only with WEFT_SCALE=full) goes on without a runner that is paused, and what that does later has no effect",
     () =>
       Effect.gen(function* () {

@@ -5,10 +5,11 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { KeyValueStore, RateLimiter } from "effect/persistence"
 import { until } from "@weft/domain/testing/until"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { directory } from "./stores.ts"
 import { layer, limit, numbers } from "./worker.ts"
 
-const count = process.env["WEFT_SCALE"] === "full" ? 5_000 : 60
+const count = isFullScale ? 5_000 : 60
 
 it.live("every element of a queue is handled although a process is killed, and no change or token is lost", () =>
   Effect.gen(function* () {

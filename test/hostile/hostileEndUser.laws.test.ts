@@ -13,6 +13,7 @@ import { format } from "@weft/domain/core/keys/KeyDecode"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as StoreServer from "@weft/server/StoreServer"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { liveTag } from "../../packages/server/src/protocol/liveFrames.ts"
 import { run } from "../../packages/server/test/support/served.ts"
@@ -21,8 +22,7 @@ import { RawRequests } from "./rawRequests.ts"
 import { emails, functions, login, notes, ofVictim, queries, tick, victim } from "./webApp.ts"
 import { canary, fill, makeWorld } from "./world.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const requests = isFull ? 100_000 : 1_000
+const requests = isFullScale ? 100_000 : 1_000
 const perRound = 50
 const seed = Prng.chooseSeed()
 
@@ -126,14 +126,14 @@ const hostileRun = Effect.gen(function* () {
       orElse: () => Effect.die(new Error(`No response to ${clients.flatMap((each) => each.unanswered).join(", ")}`))
     })
     expect(clients.flatMap(({ leaks }) => leaks)).toEqual([])
-    if (isFull && round % 100 === 99) process.stderr.write(`${(round + 1) * perRound} requests\n`)
+    if (isFullScale && round % 100 === 99) process.stderr.write(`${(round + 1) * perRound} requests\n`)
   }
   expect(yield* ofOthers).toEqual(before)
   yield* control.round(Array.from({ length: 5 }, () => make("total.call", { args: {} })))
   expect(control.leaks).not.toEqual([])
 
   // The run has reached most RPCs. The allowed ones have worked, and no others.
-  expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFull ? 1 : tags.length * 0.8)
+  expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(isFullScale ? 1 : tags.length * 0.8)
   for (const client of clients) expect(client.successes.get(open)).toBeGreaterThan(requests / perRound / 2)
   const needsNoRight = planOf(served).served.flatMap(([tag, { table }]) =>
     Object.entries(table).flatMap(([name, { isUpkeep, right, runs }]) =>
@@ -154,5 +154,5 @@ const hostileRun = Effect.gen(function* () {
 it(
   `a hostile visitor learns nothing of others, also by shared queries, totals and errors (WEFT_SEED=${seed})`,
   () => run(Effect.provideService(hostileRun, Sessions.Lease, "10 minutes")),
-  isFull ? 7_200_000 : undefined
+  isFullScale ? 7_200_000 : undefined
 )

@@ -32,6 +32,7 @@ import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { rights } from "@weft/server/Rights"
 import * as StoreServer from "@weft/server/StoreServer"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { kinds } from "../../packages/server/src/collections/kinds.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
@@ -41,11 +42,10 @@ import { byTcp, HostileClient, makeRequests, sharedName } from "./HostileClient.
 import { isHers, RawRequests } from "./rawRequests.ts"
 import { canary, fill, makeWorld, type Members } from "./world.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const requests = isFull ? 100_000 : 1_500
+const requests = isFullScale ? 100_000 : 1_500
 const perRound = 50
 /** Rounds between two checks of the victims. */
-const perCheck = isFull ? 20 : 10
+const perCheck = isFullScale ? 20 : 10
 const seed = Prng.chooseSeed()
 
 const tokens = { admin: Redacted.make("administrator"), eve: Redacted.make("e"), bob: Redacted.make("b") }
@@ -172,7 +172,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
     expect(eve.leaks).toEqual([])
     expect(ofVictims((yield* dump).ranges[0]!).filter((cell) => !isNewSession(cell))).toEqual(before)
     expect(holders.map((fiber) => fiber.pollUnsafe())).toEqual([undefined, undefined])
-    if (isFull && checks % 5 === 4) process.stderr.write(`${(checks + 1) * perCheck * perRound} requests\n`)
+    if (isFullScale && checks % 5 === 4) process.stderr.write(`${(checks + 1) * perCheck * perRound} requests\n`)
   }
   expect(yield* Effect.provideContext(busy.done.get, admin)).toBe(2 * checks + 2)
   for (const { localSpace } of [world.known, world.hidden])
@@ -201,7 +201,7 @@ const test = (name: string, address: () => string) =>
   it(
     `a hostile user learns and changes nothing of others, whose work goes on: ${name} (WEFT_SEED=${seed})`,
     () => run(Effect.provideService(hostileRun(address()), Sessions.Lease, "10 minutes")),
-    isFull ? 7_200_000 : undefined
+    isFullScale ? 7_200_000 : undefined
   )
 
 it("the hostile run has a member of every kind", () => {

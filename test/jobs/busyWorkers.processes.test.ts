@@ -12,15 +12,15 @@ import { Backends } from "@weft/backends"
 import { type DJobs, Store } from "@weft/domain"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import * as StoreServer from "@weft/server/StoreServer"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { memoryDirectory } from "../../packages/backends/test/file/support.ts"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { collections } from "./busyWorker.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const { orders, pdfs } = collections
-const leaseMillis = isFull ? undefined : 3_000
-const [shortJobs, shortMillis, longJobs, longMillis] = isFull ? [200, 1_000, 5, 30_000] : [16, 300, 1, 4_500]
+const leaseMillis = isFullScale ? undefined : 3_000
+const [shortJobs, shortMillis, longJobs, longMillis] = isFullScale ? [200, 1_000, 5, 30_000] : [16, 300, 1, 4_500]
 
 /** The time that the guide states for the default lease, in milliseconds. */
 const maxStuckMillis = 15_000
@@ -47,15 +47,15 @@ const scenario = (address: string, isWhole: boolean, workerAddress = address) =>
       const attempts = (yield* jobs.list("completed", { limit: count })).map((job) => job.attempts)
       assert.deepStrictEqual([starts(), attempts], [count, Array(count).fill(1)], output)
     })
-    yield* runOnce(pdfs, shortJobs, { waitMillis: isFull ? 0 : 20, millis: shortMillis, usesCpu: isFull })
+    yield* runOnce(pdfs, shortJobs, { waitMillis: isFullScale ? 0 : 20, millis: shortMillis, usesCpu: isFullScale })
     if (!isWhole) return
-    yield* runOnce(orders, longJobs, { _tag: "Compute", millis: longMillis, usesCpu: isFull })
-    yield* pdfs.add({ waitMillis: 0, millis: 1e9, usesCpu: isFull }, { id: "stuck" })
+    yield* runOnce(orders, longJobs, { _tag: "Compute", millis: longMillis, usesCpu: isFullScale })
+    yield* pdfs.add({ waitMillis: 0, millis: 1e9, usesCpu: isFullScale }, { id: "stuck" })
     yield* poll(Effect.void, () => startsOf("stuck") > 0)
     const began = performance.now()
     const [failure] = yield* poll(pdfs.failures("stuck"), ({ length }) => length > 0)
     assert.isTrue(failure!.isCrash)
-    if (isFull) assert.isBelow(performance.now() - began, maxStuckMillis)
+    if (isFullScale) assert.isBelow(performance.now() - began, maxStuckMillis)
   }).pipe(
     Effect.scoped,
     Effect.provide(Store.layer(Backends.layer(address))),
@@ -63,7 +63,7 @@ const scenario = (address: string, isWhole: boolean, workerAddress = address) =>
   )
 
 const title = `${shortJobs} jobs that each compute for ${shortMillis} ms run once`
-const timeout = isFull ? 900_000 : 300_000
+const timeout = isFullScale ? 900_000 : 300_000
 const fileAddress = Effect.map(memoryDirectory, (folder) => `file:${path.join(folder, "jobs.weft")}`)
 
 it.live(
@@ -79,11 +79,11 @@ it.live(
       const file = yield* fileAddress
       const served = Layer.provide(StoreServer.layerWith(collections, { port: 0 }), Backends.layer(file))
       const { address } = Context.get(yield* Layer.build(served), SocketServer)
-      yield* scenario(file, isFull, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)
+      yield* scenario(file, isFullScale, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)
     }).pipe(Effect.scoped),
   timeout
 )
 
-onRedis("on Redis", ({ address }) => it.live(title, () => scenario(address(), isFull), timeout))
+onRedis("on Redis", ({ address }) => it.live(title, () => scenario(address(), isFullScale), timeout))
 
-onPostgres("on PostgreSQL", ({ address }) => it.live(title, () => scenario(address(), isFull), timeout))
+onPostgres("on PostgreSQL", ({ address }) => it.live(title, () => scenario(address(), isFullScale), timeout))

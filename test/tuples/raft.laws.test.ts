@@ -1,11 +1,12 @@
 /** The suite of tuple spaces on Raft clusters. `WEFT_SCALE=full`: also on a served store. */
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onRaft } from "../../packages/backends/test/services/onRaft.ts"
 import { openRemote } from "../../packages/server/test/support/connection.ts"
-import { isFull, suiteOptions } from "./suiteOptions.ts"
+import { suiteOptions } from "./suiteOptions.ts"
 
 onRaft("on Raft", (place) => TupleSpaceSuite.suite("a tuple space", suiteOptions(place)))
 
 let stores = 0
-if (isFull)
+if (isFullScale)
   TupleSpaceSuite.suite("on a served store", suiteOptions({ address: () => `tuples ${++stores}`, open: openRemote }))

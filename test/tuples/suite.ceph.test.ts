@@ -1,10 +1,11 @@
 /** The suite of tuple spaces on Ceph. `WEFT_SCALE=full`: with workers in processes. */
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { sampleTests } from "../../packages/backends/test/services/sampleTests.ts"
-import { isFull, suiteOptions } from "./suiteOptions.ts"
+import { suiteOptions } from "./suiteOptions.ts"
 
 onCeph("on Ceph", ({ address }) => {
   sampleTests(4)
-  TupleSpaceSuite.suite("a tuple space", suiteOptions({ address, workers: isFull ? "processes" : undefined }))
+  TupleSpaceSuite.suite("a tuple space", suiteOptions({ address, workers: isFullScale ? "processes" : undefined }))
 })

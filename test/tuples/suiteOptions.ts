@@ -8,8 +8,6 @@ import type * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
 import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
 import type { OnRaft } from "../../packages/backends/test/services/onRaft.ts"
 
-export const isFull = process.env["WEFT_SCALE"] === "full"
-
 const worker = new URL("./suiteWorker.ts", import.meta.url)
 
 interface Place {

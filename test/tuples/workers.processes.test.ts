@@ -8,13 +8,14 @@ import { any } from "@weft/tuplespace/TupleSpace"
 import * as Worker from "@weft/tuplespace/Worker"
 import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
 import * as Workers from "@weft/tuplespace/Workers"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { dies, DiskFull, space } from "./failingWorker.ts"
 import { newFiles } from "./files.ts"
-import { isFull, suiteOptions } from "./suiteOptions.ts"
+import { suiteOptions } from "./suiteOptions.ts"
 
 const newFile = newFiles()
 
-for (const workers of isFull ? (["processes", "threads"] as const) : (["processes"] as const)) {
+for (const workers of isFullScale ? (["processes", "threads"] as const) : (["processes"] as const)) {
   const options = suiteOptions({ address: () => `file:${newFile()}`, workers })
   TupleSpaceSuite.workers(`a tuple space in a file, its workers in ${workers}`, options)
 }

@@ -14,15 +14,15 @@ import { DurableDeferred } from "effect/workflow"
 import { Sessions, Store, Tx } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { temporaryDirectory, untilTrue } from "../../packages/backends/test/services/kit.ts"
 import { startPostgres, withoutPostgres } from "../../packages/backends/test/services/postgres.ts"
 import { repairLog, startRedis, withoutRedis } from "../../packages/backends/test/services/redis.ts"
 import { Approval, commits, inStock, leaseMillis, Order, servicesAt, Victim, workers } from "./orderWorker.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = chooseSeed()
-const [orders, kills, pauses, outages] = isFull ? [1_000, 30, 5, 1] : [20, 1, 1, 0]
+const [orders, kills, pauses, outages] = isFullScale ? [1_000, 30, 5, 1] : [20, 1, 1, 0]
 
 const upTo = (length: number) => Array.from({ length }, (_, i) => i)
 const isApproved = (order: number) => order % 5 !== 0
@@ -143,10 +143,11 @@ const scenario = (address: string, outage: Effect.Effect<unknown>) =>
     yield* Effect.addFinalizer(() => killAll)
     const sql = Option.getOrUndefined(yield* Effect.serviceOption(SqlClient.SqlClient))
     if (sql !== undefined) yield* sql`create table bookings (id int)`
-    upTo(isFull ? 3 : 2).forEach(() => running.start())
+    upTo(isFullScale ? 3 : 2).forEach(() => running.start())
     yield* underFaults(running, outage)
     yield* checkOrders
-    if (isFull) console.log(`A survivor went on after ${yield* timeToGoOn(running)} ms. A lease is ${leaseMillis} ms.`)
+    if (isFullScale)
+      console.log(`A survivor went on after ${yield* timeToGoOn(running)} ms. A lease is ${leaseMillis} ms.`)
     yield* Effect.all([killAll, commits.clear, inStock.clear])
     yield* Layer.build(Layer.fresh(Layer.provide(workers, WeftWorkflow.layer({ keep: 100 }))))
     // The key of each cell of an execution has its id.
@@ -162,7 +163,7 @@ const scenario = (address: string, outage: Effect.Effect<unknown>) =>
   )
 
 const title = `${orders} orders with ${kills} kills, ${pauses} pauses and ${outages} outages (WEFT_SEED=${seed})`
-const timeout = isFull ? 1_200_000 : 300_000
+const timeout = isFullScale ? 1_200_000 : 300_000
 
 /** Ends a server as a power cut would, and starts it again when all leases have ended. */
 const outageOf = (stop: () => Promise<unknown>, start: () => Promise<unknown>) =>
@@ -193,7 +194,7 @@ it.live(
   timeout
 )
 
-if (isFull) {
+if (isFullScale) {
   describeUnless(withoutRedis(), "on Redis", () =>
     it.live(
       title,

@@ -9,13 +9,13 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { drawing } from "../src/draw.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 7)
-const FILES = isFull ? 600 : 60
-const KILLS = isFull ? 60 : 3
-const ROUNDS = isFull ? 20 : 1
+const FILES = isFullScale ? 600 : 60
+const KILLS = isFullScale ? 60 : 3
+const ROUNDS = isFullScale ? 20 : 1
 /** Rounds in which the program ended before the signal are repeated, up to this limit. */
 const MAX_ROUNDS = 50
 const TIMEOUT = 600_000
@@ -103,7 +103,7 @@ describe("processes on one file", () => {
     TIMEOUT
   )
 
-  it.skipIf(!isFull)(
+  it.skipIf(!isFullScale)(
     `the same with kills and moves in separate runs (full size; seed ${seed})`,
     async () => {
       const killed = await json(...args, ...kill)
@@ -123,7 +123,7 @@ describe("processes on one file", () => {
         let hit = 0
         for (let round = 0; hit < ROUNDS && round < MAX_ROUNDS; round++) {
           const args = ["--store", `file:${store}`, "--processes", String(2 - (round % 2))]
-          const after = draw(isFull ? 3000 : 800)
+          const after = draw(isFullScale ? 3000 : 800)
           const { code, signal: by, stderr } = await start(args, interrupting(store, signal, after))
           // The program finished before the signal, or there was nothing left to do.
           if (code === 0) {

@@ -36,6 +36,7 @@ import { useSyncMethods } from "./backend/syncMethods.ts"
 import type { Law, Store, LawContext } from "./backend/Law.ts"
 import { appendLaws, counterLaws, limitLaws } from "./backend/writeLaws.ts"
 import { chooseSeed } from "./Prng.ts"
+import { isFullScale } from "./scale.ts"
 
 /** A store that can be closed and opened again. */
 export interface Place<E = unknown> {
@@ -116,7 +117,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
   })
 }
 
-const defaultScale = process.env["WEFT_SCALE"] === "full" ? 20 : 1
+const defaultScale = isFullScale ? 20 : 1
 
 interface Tally {
   run: number

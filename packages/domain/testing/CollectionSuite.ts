@@ -65,6 +65,7 @@ import { atomicityLaws } from "./collections/atomicityLaws.ts"
 import { workflowLaws } from "./workflows/workflowLaws.ts"
 import { checkHistories } from "./SchemaHistories.ts"
 import { chooseSeed } from "./Prng.ts"
+import { isFullScale } from "./scale.ts"
 
 export interface Options<E = unknown> {
   /** Returns a new, empty store at each call. */
@@ -97,7 +98,7 @@ export const withoutSyncMethods = <E>(layer: Layer.Layer<Backend, E>): Layer.Lay
 
 /** Registers one test per collection, and one per law (a rule that always holds). */
 export const suite = <E>(name: string, options: Options<E>): void => {
-  const timeout = (process.env["WEFT_SCALE"] === "full" ? 20 : 1) * (options.timeoutMillis ?? 180_000)
+  const timeout = (isFullScale ? 20 : 1) * (options.timeoutMillis ?? 180_000)
   describe(`${name} > collections`, () => {
     for (const subject of subjects) {
       it(subject.name, { timeout }, () => Effect.runPromise(run(subject, options)))
@@ -175,7 +176,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
 /** Compares one collection with its model on a new store. Fails at the first difference. */
 export const run = <E>(subject: Subject<any, any>, options: Options<E>): Effect.Effect<void, unknown> => {
   const seed = chooseSeed()
-  const steps = (options.steps ?? 300) * (process.env["WEFT_SCALE"] === "full" ? 20 : 1)
+  const steps = (options.steps ?? 300) * (isFullScale ? 20 : 1)
   return check(subject, seed, steps).pipe(
     Effect.provide(Layer.mergeAll(Store.layer(options.layer()), TestClock.layer())),
     Effect.scoped

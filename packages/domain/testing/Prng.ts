@@ -2,6 +2,7 @@
  * Seeded random numbers for tests: fast, and the same on every machine. The generator is sfc32, seeded by splitmix32. A
  * test prints its seed, and `WEFT_SEED=n` replays it.
  */
+import { isFullScale } from "./scale.ts"
 
 /** A stream of pseudo-random numbers. Two streams with the same seed give the same numbers. */
 export class Prng {
@@ -89,4 +90,4 @@ export const make = (seed: number): Prng => new Prng(seed)
 
 /** The seed of a test: `WEFT_SEED`, or else 1, so that no run fails by luck. With `WEFT_SCALE=full`, a new one in each run. */
 export const chooseSeed = (): number =>
-  Number(process.env["WEFT_SEED"] ?? (process.env["WEFT_SCALE"] === "full" ? Math.floor(Math.random() * 2 ** 31) : 1))
+  Number(process.env["WEFT_SEED"] ?? (isFullScale ? Math.floor(Math.random() * 2 ** 31) : 1))

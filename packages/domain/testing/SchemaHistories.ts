@@ -25,6 +25,7 @@ import { type Kind, mapKind, otherKinds } from "./evolution/kinds.ts"
 import { runHistory } from "./evolution/runHistory.ts"
 import type { Counts } from "./evolution/World.ts"
 import { chooseSeed } from "./Prng.ts"
+import { isFullScale } from "./scale.ts"
 
 export interface Options<E = unknown> {
   /** Returns a new, empty store at each call. */
@@ -98,9 +99,7 @@ export const checkHistories = <E>(options: Options<E>): Effect.Effect<ReadonlyMa
 
 /** Registers one test. It also fails if a kind of step or outcome never occurred. */
 export const suite = <E>(name: string, options: Options<E>): void => {
-  const histories = countOf(
-    process.env["WEFT_SCALE"] === "full" ? (options.kind === undefined ? 20_000 : 2_000) : options.histories
-  )
+  const histories = countOf(isFullScale ? (options.kind === undefined ? 20_000 : 2_000) : options.histories)
   it(`${name}: generated histories of Schema changes`, { timeout: 180_000 + 2_000 * histories }, async () => {
     const counts = await Effect.runPromise(checkHistories({ ...options, histories }))
     const missing =

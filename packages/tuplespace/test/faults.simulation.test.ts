@@ -9,11 +9,11 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Sessions from "@weft/domain/internal/Sessions"
 import { Store } from "@weft/domain/Store"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const tuples = isFull ? 100_000 : 2_000
+const tuples = isFullScale ? 100_000 : 2_000
 const seed = Number(process.env["WEFT_SEED"] ?? 1)
 const takers = 8
 
@@ -118,7 +118,7 @@ for (const isSync of [true, false]) {
             while ((yield* Effect.provideContext(space.interests, first)).length > 0) yield* Effect.sleep(1)
           })
         ),
-      isFull ? 1_800_000 : 120_000
+      isFullScale ? 1_800_000 : 120_000
     )
   })
 }

@@ -3,12 +3,12 @@
  * compares 200,000 random orders.
  */
 import { assert, it } from "vitest"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { compare } from "../testing/LazyMatching.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 20261128)
-const orders = isFull ? 200_000 : 5_000
-const replay = `WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/tuplespace/test/lazyMatching.test.ts`
+const orders = isFullScale ? 200_000 : 5_000
+const replay = `WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run packages/tuplespace/test/lazyMatching.test.ts`
 
 it(`matching in steps equals Linda's rule (replay: ${replay})`, () => {
   const compared = compare(seed, orders)

@@ -4,11 +4,11 @@ import * as os from "node:os"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { chaos } from "./chaos.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const tuples = isFull ? 20_000 : 400
-const kills = isFull ? 40 : 2
+const tuples = isFullScale ? 20_000 : 400
+const kills = isFullScale ? 40 : 2
 const seed = Number(process.env["WEFT_SEED"] ?? 1)
 
 it.live(
@@ -32,5 +32,5 @@ it.live(
       assert.isAbove(report.audit.takenAtOnce, 0)
       assert.isAbove(report.audit.requeue, 0)
     }),
-  isFull ? 3_600_000 : 240_000
+  isFullScale ? 3_600_000 : 240_000
 )

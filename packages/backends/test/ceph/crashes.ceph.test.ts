@@ -2,12 +2,12 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as CephBackend from "../../src/CephBackend.ts"
 import { underTrouble } from "../redis/transfers.ts"
 import { onCeph } from "../services/onCeph.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const rounds = isFull ? 5 : 1
+const rounds = isFullScale ? 5 : 1
 
 onCeph(
   "a Ceph cluster in trouble",

@@ -4,6 +4,7 @@ import { Effect } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { chooseSeed } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as CephBackend from "../../src/CephBackend.ts"
 import type { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
@@ -21,14 +22,13 @@ import { client, textOf, value } from "../file/support.ts"
 import { ShardStress } from "./ShardStress.ts"
 import { countCells, flushOf, keyAt, objectsOf, readOf } from "./support.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const count = isFull ? 300_000 : 20_000
-const shardCells = isFull ? 100_000 : 4000
+const count = isFullScale ? 300_000 : 20_000
+const shardCells = isFullScale ? 100_000 : 4000
 const perCommit = count / 20
 /** Longest time for cells to be moved. */
-const seconds = isFull ? 900 : 120
+const seconds = isFullScale ? 900 : 120
 const seed = chooseSeed()
-const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFull ? 500 : 3))
+const histories = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 500 : 3))
 
 /** The first question for the names in an object gets no response, so a split or a drop must ask again. */
 const leaveFirstUnanswered = (cluster: Cluster): void => {
@@ -432,7 +432,7 @@ onCeph("cells in several objects", ({ fresh }) => {
       await stress.run(300).catch((cause: unknown) => {
         throw new Error(`Replay: WEFT_SEED=${seed + i} WEFT_HISTORIES=1`, { cause })
       })
-      if (isFull) console.log(`History ${i + 1} of ${histories}: ${JSON.stringify(stress.counts)}`)
+      if (isFullScale) console.log(`History ${i + 1} of ${histories}: ${JSON.stringify(stress.counts)}`)
     }
   })
 
@@ -490,6 +490,6 @@ onCeph("cells in several objects", ({ fresh }) => {
         )
         yield* Effect.scoped(emptied(options))
       }),
-    isFull ? 1_800_000 : 300_000
+    isFullScale ? 1_800_000 : 300_000
   )
 })

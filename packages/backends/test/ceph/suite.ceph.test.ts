@@ -5,13 +5,13 @@
 import { afterAll, beforeAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as CephBackend from "../../src/CephBackend.ts"
 import { type CephCluster, startCeph, withoutCeph } from "../services/ceph.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 import { raiseEpoch } from "../raiseEpoch.ts"
 
 const without = withoutCeph()
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 describeUnless(without, "on Ceph", () => {
   let cluster: CephCluster
@@ -30,5 +30,5 @@ describeUnless(without, "on Ceph", () => {
   }
 
   BackendSuite.suite("ceph, small limits", { methods: ["effect"], layer: () => place(BackendSuite.smallLimits) })
-  if (isFull) BackendSuite.suite("ceph", { methods: ["effect"], layer: () => place() })
+  if (isFullScale) BackendSuite.suite("ceph", { methods: ["effect"], layer: () => place() })
 })

@@ -12,6 +12,7 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import * as Versions from "@weft/domain/core/commits/Version"
 import * as CephBackend from "../../src/CephBackend.ts"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { Cluster, locking, type QueryResult } from "../../src/internal/ceph/Cluster.ts"
 import { HeadObject } from "../../src/internal/ceph/Head.ts"
@@ -49,8 +50,6 @@ const restoreHead = (raw: Cluster, put: Entries) =>
     const nextGuard = decodeHead(put.find(([name]) => name === headName)![1]).tag
     await raw.write(HeadObject.object, { create: true, expect: [], put, nextGuard })
   })
-
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 const empty = new Uint8Array()
 
@@ -271,7 +270,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
       Effect.scoped(
         Effect.gen(function* () {
           const options = fresh()
-          if (isFull) {
+          if (isFullScale) {
             const raw = yield* objects({ ...options, replySeconds: 20 })
             const put = [["x", new Uint8Array(91 * 1024 * 1024)]] as const
             assert.strictEqual(yield* Effect.promise(() => raw.write("o", { create: true, expect: [], put })), -90)

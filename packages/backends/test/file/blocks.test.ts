@@ -7,13 +7,14 @@ import type { Cell, Entry, KeyChange, Write } from "@weft/domain/core/commits/Co
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { toCounter } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { afterAllKeys, Block, encodeBlock } from "../../src/internal/file/Block.ts"
 import { Database } from "../../src/internal/file/Database.ts"
 import { FileStore } from "../../src/internal/file/FileStore.ts"
 import { integrity } from "../../src/internal/file/maintenance/maintenance.ts"
 import { client, memoryDirectory, textOf, value } from "./support.ts"
 
-const steps = process.env["WEFT_SCALE"] === "full" ? 5000 : 300
+const steps = isFullScale ? 5000 : 300
 
 const open = (file: string, pageBytes = 4096, cacheBytes = 1e6): FileStore =>
   new FileStore(new Database({ path: file, journal: "wal", pageBytes, version: 0 }), {

@@ -9,6 +9,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { Value } from "@weft/domain/core/values/Value"
 import { StoreError } from "@weft/domain/StoreError"
 import { Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { rowSum } from "../../src/internal/file/LogRow.ts"
 import * as SyncFailure from "../../src/internal/file/syncFailure.ts"
@@ -263,7 +264,7 @@ describe("two handles on one file", () => {
 const headBytes = 100
 
 describe("corruption", () => {
-  const flips = process.env["WEFT_SCALE"] === "full" ? 1000 : 60
+  const flips = isFullScale ? 1000 : 60
 
   inDirectory(`a flipped bit in a closed store is reported or harmless, at ${flips} positions`, (file) =>
     Effect.gen(function* () {

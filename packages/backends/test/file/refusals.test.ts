@@ -5,6 +5,7 @@ import { Effect } from "effect"
 import type { CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { Database } from "../../src/internal/file/Database.ts"
 import { FileStore } from "../../src/internal/file/FileStore.ts"
 import { Writer } from "../../src/internal/file/Writer.ts"
@@ -14,7 +15,7 @@ import { client, memoryDirectory, textOf, value } from "./support.ts"
 const limits: Limits.Limits = { ...Limits.defaults, recentCommits: 20, clients: 4 }
 const options = { limits, cacheBytes: 2000, maxLogBytes: 1e6, flushCells: 5 }
 
-const steps = process.env["WEFT_SCALE"] === "full" ? 20_000 : 500
+const steps = isFullScale ? 20_000 : 500
 
 const keys = Array.from({ length: 12 }, (_, i) => `k${i}`)
 

@@ -11,6 +11,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { CircuitBreaker, MakeCircuitBreaker } from "../../src/internal/postgres/fastPath/CircuitBreaker.ts"
 import { type DriverConnection, senderOf } from "../../src/internal/postgres/withSql/JointConnection.ts"
 import { storeInDatabase } from "../../src/internal/postgres/withSql/StoreInDatabase.ts"
@@ -23,7 +24,7 @@ import { ask, networkTo, open, scoped, serverOf } from "./operations/support.ts"
 import { Wiretap } from "./wiretap.ts"
 import { bothLayers, clientLayer, placeAt } from "./withSql/support.ts"
 
-const steps = process.env["WEFT_SCALE"] === "full" ? 50_000 : 3000
+const steps = isFullScale ? 50_000 : 3000
 
 /** Opens stores whose tries of the fast path are counted. */
 const probed = () => {

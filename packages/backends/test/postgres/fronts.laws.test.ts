@@ -7,12 +7,13 @@ import { Effect } from "effect"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { Entry, Range, Reply, Write } from "@weft/domain/core/commits/Commit"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { textOf, value } from "../file/support.ts"
 import { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { open } from "./operations/support.ts"
 
-const steps = process.env["WEFT_SCALE"] === "full" ? 20_000 : 1000
+const steps = isFullScale ? 20_000 : 1000
 
 const randomKey = (prng: Prng): string => `${prng.pick(["a", "b"])}${prng.below(10)}`
 

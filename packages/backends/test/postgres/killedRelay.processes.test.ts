@@ -2,13 +2,14 @@
 import { execFile } from "node:child_process"
 import { assert, it } from "@effect/vitest"
 import { Effect, Queue } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onPostgres } from "../services/onPostgres.ts"
 import { query } from "../services/postgres.ts"
 import { numbers, type Plan } from "./killedRelay.ts"
 import { placeAt, storeLayer, untilAllEnded } from "./withSql/support.ts"
 
 /** The longest one lets the commit take effect, and the relay dies at its reply. */
-const delaysMillis = process.env["WEFT_SCALE"] === "full" ? [0, 1, 2, 5, 10, 20, 50, 60_000] : [0, 60_000]
+const delaysMillis = isFullScale ? [0, 1, 2, 5, 10, 20, 50, 60_000] : [0, 60_000]
 
 /** A relay commits 200 rows at a time. */
 const count = 400 * delaysMillis.length + 50

@@ -5,11 +5,12 @@ import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Schema } from "effect"
 import { DRef, Store, Tx } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { Wiretap } from "./wiretap.ts"
 
-const count = process.env["WEFT_SCALE"] === "full" ? 1000 : 100
+const count = isFullScale ? 1000 : 100
 
 const plan = DRef.make("plan", { value: Schema.Int, initial: -1 })
 

@@ -12,10 +12,10 @@ import { Model } from "@weft/domain/testing/backend/Model"
 import * as Version from "@weft/domain/core/commits/Version"
 import { encodeCreate, encodeRaiseEpoch, StoreMachine } from "../../src/internal/raft/StoreMachine.ts"
 import { chooseSeed } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const given = process.env["WEFT_SEED"]
-const histories = given === undefined ? (isFull ? 10_000 : 100) : 1
+const histories = given === undefined ? (isFullScale ? 10_000 : 100) : 1
 
 const commit = (replica: StoreMachine, batch: ReadonlyArray<CommitRequest>) => {
   const ticket = replica.addBatch(batch)

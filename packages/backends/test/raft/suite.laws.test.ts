@@ -7,10 +7,10 @@ import * as os from "node:os"
 import * as path from "node:path"
 import { afterAll } from "@effect/vitest"
 import { BackendSuite } from "@weft/domain/testing"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as raft from "./support.ts"
 
 const limits = BackendSuite.smallLimits
-const isFull = process.env["WEFT_SCALE"] === "full"
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-raft-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
@@ -23,14 +23,14 @@ BackendSuite.suite("raft, three nodes in memory, small limits", {
 // Its reads are local, so these laws hold only if each commit waits for all nodes.
 BackendSuite.suite("raft, three nodes in memory, answered by all", {
   methods: ["effect"],
-  themes: isFull ? undefined : ["reads"],
+  themes: isFullScale ? undefined : ["reads"],
   layer: () => raft.layer({ nodes: 3, limits, consistency: "all" })
 })
 
 for (const nodes of [1, 3] as const) {
   BackendSuite.suite(`raft, ${nodes === 1 ? "one node" : "three nodes"} on disk`, {
     methods: ["effect"],
-    themes: isFull ? undefined : ["epochs", "durability"],
+    themes: isFullScale ? undefined : ["epochs", "durability"],
     layer: () => {
       const place = { nodes, limits, directory: fs.mkdtempSync(path.join(directory, "log-")) }
       return { layer: raft.layer(place), reopen: raft.layer(place), newEpoch: raft.newEpoch(place) }

@@ -5,13 +5,12 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Version from "@weft/domain/core/commits/Version"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { until } from "../services/kit.ts"
 import { withRedis } from "../services/onRedis.ts"
 import { type RedisServer, repairLog } from "../services/redis.ts"
 import { losesNoTrust, open, serverOf } from "./support.ts"
 import { underTrouble } from "./transfers.ts"
-
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 const durable = { appendonly: "yes", appendfsync: "always" }
 
@@ -24,7 +23,7 @@ const tear = (server: RedisServer, bytes: number): void => {
 }
 
 const register = (): void => {
-  const kills = isFull ? 20 : 2
+  const kills = isFullScale ? 20 : 2
   it.live(
     `killed and started again ${kills} times under 16 workers: every acknowledged commit is there, once`,
     () =>
@@ -35,7 +34,7 @@ const register = (): void => {
             await server.stop()
             repairLog(server)
             await server.start()
-            await sleep(isFull ? 1500 : 500)
+            await sleep(isFullScale ? 1500 : 500)
           }
         })
         const redis = { url: server.url, replyMillis: 1000, failoverMillis: 4000 }
@@ -45,7 +44,7 @@ const register = (): void => {
     600_000
   )
 
-  const pauses = isFull ? 5 : 1
+  const pauses = isFullScale ? 5 : 1
   it.live(
     `stopped ${pauses} times for longer than every limit under 16 workers: outcomes are resolved, each counted once`,
     () =>
@@ -54,9 +53,9 @@ const register = (): void => {
         const stop = Effect.promise(async () => {
           for (let i = 0; i < pauses; i++) {
             await server.pause()
-            await sleep(isFull ? 4000 : 2500)
+            await sleep(isFullScale ? 4000 : 2500)
             server.resume()
-            await sleep(isFull ? 3000 : 500)
+            await sleep(isFullScale ? 3000 : 500)
           }
         })
         const redis = { url: server.url, replyMillis: 300, patienceMillis: 600, failoverMillis: 1000 }
@@ -66,7 +65,7 @@ const register = (): void => {
     600_000
   )
 
-  const cuts = isFull ? 5 : 1
+  const cuts = isFullScale ? 5 : 1
   it.live(
     `everysec, and ${cuts} times the end of the file is lost under 16 workers: a new epoch, and no transfer by half`,
     () =>

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { createCluster } from "redis"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { clusterHashes, keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
 import { type RedisCluster, type RedisServer, startCluster, withoutRedis } from "../services/redis.ts"
@@ -12,7 +13,6 @@ import { underTrouble, workers } from "./transfers.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 
 const without = withoutRedis()
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 const idOf = (node: RedisServer) => node.ask("CLUSTER", "MYID")
 
@@ -124,7 +124,7 @@ describeUnless(without, "a Redis Cluster", () => {
       }).pipe(Effect.scoped)
   )
 
-  it.live.skipIf(!isFull)(
+  it.live.skipIf(!isFullScale)(
     "a script that runs for longer than cluster-node-timeout is answered, and lost: the largest commit takes far less",
     () =>
       Effect.gen(function* () {

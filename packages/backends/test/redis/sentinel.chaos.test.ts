@@ -3,6 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Logger, Option, Schema, Stream } from "effect"
 import { DJobs, DMap, DQueue, DRef, DTopic, Store, Tx } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { until, untilTrue } from "../services/kit.ts"
 import { withRedis } from "../services/onRedis.ts"
@@ -10,7 +11,7 @@ import type { RedisServer } from "../services/redis.ts"
 import { primaryName, type SentinelGroup, startGroup } from "../services/sentinel.ts"
 import { ask, nextChange, open } from "./support.ts"
 
-const failovers = process.env["WEFT_SCALE"] === "full" ? 20 : 2
+const failovers = isFullScale ? 20 : 2
 
 const groupOf = (sentinels: number, downAfterMillis: number) =>
   Effect.acquireRelease(

@@ -5,12 +5,12 @@
 import { afterAll, beforeAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { type RedisCluster, type RedisServer, startCluster, startRedis, withoutRedis } from "../services/redis.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 
 const without = withoutRedis()
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 let namespaces = 0
 
@@ -40,6 +40,6 @@ describeUnless(without, "the contract on a Redis Cluster", () => {
     methods: ["effect"],
     layer: () => place(cluster.url, changeHistory, BackendSuite.smallLimits)
   })
-  if (isFull)
+  if (isFullScale)
     BackendSuite.suite("redis cluster", { methods: ["effect"], layer: () => place(cluster.url, changeHistory) })
 })

@@ -4,6 +4,7 @@ import { runInNewContext } from "node:vm"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effect"
 import { DJobs, DMap, Namespaces, Partitions, Tx } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { quietMillis } from "../../src/internal/redis/Pushes.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
@@ -12,7 +13,7 @@ import { withRedis } from "../services/onRedis.ts"
 import { type RedisCluster, type RedisServer, startCluster } from "../services/redis.ts"
 import { ask, type Client, nextChange, open, serverOf } from "./support.ts"
 
-const tenantCount = process.env["WEFT_SCALE"] === "full" ? 1000 : 50
+const tenantCount = isFullScale ? 1000 : 50
 const users = DMap.make("users", { key: Schema.Int, value: Schema.String })
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 

@@ -4,13 +4,12 @@ import * as path from "node:path"
 import { assert } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Store, type StoreOptions } from "@weft/domain/Store"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { accounts, accountsCount, counts, layerOf, type Load, of, type Place, type Told } from "./transferWorker.ts"
-
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 /** Workers in all. At full size each is a process. */
 export const workers = 16
-const processes = isFull ? workers : 2
+const processes = isFullScale ? workers : 2
 
 const opening = 1000
 

@@ -1,5 +1,6 @@
 /** Registers tests that run on a PostgreSQL server of their own, or says why they are skipped. */
 import { afterAll, beforeAll, type TestOptions } from "@effect/vitest"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { describeUnless } from "./describeUnless.ts"
 import { type PgBouncer, startPgBouncer, withoutPgBouncer } from "./pgbouncer.ts"
 import { type PostgresServer, startPostgres, withoutPostgres } from "./postgres.ts"
@@ -48,7 +49,7 @@ export const withPostgres = (name: string, register: () => void, options: TestOp
   describeUnless(withoutPostgres(), name, register, options)
 
 /** Whether all suites run, directly and behind PgBouncer. `WEFT_SUITES=all` keeps their short form, and takes minutes. */
-export const runsAllSuites = process.env["WEFT_SUITES"] === "all" || process.env["WEFT_SCALE"] === "full"
+export const runsAllSuites = process.env["WEFT_SUITES"] === "all" || isFullScale
 
 /**
  * Registers a suite of laws on a server, and with `runsAllSuites` also behind PgBouncer. `address` names an empty store

@@ -9,10 +9,9 @@ import { afterAll, beforeAll, beforeEach, describe } from "@effect/vitest"
 import { Context, Effect, Layer, RcMap, Scope } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { type Place, steady } from "../raft/support.ts"
 import { temporaryDirectory } from "./kit.ts"
-
-const isFull = process.env["WEFT_SCALE"] === "full"
 
 const setting = (nodes: Place["nodes"], isOnDisk: boolean) => {
   const name = `${nodes === 1 ? "one node" : "three nodes"} ${isOnDisk ? "on disk" : "in memory"}`
@@ -38,7 +37,7 @@ export interface OnRaft {
 export const onRaft = (name: string, register: (on: OnRaft) => void): void => {
   for (const own of [...inMemory, ...onDisk]) {
     describe(`${name}, ${own.name}`, () => {
-      if (!isFull) beforeEach(({ skip, task }) => skip(drawn(task.name) !== own))
+      if (!isFullScale) beforeEach(({ skip, task }) => skip(drawn(task.name) !== own))
       register(clustersOf(own))
     })
   }

@@ -1,11 +1,12 @@
 import { beforeEach } from "vitest"
 import { murmur3 } from "@weft/domain/core/keys/murmur3"
+import { isFullScale } from "@weft/domain/testing/scale"
 
 /**
  * The short form of a suite that runs whole on other stores: runs about one in so many tests of the enclosing suite or
  * file, and skips the others. A test's name decides, so each run has the same sample. `WEFT_SCALE=full` runs all.
  */
 export const sampleTests = (oneIn: number): void => {
-  if (process.env["WEFT_SCALE"] === "full") return
+  if (isFullScale) return
   beforeEach(({ skip, task }) => skip(murmur3(task.name) % oneIn !== 0, "only with WEFT_SCALE=full"))
 }

@@ -16,8 +16,7 @@ import * as SessionSuite from "@weft/domain/testing/SessionSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as Backends from "../../src/Backends.ts"
 import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
-
-const isFull = process.env["WEFT_SCALE"] === "full"
+import { isFullScale } from "@weft/domain/testing/scale"
 
 const flag = DRef.make("flag", { value: Schema.Int, initial: 0 })
 
@@ -27,7 +26,7 @@ export const storeSuites = (
   layerOf: (address: string) => Layer.Layer<Backend, StoreError> = Backends.layer
 ): void => {
   const calls = new StoreCalls()
-  const momentStep = isFull ? 1 : 8
+  const momentStep = isFullScale ? 1 : 8
   const open = (store: string) => Layer.fresh(Store.layer(calls.counted(layerOf(store))))
   const layer = () => open(address())
   /** Two layers are two stores on the one name, as of two processes. */
@@ -60,7 +59,7 @@ export const storeSuites = (
     )
   )
 
-  CollectionSuite.suite("collections", { layer: () => layerOf(address()), steps: isFull ? 400 : 30 })
+  CollectionSuite.suite("collections", { layer: () => layerOf(address()), steps: isFullScale ? 400 : 30 })
   HistorySuite.suite("a changed history", { layer: () => layerOf(address()) })
   SessionSuite.suite("sessions", { processes })
 

@@ -7,6 +7,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { promisify } from "node:util"
 import { describe, expect, it } from "vitest"
+import { isFullScale } from "@weft/domain/testing/scale"
 
 const openWith = async (from: string, to: string) => {
   const folder = mkdtempSync(join(tmpdir(), "weft-format-"))
@@ -37,11 +38,8 @@ describe("the format of the installed Effect", { timeout: 120_000 }, () => {
     expect(await openWith("no leftover bytes", "nothing left")).toEqual({ tag: "opened", hasFile: true })
   })
 
-  it.each(alterations.slice(0, process.env["WEFT_SCALE"] === "full" ? undefined : 2))(
-    "is refused if %s becomes %s",
-    async (from, to, why) => {
-      const message: unknown = expect.stringContaining(why)
-      expect(await openWith(from, to)).toEqual({ tag: "UnsupportedEffect", message, hasFile: false })
-    }
-  )
+  it.each(alterations.slice(0, isFullScale ? undefined : 2))("is refused if %s becomes %s", async (from, to, why) => {
+    const message: unknown = expect.stringContaining(why)
+    expect(await openWith(from, to)).toEqual({ tag: "UnsupportedEffect", message, hasFile: false })
+  })
 })

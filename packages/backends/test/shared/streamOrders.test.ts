@@ -7,6 +7,7 @@ import { channelsOf } from "@weft/domain/core/keys/Channels"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as ChangeReader from "../../src/internal/shared/ChangeReader.ts"
 
 const keys = ["mails", "orders", "users"].map((name) => encode([name]))
@@ -91,7 +92,7 @@ const run = Effect.fnUntraced(function* (seed: number) {
 
 it.effect("each stream gets each of its commits, in whatever order the calls run", () =>
   Effect.forEach(
-    Array.from({ length: process.env["WEFT_SCALE"] === "full" ? 5000 : 100 }, (_, seed) => seed),
+    Array.from({ length: isFullScale ? 5000 : 100 }, (_, seed) => seed),
     (seed) => run(seed),
     { discard: true }
   )

@@ -13,6 +13,7 @@ import { restoreMarker } from "../../src/core/SystemKeys.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import { checkGeneratedExports } from "../../testing/collections/exactExportLaws.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const User = Schema.Struct({ name: Schema.String, age: Schema.optionalKey(Schema.Int) })
 const users = DMap.make("users", { key: Schema.String, value: User })
@@ -183,5 +184,5 @@ it("an import keeps values of an old Schema for the migrations of the collection
 })
 
 it("values of many generated Schemas come back the same", { timeout: 3_600_000 }, () =>
-  run(checkGeneratedExports(process.env["WEFT_SCALE"] === "full" ? 1_000 : 10))
+  run(checkGeneratedExports(isFullScale ? 1_000 : 10))
 )

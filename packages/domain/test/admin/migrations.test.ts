@@ -7,6 +7,7 @@ import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { drawAllowedChange } from "../../testing/schemas/changes.ts"
 import { exactText } from "../../testing/schemas/exactText.ts"
 import { build, drawStruct } from "../../testing/schemas/Plan.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const key = Schema.String
 
@@ -76,7 +77,7 @@ it.live("an older version reads every value with a new optional field, and write
   Effect.gen(function* () {
     const seed = chooseSeed()
     const random = new Prng(seed)
-    const rounds = process.env["WEFT_SCALE"] === "full" ? 1_000 : 15
+    const rounds = isFullScale ? 1_000 : 15
     for (let round = 0; round < rounds;) {
       const plan = drawStruct(random)
       const change = drawAllowedChange(random, plan)

@@ -22,6 +22,7 @@ import * as DMap from "../../src/collections/map/DMap.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import { archiveLaws } from "../../testing/collections/archiveLaws.ts"
 import { applyChange, followLaws, checkResumedFollowers } from "../../testing/collections/followLaws.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const map = DMap.make("map", { key: Schema.Int, value: Schema.Int })
 
@@ -53,7 +54,7 @@ it("after a gap, follow begins again with a snapshot", () =>
 
 it("followers that lag behind what the store remembers get gaps", () =>
   Effect.gen(function* () {
-    const gaps = yield* checkResumedFollowers("forgotten", process.env["WEFT_SCALE"] === "full" ? 10_000 : 300)
+    const gaps = yield* checkResumedFollowers("forgotten", isFullScale ? 10_000 : 300)
     expect(gaps).toBeGreaterThan(0)
   }).pipe(Effect.provide(Store.layer(MemoryBackend.layer({ limits: { recentCommits: 16 } }))), Effect.runPromise))
 

@@ -20,6 +20,7 @@ import { StoreError } from "../../src/backend/StoreError.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { exactText } from "../../testing/schemas/exactText.ts"
 import { leaves } from "../../testing/schemas/leaves.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/codec.test.ts`
@@ -156,7 +157,7 @@ describe("value codec", () => {
     const codec = new Codec(Plain)
     const text = () => random.pick(["", "a", "é", "\u{1f600}", "long ".repeat(random.below(40)), "\0"])
     const number = () => random.pick([0, -0, 1, -1, 0.1, 1e300, 5e-324, 2 ** 53, NaN, Infinity, random.unit() * 1e6])
-    const runs = process.env["WEFT_SCALE"] === "full" ? 200_000 : 5_000
+    const runs = isFullScale ? 200_000 : 5_000
     for (let i = 0; i < runs; i++) {
       const value = {
         id: random.between(-1000, 2 ** 40),

@@ -16,6 +16,7 @@ import {
 import { signalPart } from "../../src/core/keys/Signals.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { decode, decodePart, format, hex } from "../../src/core/keys/KeyDecode.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/keys.test.ts`
@@ -159,7 +160,7 @@ describe("keys", () => {
 
   it("compare like their tuples, decode to the same parts, and no part is a prefix of another", () => {
     const next = prng(seed)
-    const runs = process.env["WEFT_SCALE"] === "full" ? 2_000_000 : 60_000
+    const runs = isFullScale ? 2_000_000 : 60_000
     for (let i = 0; i < runs; i++) {
       const a = randomTuple(next)
       const b = next(3) === 0 ? [...a.slice(0, next(a.length + 1)), ...randomTuple(next)] : randomTuple(next)

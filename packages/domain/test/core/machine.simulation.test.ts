@@ -16,10 +16,10 @@ import { Model } from "../../testing/backend/Model.ts"
 import { cellToArray, entryToArray } from "../../testing/backend/values.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { chooseSeed } from "../../testing/Prng.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const given = process.env["WEFT_SEED"]
-const histories = given === undefined ? (isFull ? 20_000 : 600) : 1
+const histories = given === undefined ? (isFullScale ? 20_000 : 600) : 1
 const everything = { start: "", end: "\xff\xff" }
 
 /** The state of a version as it was when the version was new. */

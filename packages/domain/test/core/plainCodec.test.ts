@@ -9,10 +9,11 @@ import { describe, expect, it } from "vitest"
 import { encoderOf } from "../../src/core/values/PlainCodec.ts"
 import { headerBytes, withHeader, codecBytes } from "../../src/core/values/ValueCodec.ts"
 import * as Prng from "../../testing/Prng.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/plainCodec.test.ts`
-const schemas = process.env["WEFT_SCALE"] === "full" ? 20_000 : 400
+const schemas = isFullScale ? 20_000 : 400
 const valuesOfEach = 25
 
 interface Drawn {

@@ -19,10 +19,11 @@ import * as Prng from "../../testing/Prng.ts"
 import { drawAllowedChange, drawOtherChange } from "../../testing/schemas/changes.ts"
 import { exactText } from "../../testing/schemas/exactText.ts"
 import { build, drawPlan, formatPlan, type Plan } from "../../testing/schemas/Plan.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/shapes.simulation.test.ts`
-const scale = process.env["WEFT_SCALE"] === "full" ? 100 : 1
+const scale = isFullScale ? 100 : 1
 const key = encode(["c"])
 const S = Schema
 

@@ -7,9 +7,10 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs } from "../../src/index.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.String })
-const backlog = process.env["WEFT_SCALE"] === "full" ? 100_000 : 1_000
+const backlog = isFullScale ? 100_000 : 1_000
 
 const many = (count: number, options: DJobs.AddOptions) =>
   Array.from({ length: count }, () => ({ value: "", ...options }))

@@ -12,6 +12,7 @@ import { DJobs } from "../../src/index.ts"
 import { keysAfter } from "../../src/jobs/stored/JobKeys.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.String })
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
@@ -93,7 +94,7 @@ it("groups that are paused, held or at their limit don't slow another group", ()
     })
   ))
 
-const groups = process.env["WEFT_SCALE"] === "full" ? 100_000 : 100
+const groups = isFullScale ? 100_000 : 100
 
 it(`${groups} groups with backlogs, delays, holds and rate limits leave nothing behind`, { timeout: 3_600_000 }, () =>
   simulate(

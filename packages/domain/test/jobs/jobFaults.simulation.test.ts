@@ -8,8 +8,9 @@ import { expect, it } from "vitest"
 import { DJobs, DMap, Tx } from "../../src/index.ts"
 import { badNetwork } from "../../testing/FaultyBackend.ts"
 import * as SimCluster from "../../testing/SimCluster.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
-const runs = process.env.WEFT_SCALE === "full" ? 200 : 2
+const runs = isFullScale ? 200 : 2
 const jobsPerNode = 20
 const nodes = ["node1", "node2", "node3"]
 

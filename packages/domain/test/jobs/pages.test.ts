@@ -7,6 +7,7 @@ import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { DJobs, Store } from "../../src/index.ts"
 import { maxPageBytes } from "../../src/jobs/stored/pages.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.String, result: Schema.String })
 const others = DJobs.make("others", { value: Schema.String })
@@ -78,19 +79,17 @@ it("`childrenOf` returns all children of its queue in their order, or pages of t
   ))
 
 // This needs 72 MiB of results, and seconds of CPU time.
-it.runIf(process.env["WEFT_SCALE"] === "full")(
-  "`childrenOf` without a page fails if the children are too large, and never returns a part",
-  () =>
-    run(
-      Effect.fnUntraced(function* () {
-        const children = (yield* jobs.addMany(upTo(9).map(() => ({ value: "" })))).map(({ id }) => jobs.ref(id))
-        const parent = others.ref(yield* others.add("", { children }))
-        yield* Effect.replicateEffect(
-          jobs.process(() => Effect.succeed("x".repeat(2 * maxPageBytes))),
-          9
-        )
-        expect((yield* Effect.flip(jobs.childrenOf(parent))).reason).toMatchObject({ limit: "maxChildrenBytes" })
-        expect(yield* jobs.childrenOf(parent, {})).toHaveLength(1)
-      })
-    )
+it.runIf(isFullScale)("`childrenOf` without a page fails if the children are too large, and never returns a part", () =>
+  run(
+    Effect.fnUntraced(function* () {
+      const children = (yield* jobs.addMany(upTo(9).map(() => ({ value: "" })))).map(({ id }) => jobs.ref(id))
+      const parent = others.ref(yield* others.add("", { children }))
+      yield* Effect.replicateEffect(
+        jobs.process(() => Effect.succeed("x".repeat(2 * maxPageBytes))),
+        9
+      )
+      expect((yield* Effect.flip(jobs.childrenOf(parent))).reason).toMatchObject({ limit: "maxChildrenBytes" })
+      expect(yield* jobs.childrenOf(parent, {})).toHaveLength(1)
+    })
+  )
 )

@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Fiber, Option, Schema, SchemaGetter, Scope } from "effect"
 import * as LocalLock from "../../src/locks/LocalLock.ts"
 import * as LockSuite from "../../testing/LockSuite.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 /** Returns how often the waiting requests of a local tree were checked again. */
 const wakeUpsOf = (tree: object): number => Reflect.get(tree, "wakeUps")
@@ -10,7 +11,7 @@ const wakeUpsOf = (tree: object): number => Reflect.get(tree, "wakeUps")
 LockSuite.suite("LocalLock", { tree: (options) => Effect.sync(() => LocalLock.make("test", options)) })
 
 /** Full size: the limit unless said otherwise. */
-const waiters = process.env["WEFT_SCALE"] === "full" ? LocalLock.maxWaiters : 10_000
+const waiters = isFullScale ? LocalLock.maxWaiters : 10_000
 
 describe("LocalLock", () => {
   it.live("a caller that holds a path may wait for the same path in another tree", () =>

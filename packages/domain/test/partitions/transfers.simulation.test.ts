@@ -3,6 +3,7 @@ import { assert, it } from "vitest"
 import { Clock, Effect, Option, Schema } from "effect"
 import { DCounter, DJobs, DMap, DSet, Partitions, Tx } from "../../src/index.ts"
 import * as SimCluster from "../../testing/SimCluster.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 class Shards extends Partitions.Service<Shards>()("Shards", { count: 3, backend: SimCluster.backend }) {}
 
@@ -61,7 +62,7 @@ const check = Effect.gen(function* () {
 }).pipe(Effect.provide(Shards.layer))
 
 it("each job that a transaction sends arrives exactly once", { timeout: 3_600_000 }, async () => {
-  const runs = process.env["WEFT_SCALE"] === "full" ? 100 : 3
+  const runs = isFullScale ? 100 : 3
   const reports = await SimCluster.search({ node, check, kills: 8, runs, maxMillis: 300_000 })
   assert.isAbove(sum(reports.map(({ kills }) => kills)), runs * 2)
 })

@@ -11,6 +11,7 @@ import * as JsonCodec from "../../src/schema/json/JsonCodec.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { exactText } from "../../testing/schemas/exactText.ts"
 import { build, drawPlan, formatPlan } from "../../testing/schemas/Plan.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 type AnyCodec = Schema.Codec<unknown, unknown>
 
@@ -111,7 +112,7 @@ describe.each(Object.entries(codecs))("%s", (_, codecOf) => {
 
 it("returns the same values for generated Schemas and unions of them", { timeout: 600_000 }, () => {
   const random = Prng.make(Prng.chooseSeed())
-  for (let i = 0; i < (process.env["WEFT_SCALE"] === "full" ? 3_000 : 100); i++) {
+  for (let i = 0; i < (isFullScale ? 3_000 : 100); i++) {
     const plan = { t: "union", of: [drawPlan(random), drawPlan(random, 0), drawPlan(random, 0)] } as const
     const { drawValue, schema } = build(plan)
     for (const codec of Object.values(codecs).map((codecOf) => codecOf(schema))) {
@@ -143,7 +144,7 @@ it("marks only what is ambiguous", () => {
 
 it("an RPC of a generated Schema also works in a binary serialization", { timeout: 600_000 }, () => {
   const random = Prng.make(Prng.chooseSeed())
-  for (let i = 0; i < (process.env["WEFT_SCALE"] === "full" ? 3_000 : 100); i++) {
+  for (let i = 0; i < (isFullScale ? 3_000 : 100); i++) {
     const plan = drawPlan(random)
     const { drawValue, schema } = build(plan)
     const codec = SchemaBinary.toCodec(JsonCodec.unambiguous(schema))

@@ -6,6 +6,7 @@ import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DMap, Tx } from "../../src/index.ts"
 import * as SimCluster from "../../testing/SimCluster.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const orders = 5
 const jobs = DJobs.make("payments", { value: Schema.Int })
@@ -65,7 +66,7 @@ describe("SimCluster", () => {
     const reports = await SimCluster.search({
       node: right,
       check,
-      runs: process.env["WEFT_SCALE"] === "full" ? 500 : 5
+      runs: isFullScale ? 500 : 5
     })
     expect(reports.some(({ kills }) => kills > 0)).toBe(true)
     expect(await SimCluster.run({ node: right, check, seed: 1 })).toEqual(reports[0])

@@ -17,6 +17,7 @@ import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { executions, race, scenario, signal, sleep, transactional } from "../../testing/workflows/support.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
 const stock = DCounter.make("stock")
 const books = DMap.make("books", { key: Schema.String, value: Schema.String })
@@ -84,7 +85,7 @@ test.effect("an order is complete or undone, after whichever commit its process 
   Effect.gen(function* () {
     const seed = Prng.chooseSeed()
     const random = Prng.make(seed)
-    for (let i = 0; i < (process.env["WEFT_SCALE"] === "full" ? 600 : 8); i++) {
+    for (let i = 0; i < (isFullScale ? 600 : 8); i++) {
       const [crashAt, decision] = [random.between(1, maxCommits), random.pick(["ship", "refuse"])]
       const interruptAt = random.chance(0.5) ? random.between(1, crashAt) : -1
       const layers = Layer.provideMerge(

@@ -9,15 +9,15 @@ import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import { executions, scenario, sleep, transactional, waitUntil } from "../../testing/workflows/support.ts"
+import { isFullScale } from "../../testing/scale.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const paid = DSet.make("paid", { value: Schema.String })
 
 const kinds = [
-  ["sleep", isFull ? 100_000 : 100, () => sleep("a day", 86_400_000)],
+  ["sleep", isFullScale ? 100_000 : 100, () => sleep("a day", 86_400_000)],
   [
     "wait for data",
-    isFull ? 10_000 : 100,
+    isFullScale ? 10_000 : 100,
     (key: string) => transactional("paid", Effect.flatMap(paid.has(key), Tx.check))
   ]
 ] as const

@@ -22,8 +22,7 @@ import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { check } from "./subjects/Subject.ts"
 import { subjects } from "./subjects/subjects.ts"
-
-const isFullTest = process.env["WEFT_SCALE"] === "full"
+import { isFullScale } from "../scale.ts"
 
 type Collections = ReadonlyArray<{ readonly name: string }>
 
@@ -52,7 +51,7 @@ export const archiveLaws: ReadonlyArray<Law> = [
       const random = Prng.chooseSeed()
       const replay = `Replay: WEFT_SEED=${random}`
       const tested = subjects.map((subject) => ({ subject, collection: subject.make() as { readonly name: string } }))
-      for (const { subject } of tested) yield* check(subject, random, isFullTest ? 300 : 60)
+      for (const { subject } of tested) yield* check(subject, random, isFullScale ? 300 : 60)
       const collections = tested.map(({ collection }) => collection)
       const contents = Effect.forEach(tested, ({ collection, subject }) =>
         Tx.transact(subject.readEverything(collection).effect)
@@ -203,7 +202,7 @@ export const archiveLaws: ReadonlyArray<Law> = [
     name: "export: all lines are of one version while others write",
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())
-      const count = isFullTest ? 10_000 : 1_200
+      const count = isFullScale ? 10_000 : 1_200
       const [left, right] = ["archived-left", "archived-right"].map((name) =>
         DMap.make(name, { key: Schema.Int, value: Schema.Int })
       ) as [DMap.DMap<number, number>, DMap.DMap<number, number>]

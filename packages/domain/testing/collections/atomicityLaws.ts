@@ -14,8 +14,7 @@ import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
 import { toComparable, startMillis, type Subject } from "./subjects/Subject.ts"
 import { subjects } from "./subjects/subjects.ts"
-
-const isFullTest = process.env["WEFT_SCALE"] === "full"
+import { isFullScale } from "../scale.ts"
 
 const lawOf = <C extends { readonly name: string }, M>(subject: Subject<C, M>): Law => ({
   name: `interrupted at any moment: ${subject.name} changes as a whole or not at all`,
@@ -53,10 +52,10 @@ const lawOf = <C extends { readonly name: string }, M>(subject: Subject<C, M>): 
         yield* Fiber.interrupt(fiber)
         return fiber
       })
-    for (let i = 0; i < (isFullTest ? 1_000 : 25); i++) yield* runInterrupted(forkInterruptedAfterTurns)
+    for (let i = 0; i < (isFullScale ? 1_000 : 25); i++) yield* runInterrupted(forkInterruptedAfterTurns)
     // If an operation is one step of its fiber, only the scheduler can interrupt it.
     const { engine } = yield* Store
-    if (engine.sync !== undefined || isFullTest) yield* atEveryMoment(runInterrupted)
+    if (engine.sync !== undefined || isFullScale) yield* atEveryMoment(runInterrupted)
   })
 })
 

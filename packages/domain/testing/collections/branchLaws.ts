@@ -21,6 +21,7 @@ import * as Tx from "../../src/transaction/Tx.ts"
 import * as Cells from "../internal/Cells.ts"
 import { chooseSeed, Prng } from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { isFullScale } from "../scale.ts"
 
 /** The expected contents of the store. */
 interface Model {
@@ -297,7 +298,7 @@ export const branchLaws: ReadonlyArray<Law> = [
     name: "concurrent branches of a transaction undo only their own writes",
     run: Effect.suspend(() => {
       const seed = chooseSeed()
-      return runBranches(seed, process.env["WEFT_SCALE"] === "full" ? 20_000 : 200)
+      return runBranches(seed, isFullScale ? 20_000 : 200)
     })
   },
   {

@@ -16,8 +16,7 @@ import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
-
-const isFullTest = process.env["WEFT_SCALE"] === "full"
+import { isFullScale } from "../scale.ts"
 
 const numbersBelow = (count: number): Array<number> => Array.from({ length: count }, (_, i) => i)
 
@@ -133,7 +132,7 @@ export const followLaws: ReadonlyArray<Law> = [
         const next = transfers + 10
         return Effect.whileLoop({ while: () => transfers < next, body: () => Effect.yieldNow, step: () => {} })
       })
-      for (let i = 0; i < (isFullTest ? 200 : 3); i++) {
+      for (let i = 0; i < (isFullScale ? 200 : 3); i++) {
         const entries = yield* Stream.runCollect(
           Stream.tap(accounts.stream(), ([key]) => (key % 2000 === 0 ? waitForTransfers : Effect.void))
         )
@@ -175,7 +174,7 @@ export const followLaws: ReadonlyArray<Law> = [
         random.chance(0.3) ? map.remove(random.below(20)) : map.set(random.below(20), random.below(1000))
       )
       const writer = yield* Effect.forkChild(Effect.forever(Effect.andThen(write, Effect.yieldNow)))
-      for (let i = 0; i < (isFullTest ? 500 : 20); i++) {
+      for (let i = 0; i < (isFullScale ? 500 : 20); i++) {
         // Also one that writes itself.
         const ownWrite = i % 4 === 0 ? map.set(1_000 + i, i) : Effect.void
         // Others commit before it ends.
@@ -197,9 +196,9 @@ export const followLaws: ReadonlyArray<Law> = [
   {
     name: "changes: followers that stop, lag and resume get each change once and in order, or a gap",
     run: Effect.gen(function* () {
-      const commits = isFullTest ? 10_000 : 150
+      const commits = isFullScale ? 10_000 : 150
       const gaps = yield* checkResumedFollowers("resumed", commits)
-      if (isFullTest) yield* Effect.sync(() => process.stdout.write(`${commits} commits, 5 followers, ${gaps} gaps\n`))
+      if (isFullScale) yield* Effect.sync(() => process.stdout.write(`${commits} commits, 5 followers, ${gaps} gaps\n`))
     })
   },
   {
@@ -208,7 +207,7 @@ export const followLaws: ReadonlyArray<Law> = [
       const random = Prng.make(Prng.chooseSeed())
       const map = mapOf("followed")
       yield* map.set(-1, 0)
-      const commits = isFullTest ? 10_000 : 200
+      const commits = isFullScale ? 10_000 : 200
       const write = Effect.suspend(() => {
         const key = random.below(20)
         if (random.chance(0.2)) return Effect.asVoid(map.remove(key))

@@ -14,6 +14,7 @@ import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { isFullScale } from "../scale.ts"
 
 const User = Schema.Struct({ email: Schema.String })
 type User = typeof User.Type
@@ -88,7 +89,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       for (const [map] of running) yield* map.by.email.entries() as Effect.Effect<unknown, StoreError, Store>
       const records = yield* cellsOf(name, null, "indexes")
       const randomUser = () => ({ email: random.pick(["a", "A", "bb", "Bb", "BB", "ccc"]) })
-      for (let step = 0; step < (process.env["WEFT_SCALE"] === "full" ? 3_000 : 100); step++) {
+      for (let step = 0; step < (isFullScale ? 3_000 : 100); step++) {
         const i = random.below(running.length)
         if (random.chance(0.1)) running[i] = programs[i]!()
         const [map, of] = running[i]!

@@ -21,6 +21,7 @@ import type { Law } from "./concurrentLaws.ts"
 import { indexChangeLaws } from "./indexChangeLaws.ts"
 import { pageLaws } from "./pageLaws.ts"
 import { totalLaws } from "./totalLaws.ts"
+import { isFullScale } from "../scale.ts"
 
 const User = Schema.Struct({ email: Schema.String, tags: Schema.Array(Schema.Int) })
 type User = typeof User.Type
@@ -54,7 +55,7 @@ type Entries = ReadonlyArray<readonly [number, User]>
 
 const entriesWithTag = (entries: Entries, tag: number): Entries => entries.filter(([, { tags }]) => tags.includes(tag))
 
-const steps = process.env["WEFT_SCALE"] === "full" ? 4_000 : 150
+const steps = isFullScale ? 4_000 : 150
 
 const laws: ReadonlyArray<Law> = [
   ...indexChangeLaws,

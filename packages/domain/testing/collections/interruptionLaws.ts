@@ -17,6 +17,7 @@ import * as Tx from "../../src/transaction/Tx.ts"
 import { atEveryMoment, waitTurns } from "../internal/Interruptions.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { isFullScale } from "../scale.ts"
 
 /** The collections to take from, on a store or over RPC. */
 export interface Handles<R> {
@@ -128,8 +129,6 @@ const indexedTakeMethods: ReadonlyArray<TakeMethod<Store>> = [
   size: indexed.size
 }))
 
-const isFullTest = process.env["WEFT_SCALE"] === "full"
-
 const numbersFrom = (first: number, count: number): Numbers => Array.from({ length: count }, (_, i) => first + i)
 
 /** Maximum number of turns of the event loop before a taker is interrupted. Doubles while no taker succeeds. */
@@ -240,12 +239,13 @@ export const checkInterruptedConcurrentTakes = (
 const lawOf = (method: TakeMethod<Store>, fullCount: number): Law => ({
   name: `interrupted at any moment: ${method.name}`,
   run: Effect.gen(function* () {
-    const interrupted = yield* checkInterruptedTakes(method, isFullTest ? fullCount : 60)
-    if (method.name === "take") yield* checkInterruptedConcurrentTakes(method, isFullTest ? fullCount : 200)
-    if (isFullTest) yield* Effect.sync(() => process.stdout.write(`${method.name}: ${interrupted} interrupted takes\n`))
+    const interrupted = yield* checkInterruptedTakes(method, isFullScale ? fullCount : 60)
+    if (method.name === "take") yield* checkInterruptedConcurrentTakes(method, isFullScale ? fullCount : 200)
+    if (isFullScale)
+      yield* Effect.sync(() => process.stdout.write(`${method.name}: ${interrupted} interrupted takes\n`))
     // If a take is one step of its fiber, only the scheduler can interrupt it.
     const { engine } = yield* Store
-    if (engine.sync === undefined && !isFullTest) return
+    if (engine.sync === undefined && !isFullScale) return
     yield* atEveryMoment((forkInterrupted, runNumber) =>
       Effect.gen(function* () {
         const before = yield* method.remaining
@@ -270,7 +270,7 @@ const processing: Law = {
   run: Effect.gen(function* () {
     const queue = DQueue.make("interrupted-process", { value: Schema.Int, maxDeliveries: 1_000_000 })
     const random = Prng.make(Prng.chooseSeed())
-    const count = isFullTest ? 2_000 : 60
+    const count = isFullScale ? 2_000 : 60
     yield* queue.offerAll(numbersFrom(0, count))
     const startedItems: Array<number> = []
     const work = queue.process((item, { deliveries }) =>
@@ -316,7 +316,7 @@ const runningJobs: Law = {
         `active ${active}, delayed ${delayed}, begun ${[...startedItems].join(" ")}. WEFT_SEED=${random.seed}`
       )
     })
-    const count = isFullTest ? 2_000 : 60
+    const count = isFullScale ? 2_000 : 60
     yield* Tx.transact(Effect.forEach(numbersFrom(0, count), jobs.add, { discard: true }))
     for (let i = 0; i < count; i++) {
       const worker = yield* Effect.forkChild(work, { startImmediately: true })
@@ -327,7 +327,7 @@ const runningJobs: Law = {
     if (startedItems.size !== count)
       throw new Error(`${startedItems.size} of ${count} jobs ran. WEFT_SEED=${random.seed}`)
     const { engine } = yield* Store
-    if (engine.sync === undefined && !isFullTest) return
+    if (engine.sync === undefined && !isFullScale) return
     yield* atEveryMoment((forkInterrupted) =>
       Effect.gen(function* () {
         yield* jobs.add(startedItems.size)

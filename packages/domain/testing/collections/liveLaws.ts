@@ -12,8 +12,9 @@ import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { isFullScale } from "../scale.ts"
 
-const commits = process.env["WEFT_SCALE"] === "full" ? 2_000 : 60
+const commits = isFullScale ? 2_000 : 60
 
 const numbers = DMap.make("live-numbers", { key: Schema.Int, value: Schema.Int })
 const scores = DMap.indexed("live-scores", {

@@ -23,6 +23,7 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as View from "../../src/transaction/View.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
+import { isFullScale } from "../scale.ts"
 
 const reservations = DMap.make("law-holds", { key: Schema.String, value: Schema.Number })
 const tags = DSet.make("law-tags", { value: Schema.String })
@@ -161,7 +162,7 @@ export const timeLaws: ReadonlyArray<Law> = [
   {
     name: "a change stream has each end of a time to live once, in order, from any version",
     run: Effect.gen(function* () {
-      const count = process.env["WEFT_SCALE"] === "full" ? 100_000 : 2_000
+      const count = isFullScale ? 100_000 : 2_000
       const { version } = yield* Effect.andThen(notice.set("first"), notice.getVersioned)
       const followed = Stream.take(reservations.changes({ from: version }), 2 * count)
       const following = yield* Effect.forkChild(Stream.runCollect(followed))

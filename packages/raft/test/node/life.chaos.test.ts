@@ -18,8 +18,9 @@ import * as SqliteLogStorage from "../../src/SqliteLogStorage.ts"
 import * as TcpTransport from "../../src/TcpTransport.ts"
 import { awaitEvent } from "../support/nodes.ts"
 import { ids, restartable, startNode } from "../support/objects.ts"
+import { isFullScale } from "../support/scale.ts"
 
-const scale = process.env["WEFT_SCALE"] === "full" ? 10 : 1
+const scale = isFullScale ? 10 : 1
 const objects = { counter: Objects.counter, blobs: Objects.list(Schema.Uint8Array) }
 
 const blob = (byte: number, megabytes: number) => new Uint8Array(scale * megabytes * 1e6).fill(byte)

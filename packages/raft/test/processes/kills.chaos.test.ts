@@ -11,8 +11,9 @@ import { join } from "node:path"
 import { setTimeout } from "node:timers/promises"
 import { assert, describe, it } from "@effect/vitest"
 import type { Answer, Numbered, Request } from "./memberWorker.ts"
+import { isFullScale } from "../support/scale.ts"
 
-const rounds = process.env["WEFT_SCALE"] === "full" ? 40 : 1
+const rounds = isFullScale ? 40 : 1
 /** Longer than an election takes. */
 const pauseMillis = 1500
 const writersPerNode = 4

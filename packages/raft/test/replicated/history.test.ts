@@ -11,9 +11,10 @@ import type { Consistency } from "../../src/Replicated.ts"
 import { check, HistoryRecorder, map, type MapInput, type MapOutput } from "../../testing/Linearizability.ts"
 import { startThree } from "../support/objects.ts"
 import { seed } from "../support/seed.ts"
+import { isFullScale } from "../support/scale.ts"
 
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/history.test.ts`
-const cuts = process.env["WEFT_SCALE"] === "full" ? 100 : 3
+const cuts = isFullScale ? 100 : 3
 const clientsPerNode = 2
 
 /** Runs clients whose reads have these consistencies in turn, and returns what they saw. */

@@ -12,9 +12,10 @@ import { commandCodecs } from "../../src/replicated/Definition.ts"
 import { encodeCommands, nameOf, ObjectsMachine } from "../../src/replicated/ObjectsMachine.ts"
 import { encodeChunks } from "../../src/replicated/snapshots.ts"
 import { seed } from "../support/seed.ts"
+import { isFullScale } from "../support/scale.ts"
 
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/objectsMachine.test.ts`
-const commandCount = process.env["WEFT_SCALE"] === "full" ? 200_000 : 5000
+const commandCount = isFullScale ? 200_000 : 5000
 
 /** Few values, so that the commands meet the same elements. */
 const Small = Schema.Literals([1, 2, 3, 4, 5, 6, 7, 8])

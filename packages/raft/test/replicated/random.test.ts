@@ -7,9 +7,10 @@ import * as Objects from "../../src/Objects.ts"
 import type { RaftError } from "../../src/RaftError.ts"
 import { startThree } from "../support/objects.ts"
 import { seed } from "../support/seed.ts"
+import { isFullScale } from "../support/scale.ts"
 
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/random.test.ts`
-const scale = process.env["WEFT_SCALE"] === "full" ? 50 : 1
+const scale = isFullScale ? 50 : 1
 
 const objects = {
   dict: Objects.dict(Schema.Number, Schema.Number),

@@ -26,8 +26,8 @@ import {
 import { SeededRandom } from "../../testing/sim/Random.ts"
 import { runNow, type Step } from "../support/script.ts"
 import { copyLog, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
+import { isFullScale } from "../support/scale.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 20261121)
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/storage/corruption.chaos.test.ts`
 
@@ -157,7 +157,7 @@ it(`a flipped bit anywhere is reported or refused, never silent (${replay})`, { 
   const truth = build(file)
   const random = new SeededRandom(seed, "flip")
   const tally: Tally = { unharmed: 0, reported: 0, refused: {} }
-  for (let times = 0; times < (full ? 20_000 : 400); times++) {
+  for (let times = 0; times < (isFullScale ? 20_000 : 400); times++) {
     const from = times % 2 === 0 ? file : `${file}-open`
     strike(
       from,
@@ -183,7 +183,7 @@ it(`a zeroed or exchanged block is reported or refused, never silent (${replay})
   const truth = build(file)
   const random = new SeededRandom(seed, "block")
   const tally: Tally = { unharmed: 0, reported: 0, refused: {} }
-  for (let times = 0; times < (full ? 5000 : 150); times++) {
+  for (let times = 0; times < (isFullScale ? 5000 : 150); times++) {
     const from = times % 2 === 0 ? file : `${file}-open`
     strike(
       from,

@@ -25,8 +25,8 @@ import { close, entries, hardState, sameRestored, persistWork } from "../../test
 import { SeededRandom } from "../../testing/sim/Random.ts"
 import { expectations, randomScript, runNow, type Step } from "../support/script.ts"
 import { copyLog, hookedPorts, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
+import { isFullScale } from "../support/scale.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 20261121)
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/storage/crash.chaos.test.ts`
 
@@ -68,8 +68,8 @@ const stateOf = (
 
 it(`a kill before any statement leaves each step complete or absent (${replay})`, () => {
   const random = new SeededRandom(seed, "kill")
-  for (let script = 0; script < (full ? 20 : 3); script++) {
-    const steps = randomScript(random, full ? 40 : 22)
+  for (let script = 0; script < (isFullScale ? 20 : 3); script++) {
+    const steps = randomScript(random, isFullScale ? 40 : 22)
     const states = expectations(steps)
     const live = path.join(directory, `live-${script}`)
     let images = 0
@@ -142,7 +142,7 @@ const torn = function* (wal: Buffer, synced: number, old: Buffer, random: Seeded
 
 it(`a power failure during a write leaves it complete or absent, and nothing counts as corrupted (${replay})`, () => {
   const random = new SeededRandom(seed, "power")
-  const steps = randomScript(random, full ? 30 : 9, 60)
+  const steps = randomScript(random, isFullScale ? 30 : 9, 60)
   const states = expectations(steps)
   const live = path.join(directory, "live")
   const log = openInline({ path: live })
@@ -193,7 +193,7 @@ it(`a power failure during a checkpoint loses nothing (${replay})`, () => {
     done++
     if (checkpoints === seen) continue
     const [old, fresh] = [fs.readFileSync(`${live}-before`), fs.readFileSync(live)]
-    for (let times = 0; times < (full ? 100 : 8); times++) {
+    for (let times = 0; times < (isFullScale ? 100 : 8); times++) {
       const pages = Buffer.from(fresh)
       for (let at = 0; at < fresh.length; at += 4096) {
         if (random.below(2) === 0) pages.set(old.subarray(at, at + 4096), at)
@@ -228,7 +228,7 @@ it("every write except that of a snapshot chunk is committed with a full sync", 
 
 it("a process killed while it writes through the worker thread loses no acknowledged write", async () => {
   const script = fileURLToPath(new URL("../support/writer.ts", import.meta.url))
-  for (let round = 0; round < (full ? 30 : 2); round++) {
+  for (let round = 0; round < (isFullScale ? 30 : 2); round++) {
     const file = path.join(directory, `killed-${round}`)
     const child = spawn(process.execPath, [script, file], { stdio: ["ignore", "pipe", "inherit"] })
     let reported = 0

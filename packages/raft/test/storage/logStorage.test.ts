@@ -5,6 +5,7 @@
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
 import { suite } from "../../testing/LogStorageSuite.ts"
 import { sqliteLog } from "../support/sqliteLog.ts"
+import { isFullScale } from "../support/scale.ts"
 
 suite("in memory", {
   fresh: () => {
@@ -23,8 +24,4 @@ suite("in memory", {
 
 suite("in SQLite, on the caller's thread", { fresh: () => sqliteLog("inline") })
 
-suite(
-  "in SQLite, in a worker thread",
-  { fresh: () => sqliteLog("worker") },
-  { oneOf: process.env["WEFT_SCALE"] === "full" ? 1 : 7 }
-)
+suite("in SQLite, in a worker thread", { fresh: () => sqliteLog("worker") }, { oneOf: isFullScale ? 1 : 7 })

@@ -1,4 +1,4 @@
+import { isFullScale } from "./scale.ts"
+
 /** The seed of random tests: `WEFT_SEED`, or else 1, so that no run fails by luck. With `WEFT_SCALE=full`, a new one. */
-export const seed = Number(
-  process.env["WEFT_SEED"] ?? (process.env["WEFT_SCALE"] === "full" ? Math.floor(Math.random() * 2 ** 31) : 1)
-)
+export const seed = Number(process.env["WEFT_SEED"] ?? (isFullScale ? Math.floor(Math.random() * 2 ** 31) : 1))

@@ -15,6 +15,7 @@ import { SeededRandom } from "../../testing/sim/Random.ts"
 import { certificates } from "../support/certificates.ts"
 import { awaitEvent, awaitLeader, startNode, startOnTcp } from "../support/nodes.ts"
 import { seed } from "../support/seed.ts"
+import { isFullScale } from "../support/scale.ts"
 
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/tcp/tcp.test.ts`
 
@@ -281,7 +282,7 @@ describe("hostile bytes", () => {
             Buffer.concat([hello, frameOf(noise)])
           ])
         }
-        const attacks = Array.from({ length: process.env["WEFT_SCALE"] === "full" ? 100_000 : 200 })
+        const attacks = Array.from({ length: isFullScale ? 100_000 : 200 })
         yield* Effect.forEach(attacks, () => send(port, attack()), { concurrency: 20, discard: true })
         assert.strictEqual(yield* node!.add(1), 1)
       }),

@@ -28,8 +28,8 @@ import {
 } from "../../testing/Linearizability.ts"
 import { SeededRandom } from "../../testing/sim/Random.ts"
 import { exhaustive, type Lies, randomHistory, simulate } from "../support/smallHistories.ts"
+import { isFullScale } from "../support/scale.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 20261121)
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/testing/linearizabilityRandom.simulation.test.ts`
 
@@ -37,7 +37,7 @@ const agree = <S, I, O>(name: string, model: Model<S, I, O>, draw: (random: Seed
   it(`${name}: agrees with an exhaustive checker (${replay})`, () => {
     const random = new SeededRandom(seed, name)
     const tally = { yes: 0, no: 0 }
-    for (let times = 0; times < (full ? 60_000 : 3000); times++) {
+    for (let times = 0; times < (isFullScale ? 60_000 : 3000); times++) {
       const history = randomHistory(random, 1 + random.below(7), draw)
       const expected = exhaustive(model, history)
       const verdict = check(model, history)
@@ -179,7 +179,7 @@ const runMap = (random: SeededRandom, lies: Lies, keys: number) => {
 
 it(`correct maps always pass, whichever answers are lost (${replay})`, () => {
   const random = new SeededRandom(seed, "honest")
-  for (let times = 0; times < (full ? 5000 : 200); times++) {
+  for (let times = 0; times < (isFullScale ? 5000 : 200); times++) {
     const { history } = runMap(random, { lostAnswers: random.below(2) * 100 }, 1 + random.below(4))
     expect(check(map(), history)._tag, `history ${times}`).toBe("Linearizable")
   }
@@ -192,7 +192,7 @@ it(`correct maps always pass, whichever answers are lost (${replay})`, () => {
 it(`every stale read and every lost write that a client could notice is found (${replay})`, () => {
   const random = new SeededRandom(seed, "liars")
   let caught = 0
-  for (let times = 0; times < (full ? 5000 : 300); times++) {
+  for (let times = 0; times < (isFullScale ? 5000 : 300); times++) {
     const recorder = new HistoryRecorder<RegisterInput, RegisterOutput>()
     const values: Array<number | null> = [null]
     const write = (value: number, lost: boolean): void => {
@@ -221,14 +221,14 @@ it(`every stale read and every lost write that a client could notice is found ($
     caught++
     expect(verdict.counterexample.operations.length).toBeLessThanOrEqual(3)
   }
-  expect(caught).toBe(full ? 5000 : 300)
+  expect(caught).toBe(isFullScale ? 5000 : 300)
 })
 
 it(`concurrent faults are found exactly when the exhaustive rule for single keys finds them (${replay})`, () => {
   const random = new SeededRandom(seed, "concurrent liars")
   let lied = 0
   let caught = 0
-  for (let times = 0; times < (full ? 3000 : 150); times++) {
+  for (let times = 0; times < (isFullScale ? 3000 : 150); times++) {
     const lies: Lies = random.below(2) === 0 ? { staleReads: 150 } : { lostWrites: 150 }
     const { history, told } = runMap(random, lies, 2)
     const verdict = check(map(), history)

@@ -16,6 +16,7 @@ import {
   Store
 } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { valueTest } from "../../src/admin/jobSearch.ts"
 import type { JobList, JobSearch } from "../../src/protocol/AdminAnswers.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -172,7 +173,7 @@ it.live("the page and the command line read every kind of collection", () =>
 it.live("the status opens only a page of plain collections, but misses no queue and no name", () =>
   Effect.gen(function* () {
     const admin = yield* client
-    const names = Array.makeBy(process.env["WEFT_SCALE"] === "full" ? 1_000 : 70, (i) => `counter ${1_000 + i}`)
+    const names = Array.makeBy(isFullScale ? 1_000 : 70, (i) => `counter ${1_000 + i}`)
     yield* Effect.forEach(names, (name) => DCounter.make(name).add(1))
     yield* DSet.make("tags", { value: Schema.String }).add("red")
     yield* refunds.add({ order: 1, shop: "north" })

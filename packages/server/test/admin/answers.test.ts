@@ -15,6 +15,7 @@ import type { RpcClientError } from "effect/rpc/RpcClientError"
 import { TestClock } from "effect/testing"
 import { diskProblem } from "../../src/admin/disk.ts"
 import { asRange, keyInWords } from "@weft/domain/core/keyNames"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
@@ -281,7 +282,7 @@ it.live("no view reads more cells of a larger store", () => {
       read: (request) => Effect.tap(read(request), (reply) => Effect.sync(() => count(reply)))
     })
   })
-  const size = process.env["WEFT_SCALE"] === "full" ? 100_000 : 2_000
+  const size = isFullScale ? 100_000 : 2_000
   return Effect.gen(function* () {
     const admin = yield* client
     const people = indexed(true)

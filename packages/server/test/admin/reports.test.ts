@@ -12,6 +12,7 @@ import { InspectCollections, InspectHistory } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/testing/FarStore"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { openAll } from "../../src/admin/manyCollections.ts"
 import { statsOf, hotKeysOf } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
@@ -116,7 +117,7 @@ it.effect("runs that fail are a problem also if only the application knows the S
 
 it.effect("the status of many queues costs a remote store few round trips in a row", () =>
   Effect.gen(function* () {
-    const count = process.env["WEFT_SCALE"] === "full" ? 1_000 : 100
+    const count = isFullScale ? 1_000 : 100
     const names = Array.makeBy(count, (i) => `queue ${i}`)
     yield* Effect.forEach(names, (name) => DJobs.make(name, { value: Schema.Int }).add(1))
     const { run } = yield* openProcess(remote(yield* Backend, { back: Effect.void }))

@@ -15,12 +15,12 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { cleanupPrefix, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
 import * as Lock from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { Access } from "../../src/auth/Access.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { audit, rights } from "../../src/auth/Rights.ts"
 import { run, serve } from "../support/served.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const token = Redacted.make("administrator")
 const users = { ada: Redacted.make("a"), bob: Redacted.make("b") }
 
@@ -250,7 +250,7 @@ it("no commit counts after the one that took the right away", () =>
     Effect.gen(function* () {
       const { as } = yield* served()
       const mayCount = rights.set("ada", { read: [], write: ["total"] })
-      for (let round = 0; round < (full ? 50 : 3); round++) {
+      for (let round = 0; round < (isFullScale ? 50 : 3); round++) {
         yield* as("admin", mayCount)
         let acknowledged = yield* as("admin", total.get)
         const counting = Effect.whileLoop({

@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { BackendSuite } from "@weft/domain/testing"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { listenWeb, openRemote, protocolWeb, storeServer as server } from "../support/connection.ts"
 
@@ -14,5 +15,5 @@ BackendSuite.suite("remote, WebSocket", {
       Effect.map(listenWeb(server), (port) => RemoteBackend.layer().pipe(Layer.provide(protocolWeb(port))))
     ).pipe(Layer.provide(MemoryBackend.layer())),
   methods: ["effect"],
-  ...(process.env["WEFT_SCALE"] === "full" ? {} : { themes: ["cells", "ranges", "changes"] })
+  ...(isFullScale ? {} : { themes: ["cells", "ranges", "changes"] })
 })

@@ -12,10 +12,9 @@ import * as Lock from "@weft/domain/Lock"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { until } from "@weft/domain/testing/until"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { directory, weftServe } from "../support/serveProcess.ts"
-
-const full = process.env["WEFT_SCALE"] === "full"
 
 const total = DCounter.make("total")
 const space = StoreTupleSpace.make("jobs", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
@@ -48,7 +47,7 @@ it("are served in their order, and each once", { timeout: 600_000 }, () =>
     )
 
     const waiters = Array.from({ length: 6 }, (_, i) => i)
-    for (let kill = 0; kill < (full ? 30 : 1); kill++) {
+    for (let kill = 0; kill < (isFullScale ? 30 : 1); kill++) {
       const served: Array<number> = []
       const taken: Array<readonly [taker: number, tuple: number]> = []
       const release = yield* Latch.make()

@@ -15,12 +15,12 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as Interruptions from "@weft/domain/testing/collections/interruptionLaws"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import { type Format, protocol, proxy, serve, throughCuts } from "../support/connection.ts"
 
 const seed = Prng.chooseSeed()
-const full = process.env["WEFT_SCALE"] === "full"
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/server/test/collections/collections.test.ts`
 
 const User = Schema.Struct({ name: Schema.String, age: Schema.BigInt })
@@ -140,8 +140,8 @@ describe.each(["process", "host"] as const)("once, whatever is lost, on a store 
       ({ cut, swallowAnswers }) =>
         Effect.gen(function* () {
           const random = Prng.make(seed)
-          const calls = full ? 1_000 : 50
-          const faultsMin = full ? 200 : 20
+          const calls = isFullScale ? 1_000 : 50
+          const faultsMin = isFullScale ? 200 : 20
           let asked = 0
           const taken: Array<number> = []
           const round = Effect.suspend(() => {
@@ -237,7 +237,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
       // Responses that cross a cut connection are lost as well.
       const cuts = Effect.forever(Effect.andThen(Effect.sleep("50 millis"), Effect.sync(between.cut)))
       yield* Effect.forkScoped(cuts)
-      const count = full ? (i === 0 ? 20_000 : 1_000) : 40
+      const count = isFullScale ? (i === 0 ? 20_000 : 1_000) : 40
       const interrupted = yield* Effect.provide(Interruptions.checkInterruptedTakes(way, count), remote)
       expect(interrupted).toBe(count)
     }).pipe(

@@ -13,6 +13,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import { startMillis } from "@weft/domain/testing/collections/subjects/Subject"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { layerOf, serveRecord } from "../support/clients.ts"
@@ -21,7 +22,7 @@ import { type Call, effectOf, endOf, spoilt } from "../support/spoiltCalls.ts"
 
 type Subject = CollectionSuite.Subject<any, any>
 
-const steps = process.env["WEFT_SCALE"] === "full" ? 5_000 : 70
+const steps = isFullScale ? 5_000 : 70
 
 /** With the reach `process`, a server keeps the outcomes of calls in its memory, and otherwise in the store. */
 const ways = [

@@ -18,15 +18,15 @@ import * as Sessions from "@weft/domain/Sessions"
 import { provideStore } from "@weft/tuplespace/testing/provideStore"
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { directory, weftServe } from "../support/serveProcess.ts"
 import { nameOf, spaces } from "../support/suiteSpaces.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 1)
 const random = Prng.make(seed)
-const testsPerKill = full ? 1 : 19
+const testsPerKill = isFullScale ? 1 : 19
 
 const scope = Scope.makeUnsafe()
 const remote = Collections.remote(spaces)
@@ -118,7 +118,7 @@ const make = Effect.fnUntraced(function* (definition: TupleSpaceSuite.SuiteDefin
 
 TupleSpaceSuite.suite(`a space in a store, over RPC (WEFT_SEED=${seed})`, {
   make,
-  seriesLength: full ? 1_000 : 30,
-  steps: full ? 1_000 : 30,
-  momentStep: full ? 1 : 48
+  seriesLength: isFullScale ? 1_000 : 30,
+  steps: isFullScale ? 1_000 : 30,
+  momentStep: isFullScale ? 1 : 48
 })

@@ -15,10 +15,10 @@ import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import type { SuiteSpace } from "@weft/tuplespace/testing/TupleSpaceSuite"
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
 import * as TupleSpace from "@weft/tuplespace/TupleSpace"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import { listen, protocol, proxy, throughCuts } from "../support/connection.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const seed = Prng.chooseSeed()
 
 /** Tests shift the clock of a caller. This is how far ahead the servers' clock must be, in milliseconds. */
@@ -74,8 +74,8 @@ const suiteSpace = (
 }
 
 TupleSpaceSuite.suite("a tuple space of a server", {
-  seriesLength: full ? 10_000 : 50,
-  steps: full ? 3_000 : 60,
+  seriesLength: isFullScale ? 10_000 : 50,
+  steps: isFullScale ? 3_000 : 60,
   make: (definition) =>
     Effect.gen(function* () {
       const spaces = {
@@ -102,7 +102,7 @@ it("each tuple is put out once and taken once while connections are cut", { time
       const { space } = Collections.remote(spaces)
       const { context, cut, swallowAnswers } = yield* connected(spaces)
       const random = Prng.make(seed)
-      const faultsMin = full ? 2_000 : 20
+      const faultsMin = isFullScale ? 2_000 : 20
       const taken: Array<number> = []
       let put = 0
       // Takers wait first, so that many wait while their connection is cut.

@@ -13,6 +13,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -68,10 +69,9 @@ const far =
   }
 
 const seed = Prng.chooseSeed()
-const isFull = process.env["WEFT_SCALE"] === "full"
-const deposits = isFull ? 1000 : 20
+const deposits = isFullScale ? 1000 : 20
 
-it.each(["in memory", "far away", ...(isFull ? ["behind a read cache"] : [])])(
+it.each(["in memory", "far away", ...(isFullScale ? ["behind a read cache"] : [])])(
   `no snapshot has half a transaction, lacks an own write, or counts one twice: %s, with reconnects (WEFT_SEED=${seed})`,
   (where) =>
     run(

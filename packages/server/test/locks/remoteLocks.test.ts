@@ -26,6 +26,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { removeSession } from "@weft/domain/testing/locks/deadSessions"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { rights } from "../../src/auth/Rights.ts"
 import { sessionId } from "../../src/serve/locks/sessionHandlers.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -36,7 +37,6 @@ import { clientOf, locks, remote, Traffic } from "../support/lockModule.ts"
 import { run } from "../support/served.ts"
 import { twoServers } from "../support/twoServers.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const seed = Prng.chooseSeed()
 const { desk, tools, writes } = remote
 
@@ -150,7 +150,7 @@ it(`every request takes effect once while connections are cut (seed ${seed})`, (
         expect((yield* barrier.await).generation).toBe(rounds)
       })
       const round = Effect.map(Effect.all([party, party], { concurrency: 2 }), () => rounds++)
-      yield* as(throughCuts(round, link, Prng.make(seed), full ? 2000 : 30))
+      yield* as(throughCuts(round, link, Prng.make(seed), isFullScale ? 2000 : 30))
       expect(yield* as(writes.get)).toBe(4 * rounds)
       expect(yield* as(tools.latch("count", { count: 1e9 }).count)).toBe(1e9 - 2 * rounds)
       expect(terms).toEqual(terms.map((_, i) => terms[0]! + i))

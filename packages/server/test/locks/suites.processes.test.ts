@@ -18,14 +18,14 @@ import * as Sessions from "@weft/domain/Sessions"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
+import { isFullScale } from "@weft/domain/testing/scale"
 import type { Remote } from "../../src/Collections.ts"
 import { clientOf, remote, Traffic } from "../support/lockModule.ts"
 import { weftServe } from "../support/serveProcess.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 /** A new server costs as much as thirty tests. */
-const testsPerKill = full ? 1 : 70
-const momentStep = full ? 1 : 32
+const testsPerKill = isFullScale ? 1 : 70
+const momentStep = isFullScale ? 1 : 32
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-locks-"))
 const module = path.join(import.meta.dirname, "../support/lockModule.ts")

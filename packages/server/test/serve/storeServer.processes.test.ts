@@ -6,12 +6,12 @@ import * as Fiber from "effect/Fiber"
 import * as Schema from "effect/Schema"
 import { describe, expect, it } from "vitest"
 import { DRef, Store } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { freePort } from "../support/freePort.ts"
 import { run, version } from "../support/served.ts"
 import { directory, weftServe } from "../support/serveProcess.ts"
 
-const full = process.env["WEFT_SCALE"] === "full"
 const total = DRef.make("total", { value: Schema.Int, initial: 0 })
 
 it("an address that is none is refused before anything is sent", () =>
@@ -68,7 +68,7 @@ describe("clients go on while servers are killed and started again, and each com
             const done = Effect.repeat(Effect.sleep(5), { until: () => acknowledged >= enough })
             return Effect.raceFirst(done, Fiber.join(work))
           })
-          for (let kill = 0; kill < (full ? 40 : 2); kill++) {
+          for (let kill = 0; kill < (isFullScale ? 40 : 2); kill++) {
             yield* more
             const i = kill % servers.length
             servers[i]!.process.kill("SIGKILL")

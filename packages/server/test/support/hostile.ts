@@ -5,9 +5,10 @@ import { runInNewContext } from "node:vm"
 import * as Effect from "effect/Effect"
 import { expect } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { introduce } from "../../src/protocol/handshake.ts"
 
-const count = process.env["WEFT_SCALE"] === "full" ? 100_000 : 100
+const count = isFullScale ? 100_000 : 100
 const seed = Prng.chooseSeed()
 
 export const prng: Prng.Prng = new Prng.Prng(seed)

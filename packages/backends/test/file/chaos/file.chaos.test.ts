@@ -2,13 +2,13 @@
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { directory } from "../support.ts"
 import { chaos } from "./chaos.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const kills = isFull ? 250 : 6
+const kills = isFullScale ? 250 : 6
 // `crash.chaos.test.ts` cuts the writes of both journals at every step.
-const journals = isFull ? (["wal", "rollback"] as const) : (["wal"] as const)
+const journals = isFullScale ? (["wal", "rollback"] as const) : (["wal"] as const)
 
 describe("kill -9 of processes that write", () => {
   for (const journal of journals) {

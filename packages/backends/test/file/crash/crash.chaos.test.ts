@@ -16,6 +16,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Exit } from "effect"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { client, contents } from "../support.ts"
 import { imageAt, losses, parse, straceArguments } from "./Recording.ts"
@@ -23,8 +24,7 @@ import { isRelaxed, writesOf } from "./scenario.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { withoutStrace } from "../../services/kit.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const commits = isFull ? 120 : 40
+const commits = isFullScale ? 120 : 40
 
 /** The content after 0, 1, 2, ... commits of the scenario, from the store in memory. */
 const states = Effect.gen(function* () {
@@ -69,7 +69,7 @@ describeUnless(withoutStrace(), "power cuts", () => {
           )
           const prng = new Prng(7)
           const random = () => prng.unit()
-          const stride = isFull ? 1 : Math.ceil(operations.length / 45)
+          const stride = isFullScale ? 1 : Math.ceil(operations.length / 45)
           let images = 0
           let inFlightKept = 0
           let relaxedLost = 0
@@ -109,7 +109,7 @@ describeUnless(withoutStrace(), "power cuts", () => {
           if (journal === "wal") assert.isAbove(relaxedLost, 0)
           else assert.strictEqual(relaxedLost, 0)
         }),
-      isFull ? 7_200_000 : 900_000
+      isFullScale ? 7_200_000 : 900_000
     )
   }
 })

@@ -9,17 +9,17 @@ import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { client, memoryDirectory } from "../support.ts"
 import { calls, countCalls, validate, runUnderFault, type Fault, type Journal, type Verdict } from "./faults.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { withoutStrace } from "../../services/kit.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 5)
-const commits = isFull ? 40 : 14
-const placesPerKind = isFull ? 25 : 1
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
+const commits = isFullScale ? 40 : 14
+const placesPerKind = isFullScale ? 25 : 1
+const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
 /** The calls to fail: `placesPerKind` of each kind, spread over a run. */
 const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prng: Prng) => {
@@ -28,7 +28,7 @@ const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prn
     for (const error of ["EIO", "ENOSPC"]) {
       // Once and for ever; the short form takes each of the two with half of the errors.
       const short = [(calls.indexOf(call) + (error === "EIO" ? 0 : 1)) % 2 === 0 ? "" : "+"]
-      for (const forEver of isFull ? ["", "+"] : short) {
+      for (const forEver of isFullScale ? ["", "+"] : short) {
         const places = new Set<number>()
         const wanted = Math.min(placesPerKind, counts[call])
         while (places.size < wanted) places.add(prng.between(1, counts[call]))
@@ -59,7 +59,7 @@ const sum = (verdicts: ReadonlyArray<Verdict>, of: (verdict: Verdict) => number)
   verdicts.reduce((total, verdict) => total + of(verdict), 0)
 
 describeUnless(withoutStrace(), "a failing disk", () => {
-  for (const journal of isFull ? (["wal", "rollback"] as const) : (["wal"] as const)) {
+  for (const journal of isFullScale ? (["wal", "rollback"] as const) : (["wal"] as const)) {
     it.live(
       `errors of writes, syncs and truncations: ${journal}`,
       () =>

@@ -5,13 +5,13 @@
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { memoryDirectory } from "../support.ts"
 import { chaos, hasFaketime } from "./chaos.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 5)
-const size = isFull ? { histories: 50_000, kills: 60, pauses: 60 } : { histories: 150, kills: 1, pauses: 1 }
+const size = isFullScale ? { histories: 50_000, kills: 60, pauses: 60 } : { histories: 150, kills: 1, pauses: 1 }
 
 describe(`tree locks of 4 processes on a file, ${size.kills} killed and ${size.pauses} paused beyond their lease`, () => {
   for (const skewed of [false, true]) {

@@ -8,12 +8,12 @@ import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { memoryDirectory } from "../support.ts"
 import { imports, rows } from "./importWorker.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const [count, kills, rowsPerStep] = isFull ? [1_000_000, 30, 500] : [4_000, 3, 10]
+const [count, kills, rowsPerStep] = isFullScale ? [1_000_000, 30, 500] : [4_000, 3, 10]
 const share = Math.floor(count / (kills + 1))
 
 it.live(

@@ -10,14 +10,14 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Store } from "@weft/domain/Store"
 import * as Cells from "@weft/domain/testing/internal/Cells"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { memoryDirectory } from "../support.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 31)
-const items = isFull ? 50_000 : 2_000
+const items = isFullScale ? 50_000 : 2_000
 const callers = 2
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
+const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
 const workerFile = path.join(import.meta.dirname, "onceWorker.ts")
 

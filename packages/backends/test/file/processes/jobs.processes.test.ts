@@ -10,15 +10,15 @@ import { Effect } from "effect"
 import { Store } from "@weft/domain/Store"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import * as Tx from "@weft/domain/Tx"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { memoryDirectory } from "../support.ts"
 import { isUp, orders, results } from "./jobWorker.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = chooseSeed()
-const [count, kills, outage] = isFull ? ([100_000, 40, "10 seconds"] as const) : ([400, 4, "1 second"] as const)
+const [count, kills, outage] = isFullScale ? ([100_000, 40, "10 seconds"] as const) : ([400, 4, "1 second"] as const)
 const workers = 4
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/file/processes/jobs.processes.test.ts`
+const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/file/processes/jobs.processes.test.ts`
 
 const start = (file: string, version: "older" | "newer"): ChildProcess =>
   fork(path.join(import.meta.dirname, "jobWorker.ts"), [file, version], {

@@ -9,12 +9,12 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Stream } from "effect"
 import { type Migrations, Store } from "@weft/domain"
 import { chooseSeed } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { directory, memoryDirectory } from "../support.ts"
 import { after, before, type WriterMessage, type Writes } from "./migrateWorker.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const count = isFull ? Number(process.env["WEFT_ENTRIES"] ?? 1_000_000) : 2_000
+const count = isFullScale ? Number(process.env["WEFT_ENTRIES"] ?? 1_000_000) : 2_000
 const seed = chooseSeed()
 const replay = `replay: WEFT_SEED=${seed}`
 
@@ -60,7 +60,7 @@ it.live(
   `migrate of ${count} entries beside a writer, killed three times`,
   () =>
     Effect.gen(function* () {
-      const file = path.join(yield* isFull ? directory : memoryDirectory, "prices.weft")
+      const file = path.join(yield* isFullScale ? directory : memoryDirectory, "prices.weft")
       // This process opens the store only before and after, so that it is no third user.
       const store = Effect.provide(Store.layer(FileBackend.layer({ path: file })))
       const fill = (from: number) =>
@@ -69,7 +69,7 @@ it.live(
       yield* store(Effect.forEach(starts, fill, { discard: true }))
 
       const writer = yield* start(file, "write", String(count), String(seed))
-      const phase = (millis: number) => Effect.andThen(Effect.sleep(isFull ? millis : 0), ask(writer, "report"))
+      const phase = (millis: number) => Effect.andThen(Effect.sleep(isFullScale ? millis : 0), ask(writer, "report"))
       const warmUp = yield* phase(3_000)
       const quiet = yield* phase(5_000)
       const startMillis = performance.now()
@@ -80,7 +80,7 @@ it.live(
       const seconds = ((performance.now() - startMillis) / 1_000).toFixed(1)
       const busy = yield* ask(writer, "stop")
       assert.isAtMost(last.rewritten, count - 3 * (count / 8), "the last run did again what the others had done")
-      if (isFull) {
+      if (isFullScale) {
         // The console of a test that passes is not shown.
         process.stdout.write(
           `writer on a quiet store: ${latencyOf(quiet)}\nwriter during migrate:   ${latencyOf(busy)}\n`
@@ -100,5 +100,5 @@ it.live(
       yield* store(compare)
       assert.equal(next, count)
     }).pipe(Effect.scoped),
-  isFull ? 3_600_000 : undefined
+  isFullScale ? 3_600_000 : undefined
 )

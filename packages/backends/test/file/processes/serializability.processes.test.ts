@@ -9,17 +9,17 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as History from "@weft/domain/testing/History"
 import * as Serializability from "@weft/domain/testing/Serializability"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { memoryDirectory } from "../support.ts"
 import type { Job, Name } from "./historyWorker.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 21)
 const processes = 4
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
+const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
 /** Shares of all transactions; lists cost the checker most. */
 const shares: Readonly<Record<Name, number>> = { register: 0.4, "list-cell": 0.2, "list-log": 0.2, skew: 0.2 }
-const total = isFull ? 200_000 : 2_000
+const total = isFullScale ? 200_000 : 2_000
 
 interface Run {
   readonly history: History.History

@@ -6,14 +6,13 @@ import { epochOf } from "@weft/domain/core/commits/Version"
 import * as DMap from "@weft/domain/DMap"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { untilTrue } from "../../services/kit.ts"
 import { apart, ask, networkTo, scoped, serverOf } from "./support.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-
-const [crashes, processes, transfersInStep] = isFull ? [10, 4, 250] : [2, 2, 24]
+const [crashes, processes, transfersInStep] = isFullScale ? [10, 4, 250] : [2, 2, 24]
 const fibers = 4
 const accountCount = 256
 
@@ -56,7 +55,7 @@ const startLoad = Effect.fnUntraced(function* (url: string) {
     // After a loss, the store may not know whether it had a commit.
     Effect.catchReason("StoreError", "CommitUnknown", () => Effect.sync(() => load.unknown++)),
     Effect.catchReason("StoreError", "Unavailable", () => Effect.void),
-    Effect.repeat({ schedule: Schedule.spaced(isFull ? 0 : 20), until: () => load.isOver })
+    Effect.repeat({ schedule: Schedule.spaced(isFullScale ? 0 : 20), until: () => load.isOver })
   )
   const workers = yield* Effect.forEach(
     load.gaps,

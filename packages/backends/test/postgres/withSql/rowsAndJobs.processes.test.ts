@@ -3,16 +3,16 @@ import { execFile } from "node:child_process"
 import { assert, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { type Fate, jobs, type Load } from "./rowsAndJobsWorker.ts"
 import { bothLayers, makeTable, placeAt, untilAllEnded } from "./support.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const count = isFull ? 2_000 : 80
+const count = isFullScale ? 2_000 : 80
 const processes = 2
 
 /** One in so many transactions kills its process. */
-const killEvery = isFull ? 200 : 40
+const killEvery = isFullScale ? 200 : 40
 
 const faults: ReadonlyArray<Fate> = ["rollback", "savepoint", "terminated", "unsent", "unanswered"]
 

@@ -11,8 +11,9 @@ import { chooseSeed } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { Conditions, leaseMillis } from "./Conditions.ts"
 import { History } from "./History.ts"
+import { isFullScale } from "../../../testing/scale.ts"
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 100))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 100))
 const first = chooseSeed()
 /** Seeds that have found a fault which the short form misses. 1431: the clock goes back between a take and its start. */
 const knownSeeds = process.env["WEFT_SEED"] === undefined ? [1431] : []

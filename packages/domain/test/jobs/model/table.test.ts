@@ -16,8 +16,9 @@ import { DJobs, Store } from "../../../src/index.ts"
 import { states } from "../../../src/jobs/types/JobSchemas.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { type Answer, type Given, type Job, Table } from "./Table.ts"
+import { isFullScale } from "../../../testing/scale.ts"
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (process.env["WEFT_SCALE"] === "full" ? 5_000 : 25))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 5_000 : 25))
 const stepsPerHistory = 80
 
 interface Running {

@@ -12,6 +12,7 @@ import * as Tx from "../../../src/transaction/Tx.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { farStore } from "./support/farStore.ts"
+import { isFullScale } from "../../../testing/scale.ts"
 
 type Work = Effect.Effect<unknown, unknown, Store>
 
@@ -104,7 +105,7 @@ const simulate = Effect.fnUntraced(function* (seed: number) {
 
 const first = chooseSeed()
 
-it.each(numbers(process.env.WEFT_SCALE === "full" ? 300 : 20).map((i) => first + i))(
+it.each(numbers(isFullScale ? 300 : 20).map((i) => first + i))(
   "each attempt sees one state, no read is stale, and all fibers end (replay: WEFT_SEED=%i)",
   async (seed) => expect(await new Sim({ seed }).run(Effect.orDie(Effect.scoped(simulate(seed))))).toEqual([])
 )

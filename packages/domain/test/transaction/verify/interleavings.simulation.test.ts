@@ -14,7 +14,8 @@ import { Prng } from "../../../testing/Prng.ts"
 import * as Programs from "../../../testing/internal/Programs.ts"
 import { names, pairs, start, triples } from "./support/bodies.ts"
 import { withoutHistory } from "./support/withoutHistory.ts"
-import { full, scale, seedOf } from "./support/scale.ts"
+import { scale, seedOf } from "./support/scale.ts"
+import { isFullScale } from "../../../testing/scale.ts"
 
 type Service = Backend["Service"]
 
@@ -158,7 +159,7 @@ describe("every interleaving has the result of a serial order", () => {
       schedules += explored.schedules
       if (explored.complete) complete++
     }
-    if (full)
+    if (isFullScale)
       process.stdout.write(
         `${setup.name}: ${programs.length} programs, ${complete} completely, ${schedules} schedules\n`
       )
@@ -168,13 +169,13 @@ describe("every interleaving has the result of a serial order", () => {
     const chosen = some(pairs(), 24, 400)
     it(`pairs, ${setup.name}`, { timeout: scale(60_000, 1_800_000) }, async () => {
       const { complete } = await count(setup, chosen, scale(60, 500_000))
-      if (full) expect(complete).toBe(chosen.length)
+      if (isFullScale) expect(complete).toBe(chosen.length)
     })
   }
   const chosen = some(triples(), 3, 60)
   it(`triples, ${setups[0]!.name}`, { timeout: scale(60_000, 1_800_000) }, async () => {
     const { complete } = await count(setups[0]!, chosen, scale(150, 50_000))
-    if (full) expect(complete).toBe(chosen.length)
+    if (isFullScale) expect(complete).toBe(chosen.length)
   })
 })
 

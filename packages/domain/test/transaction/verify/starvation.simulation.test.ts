@@ -12,7 +12,8 @@ import { Prng } from "../../../testing/Prng.ts"
 import * as Sim from "../../../testing/Sim.ts"
 import { farStore } from "./support/farStore.ts"
 import * as Setups from "./support/storeSetups.ts"
-import { full, replay, scale, seedOf } from "./support/scale.ts"
+import { replay, scale, seedOf } from "./support/scale.ts"
+import { isFullScale } from "../../../testing/scale.ts"
 
 const file = "starvation.simulation.test.ts"
 const cells = scale(200, 1_000)
@@ -95,7 +96,7 @@ describe(`a body that reads ${cells} cells against ${writers} writers of them co
             expect(commits, replay(file, seed)).toBeGreaterThan(writers)
             seen.push(attempts)
           }
-          if (full) process.stdout.write(`${setup.name}, ${engines} engine(s): attempts ${seen.join(" ")}\n`)
+          if (isFullScale) process.stdout.write(`${setup.name}, ${engines} engine(s): attempts ${seen.join(" ")}\n`)
         }
       )
     }

@@ -5,11 +5,12 @@
  */
 import { expect, it } from "vitest"
 import { chooseSeed } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { faultNames } from "./faults.ts"
 import { play } from "./History.ts"
 
 const givenCount = process.env["WEFT_HISTORIES"]
-const count = Number(givenCount ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 20))
+const count = Number(givenCount ?? (isFullScale ? 20_000 : 20))
 /** Each kind must occur within so many histories. */
 const coveringCount = 300
 const first = chooseSeed()

@@ -5,6 +5,7 @@ import { Effect, Fiber } from "effect"
 import { chunksOf } from "effect/Array"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
+import { isFullScale } from "@weft/domain/testing/scale"
 import { onPgBouncer, onPostgres, type OnPostgres } from "../../../services/onPostgres.ts"
 import { query } from "../../../services/postgres.ts"
 import { untilRow } from "../../operations/support.ts"
@@ -13,8 +14,7 @@ import { placeAt, storeLayer } from "../support.ts"
 import { clientNames } from "./clients.ts"
 import { type ClientLoad, jobs, runWithFaults } from "./withFaults.ts"
 
-const isFull = process.env["WEFT_SCALE"] === "full"
-const count = isFull ? 2_000 : 16
+const count = isFullScale ? 2_000 : 16
 
 const faults: ReadonlyArray<Fate> = ["rollback", "savepoint", "terminated", "unsent", "unanswered"]
 
@@ -92,8 +92,8 @@ const register = (on: OnPostgres): void => {
       it.live(`${client}, ${way}: ${count} transactions, half of them with a fault (seed ${seed})`, () => {
         const random = Prng.make(seed)
         const fateOf = (i: number): Fate => {
-          if (isFull && i % 1000 === 509) return i < 1000 ? "killed" : "killedInCommit"
-          return i % 2 === 0 ? "commit" : isFull ? random.pick(weightedFaults) : faults[i % faults.length]!
+          if (isFullScale && i % 1000 === 509) return i < 1000 ? "killed" : "killedInCommit"
+          return i % 2 === 0 ? "commit" : isFullScale ? random.pick(weightedFaults) : faults[i % faults.length]!
         }
         const place = placeAt(on.url())
         const transactions = Array.from({ length: count }, (_, i) => [`${i} of ${place.namespace}`, fateOf(i)] as const)
