@@ -324,7 +324,7 @@ export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreEr
     }
     if (sharedSession.session !== undefined && !sharedSession.session.isLost())
       return Effect.succeed(sharedSession.session)
-    if (engine.isClosing) return Effect.fail(closedError())
+    if (engine.isClosing) return Effect.fail(engine.closedError())
     return (sharedSession.opening ??= openShared(engine, store, sharedSession, context))
   })
 

@@ -13,6 +13,7 @@ import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { portOf, reasonOf } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"
+import { redactErrors } from "../../src/serve/redactErrors.ts"
 
 const Account = Schema.Struct({ email: Schema.String, cents: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0)) })
 const plain = { key: Schema.String, value: Account }
@@ -30,7 +31,7 @@ const failures = {
 
 const app = {
   fail: ServerQuery.make("fail", {
-    payload: { reason: Schema.Literals(["Unavailable", "CommitUnknown", "LimitExceeded"]) },
+    payload: { reason: Schema.Literals(["Unavailable", "LimitExceeded"]) },
     success: Schema.Void,
     run: ({ reason }) => Effect.fail(failures[reason])
   }),
@@ -79,7 +80,8 @@ it("the error of a function or a query tells an end user its reason, and only th
 
       for (const reason of ["Unavailable", "LimitExceeded"] as const)
         expect((yield* refusal(fail({ reason })))._tag).toBe(reason)
-      expect((yield* refusal(Stream.runDrain(fail.live({ reason: "CommitUnknown" }))))._tag).toBe("CommitUnknown")
+      // Calls and live queries are retried after this reason, so a client would get it only much later.
+      expect((yield* refusal(Effect.flip(redactErrors("fail")(failures.CommitUnknown))))._tag).toBe("CommitUnknown")
 
       const once = (cents: number) => signUp({ email: "", cents }, { idempotencyKey: "k" })
       yield* asVisitor(once(1))

@@ -61,7 +61,7 @@ export class Engine extends StoreClient {
     if (this.sync !== undefined) this.reader = new SyncReader(this, this.keyQueues, this.sync)
     else {
       this.absentKeys = new Set()
-      this.groupCommit = new GroupCommit(this)
+      this.groupCommit = new GroupCommit(this, () => this.endWaits())
       this.reader = new AsyncReader(this, this.keyQueues, this.groupCommit)
       this.changeFeeds = new ChangeFeeds(this, this.waiters, this.reader)
       this.onForeignCommit = () => this.sharedPriority.startWatching()
@@ -116,12 +116,17 @@ export class Engine extends StoreClient {
     // would hang. The yield lets such fibers start first.
     return Effect.map(Effect.andThen(Effect.yieldNow, this.endBackground), () => {
       this.groupCommit?.close()
-      this.keyQueues.close()
-      this.localPriority.close()
-      this.waiters.wakeAll()
+      this.endWaits()
       this.metrics.report()
     })
   })
+
+  /** Wakes all transactions that wait, so that they find the store closed. */
+  private endWaits(): void {
+    this.keyQueues.close()
+    this.localPriority.close()
+    this.waiters.wakeAll()
+  }
 
   /** For a store in memory: starts to tell the waiters of each commit. The first waiter calls this. */
   watchChanges(): void {

@@ -9,6 +9,7 @@
  *   sent has its outcome, all earlier commits have theirs.
  * - A notified transaction goes on at once, and may look at other commits of its batch. So all outcomes of a batch are
  *   recorded before any transaction is notified.
+ * - After a defect, such as a broken invariant, later commits could have wrong conditions. So the engine stops (`stop`).
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -37,6 +38,7 @@ import {
   tooManyQueued
 } from "./PendingCommit.ts"
 import type { StoreClient } from "./StoreClient.ts"
+import { invariant } from "../../core/invariant.ts"
 
 /**
  * Batches that may be in flight at once. The second value is for a store that syncs. There each batch may cost a sync of
@@ -82,7 +84,11 @@ export class GroupCommit {
    */
   readonly unknownSequences: Set<number> = new Set()
 
-  constructor(engine: StoreClient) {
+  private readonly onStop: () => void
+
+  /** `onStop` ends the other waits of the engine after a defect. */
+  constructor(engine: StoreClient, onStop: () => void) {
+    this.onStop = onStop
     this.engine = engine
     const { maxQueueMillis } = engine.backend.capabilities
     this.throttle = maxQueueMillis === undefined ? undefined : new CommitThrottle(maxQueueMillis, engine.clock)
@@ -118,10 +124,15 @@ export class GroupCommit {
 
   private push(pending: PendingCommit): PendingCommit {
     if (this.engine.isClosed) {
-      pending.resolve({ _tag: "Failed", error: closedError() })
+      pending.resolve({ _tag: "Failed", error: this.engine.closedError() })
       return pending
     }
-    if (pending.writes.length > 0) this.speculativeReads.add(pending)
+    try {
+      if (pending.writes.length > 0) this.speculativeReads.add(pending)
+    } catch (defect) {
+      this.stop(defect)
+      throw defect
+    }
     this.throttle?.queued(pending)
     this.queue.push(pending)
     if (this.wakeSender !== undefined && !this.isRecording) {
@@ -163,7 +174,9 @@ export class GroupCommit {
   /** Removes a commit that was not sent yet. Returns `false` if it is too late. */
   withdraw(pending: PendingCommit): boolean {
     if (pending.status !== "queued") return false
-    this.queue.splice(this.queue.indexOf(pending), 1)
+    const index = this.queue.indexOf(pending)
+    invariant(index >= 0, "a queued commit is in the queue")
+    this.queue.splice(index, 1)
     this.recordOutcome(pending, { _tag: "Stale", stale: { keys: [], ranges: [], local: true } })
     this.notifyAll([pending])
     return true
@@ -181,6 +194,22 @@ export class GroupCommit {
     for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: closedError() })
     this.notifyAll([...inFlight.flatMap(({ commits }) => commits), ...queue])
   }
+
+  /** Closes the engine after a defect. Unlike `close`, it leaves the speculative state alone, which may be corrupt. */
+  private stop(defect: unknown): void {
+    const { engine } = this
+    const error = engine.markStopped(defect)
+    const sent = this.inFlight.splice(0).flatMap(({ commits }) => commits)
+    const queued = this.queue.splice(0)
+    this.sentCount = 0
+    for (const pending of sent)
+      if (!pending.isResolved) pending.resolve(unknownOutcome(engine, pending, Exit.fail(error)))
+    for (const pending of queued) if (!pending.isResolved) pending.resolve({ _tag: "Failed", error })
+    for (const pending of [...sent, ...queued]) pending.notifyObservers()
+    this.onStop()
+  }
+
+  private readonly orStop = Effect.catchDefect((defect) => Effect.sync(() => this.stop(defect)))
 
   /** Waits until the outcome of a commit is known. */
   awaitOutcome(pending: PendingCommit): Effect.Effect<void> {
@@ -213,14 +242,14 @@ export class GroupCommit {
   // Sending -----------------------------------------------------------------------------------------------------------
 
   /** Sends batches as long as the store is open. */
-  readonly run: Effect.Effect<never> = Effect.suspend(() =>
+  readonly run: Effect.Effect<void> = Effect.suspend(() =>
     Effect.forever(
       Effect.andThen(
         this.waitForCommits,
         Effect.suspend(() => this.sendBatch())
       ),
       { disableYield: true }
-    )
+    ).pipe(this.orStop)
   )
 
   /**
@@ -284,14 +313,17 @@ export class GroupCommit {
       earlier.blocksQueue = true
       return Effect.void
     }
-    const { commits, refused, requests } = this.makeRequests(this.queue.splice(0, length))
+    const { commits, refused, requests } = this.makeRequests(this.queue.slice(0, length))
+    this.queue.splice(0, length)
     const batch = commits.length === 0 ? undefined : new Batch(commits, knownVersion, footprint)
     // The transactions of refused commits continue as soon as they are notified, and must then see that this batch is
     // in flight.
     if (batch !== undefined) this.inFlight.push(batch)
     this.sentCount += commits.length
     if (refused.length > 0) this.notifyAll(refused)
-    return batch === undefined ? Effect.void : Effect.forkChild(this.send(batch, requests), startImmediately)
+    return batch === undefined
+      ? Effect.void
+      : Effect.forkChild(this.orStop(this.send(batch, requests)), startImmediately)
   }
 
   /** Calls the store, and ends when the batch has its answers. */
@@ -309,6 +341,8 @@ export class GroupCommit {
       return Effect.void
     }
     return Effect.flatMap(Effect.exit(engine.backend.commit(requests)), (exit) => {
+      // The engine has stopped meanwhile, and has given each commit an outcome.
+      if (batch.last.isResolved) return Effect.void
       if (Exit.isSuccess(exit) && exit.value.length === length) {
         throttle?.answered(length, Number(sentNanos) / 1e6, this.queue[0]?.queuedMillis, sentCount)
         return answered(exit.value)
@@ -342,7 +376,7 @@ export class GroupCommit {
     const sendSingle = (single: Batch, i: number): Effect.Effect<void> => {
       const earlier = this.openUpTo(single.last.position - 1)
       if (earlier !== undefined) return Effect.flatMap(this.awaitOutcome(earlier), () => sendSingle(single, i))
-      const request = this.requestOf(single.last, 0, this.resolvedBelow, this.engine.nowMillis())
+      const request = this.requestOf(single.last, [], this.resolvedBelow, this.engine.nowMillis())
       if ("writes" in request) return this.send(single, [{ ...request, base: requests[i]!.base }])
       return Effect.sync(() => this.recordInOrder(single, [{ _tag: "Stale", stale: request }]))
     }
@@ -365,7 +399,7 @@ export class GroupCommit {
     const requests: Array<CommitRequest> = []
     const refused: Array<PendingCommit> = []
     for (const pending of queued) {
-      const request = this.requestOf(pending, commits.length, resolvedBelow, nowMillis)
+      const request = this.requestOf(pending, commits, resolvedBelow, nowMillis)
       if ("writes" in request) {
         commits.push(pending)
         requests.push(request)
@@ -377,24 +411,26 @@ export class GroupCommit {
     return { commits, requests, refused }
   }
 
-  /** Marks a commit as sent and returns its request, or returns its conflict. */
+  /** Marks a commit as sent and returns its request, or returns its conflict. `earlier`: the commits before it in its batch. */
   private requestOf(
     pending: PendingCommit,
-    batchIndex: number,
+    earlier: ReadonlyArray<PendingCommit>,
     resolvedBelow: number,
     nowMillis: number
   ): CommitRequest | Stale {
     const { engine } = this
+    invariant(!pending.isResolved, "a commit that has an outcome is never sent")
     // The store has begun a new epoch since this attempt began, so the attempt's schema numbers may be lost. The store
     // would not notice that if the commit has no reads, because such a commit gets the newest version as its base. So
     // the engine rejects the commit here.
     if (pending.opened !== undefined && pending.opened !== engine.opened) return { keys: [], ranges: [], local: false }
-    const checks = checksOf(pending, batchIndex)
+    const checks = checksOf(pending, earlier)
     if (!("reads" in checks)) return checks
     const { atMillis, base, durability, writes } = pending
     if (writes.length > 0 && pending.sequence < 0) pending.sequence = ++engine.sequence
+    invariant(!hasId(pending) || pending.sequence >= resolvedBelow, "the store keeps the outcome of a commit in flight")
     pending.status = "sent"
-    pending.batchIndex = batchIndex
+    pending.batchIndex = earlier.length
     return {
       id: writes.length > 0 ? { client: engine.clientId, sequence: pending.sequence } : undefined,
       resolvedBelow,
@@ -431,13 +467,14 @@ export class GroupCommit {
     if (this.isRecording) return
     this.isRecording = true
     for (let batch = this.inFlight[0]; batch?.answers !== undefined; batch = this.inFlight[0]) {
-      this.inFlight.shift()
       this.sentCount -= batch.commits.length
       this.isAlone = batch.commits.length === 1 && this.openCount === 0
       this.recordOutcomes(batch.commits, batch.answers)
+      this.inFlight.shift()
       this.notifyAll(batch.commits)
     }
     this.isRecording = false
+    invariant(this.inFlight.length > 0 || this.sentCount === 0, "each sent commit is in a batch in flight")
     this.wakeIfDue()
   }
 

@@ -21,6 +21,7 @@ import { keyAndVersion, resolveTakes, sizeOf } from "../../core/commits/Writes.t
 import { commitUnknown, overloaded, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { typeId } from "../../core/typeId.ts"
+import { invariant } from "../../core/invariant.ts"
 
 /** Why an attempt can't commit. */
 export interface Stale {
@@ -171,6 +172,8 @@ export class PendingCommit {
    * Records the outcome. `notifyObservers` notifies the observers later, when all outcomes of the batch are recorded.
    */
   resolve(resolution: Resolution): void {
+    invariant(this.resolution === undefined, "a commit has one outcome")
+    invariant(resolution._tag !== "Committed" || this.status === "sent", "only a commit that was sent takes effect")
     this.resolution = resolution
     this.reads = none
     this.ranges = none
@@ -208,26 +211,30 @@ export const overwrittenBy = (where: Overwritten): Stale =>
 
 /**
  * Returns the conditions that the store must check for a commit, or the conflict if a read is known to be invalid.
- * `batchIndex` is the commit's position in the batch that is being built.
+ * `earlier` has the commits before it in the batch that is being built.
  *
  * The transaction may have read from a commit that has no version yet. No batch is sent beside one that it has read from,
  * so that commit is earlier in the same batch. The condition then names its index (`after`) instead of a version.
  */
 export const checksOf = (
   pending: PendingCommit,
-  batchIndex: number
+  earlier: ReadonlyArray<PendingCommit>
 ): Pick<CommitRequest, "reads" | "ranges"> | Stale => {
   const reads: Array<ReadCheck> = []
   for (const entry of pending.reads) {
     const { key } = entry
     const dependency = dependencyOf(entry)
+    invariant(
+      dependency === undefined || dependency.isResolved || earlier[dependency.batchIndex] === dependency,
+      "a commit has read only from resolved commits, and from earlier ones of its batch"
+    )
     if (dependency?.status === "sent") reads.push({ key, version: 0, after: dependency.batchIndex })
     else if (dependency?.status !== "failed") reads.push({ key, version: entry.base?.version ?? 0 })
     else return overwrittenBy({ key })
   }
   const ranges: Array<RangeCheck> = []
   for (const range of pending.ranges) {
-    const check = rangeCheckOf(pending, range, batchIndex)
+    const check = rangeCheckOf(pending, range, earlier.length)
     if (check === undefined) return { keys: [], ranges: [], local: true }
     ranges.push(check)
   }

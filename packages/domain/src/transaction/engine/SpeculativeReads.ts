@@ -24,6 +24,7 @@ import { LastWriters } from "./LastWriters.ts"
 import { rangeOf, type ReadPoint } from "./reads/Fetched.ts"
 import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./UnacknowledgedWrites.ts"
 import { dependencyOf, type Lineage, movesOf, type Overwritten, type PendingCommit } from "./PendingCommit.ts"
+import { invariant } from "../../core/invariant.ts"
 
 /**
  * To move a snapshot, its reads are compared with the commits since. So resolved commits are remembered, up to this
@@ -68,6 +69,8 @@ export class SpeculativeReads {
   private newestOwnVersion: Version = -1
   /** Position of the newest commit in the order of this engine. */
   position = -1
+  /** Position of the newest commit that has taken effect. */
+  private committedPosition = -1
   readonly unacknowledged = new UnacknowledgedWrites()
   /** The keys and ranges that transactions have read, as they are in the newest speculative state. */
   readonly rows = new KnownRows(maxRowBytes)
@@ -86,6 +89,7 @@ export class SpeculativeReads {
 
   /** Begins a new lineage at `version`. Attempts and commits of the old lineage can't continue in the new one. */
   restart(version: Version): void {
+    invariant(version >= this.version, "the speculative state never goes back to an older version")
     this.lineage = { version, isBroken: false }
     this.startVersion = version
     this.rows.clear()
@@ -313,6 +317,8 @@ export class SpeculativeReads {
 
   /** Called when a commit is queued. */
   add(pending: PendingCommit): void {
+    invariant(pending.position === this.position, "commits join the speculative state in their order")
+    invariant(pending.lineage === undefined || this.isReadable(pending), "no commit continues a lineage that has ended")
     this.unacknowledged.add(pending)
     this.recent.push(pending)
     for (const write of pending.writes) {
@@ -329,6 +335,8 @@ export class SpeculativeReads {
    * later batch that has passed the commit leaves the same gap as another process.
    */
   committed(pending: PendingCommit, version: Version): void {
+    invariant(pending.position > this.committedPosition, "commits are recorded in their order")
+    this.committedPosition = pending.position
     this.unacknowledged.remove(pending)
     this.lastWriters?.committed(pending)
     const { lineage } = this

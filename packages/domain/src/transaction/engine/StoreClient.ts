@@ -2,6 +2,7 @@
  * An open store, as the parts of its transaction engine use it: the backend, its limits and options, and the versions
  * that this process knows.
  */
+import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -17,6 +18,7 @@ import { wholeOption } from "../run/numbers.ts"
 import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
 import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
 import { weftVersion } from "../../backend/copies.ts"
+import { closed, closedError } from "../../backend/errors.ts"
 
 /** Options of the engine, given to `Store.layer`. */
 export interface EngineOptions {
@@ -77,6 +79,8 @@ export class StoreClient {
   partitionLabel: string | undefined = undefined
   /** Whether the store was closed. From then on, every operation fails with `closedError`. */
   isClosed = false
+  /** Set if a defect has closed the store. */
+  private stoppedError: StoreError | undefined = undefined
   readonly context: Context.Context<never>
   /** The retry policy with which the store was opened. */
   readonly retryPolicy: (typeof ProgramPolicy)["Service"]
@@ -150,9 +154,24 @@ export class StoreClient {
   /** Ends the engine's own fibers. */
   protected readonly endBackground: Effect.Effect<void> = Scope.close(this.background, Exit.void)
 
+  /** Returns the error of an operation after `isClosed` was set. */
+  closedError(): StoreError {
+    return this.stoppedError ?? closedError()
+  }
+
+  /** Refuses all further operations because of a defect in the engine, and logs it. Returns their error. */
+  markStopped(defect: unknown): StoreError {
+    if (this.stoppedError !== undefined) return this.stoppedError
+    const message = `The store has stopped in this process, so that a defect can't corrupt data (${String(defect)}). Acknowledged commits are safe, and no more are sent. Open the store again.`
+    this.isClosed = true
+    this.stoppedError = closed(message, { cause: defect })
+    this.fork(Effect.logError(message, Cause.die(defect)), true)
+    return this.stoppedError
+  }
+
   /** Whether the store closes or is closed. No new sessions can start then. */
   get isClosing(): boolean {
-    return this.scope.state._tag === "Closed"
+    return this.isClosed || this.scope.state._tag === "Closed"
   }
 
   /** Calls `action` every `millis` until it returns `false`. */

@@ -106,10 +106,11 @@ export class ExternalCommit {
     // The request is in no batch, so it can't name a pending commit that it has read from. These commits must have
     // their outcomes first.
     return Effect.flatMap(awaitDependencies(engine, attempt), () => {
+      if (engine.isClosed) return Effect.fail(engine.closedError())
       if (attempt.journal.hasWrites) checkWriteFences(attempt)
       if (attempt.stale !== undefined || attempt.opened !== engine.opened) return this.conflict()
       const pending = new PendingCommit(0, attempt.version, attempt.journal)
-      const checks = checksOf(pending, 0)
+      const checks = checksOf(pending, [])
       if (!("reads" in checks)) return this.conflict(checks)
       const { localPriority } = engine
       this.isHeldBack = localPriority.isInUse && localPriority.blocks(attempt.transaction, pending.writes)

@@ -24,7 +24,6 @@ import { isUncounted, JournalEntry, placeholderOf, WriteKind } from "../../core/
 import type { Key } from "../../core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { closedError } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { askForTime, followedClock, storeMillis } from "../../backend/storeTime.ts"
 import type { TransactionHandle } from "../Transaction.ts"
@@ -204,7 +203,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   begin(): void {
     this.journal.beginOperation()
     if (this.parent === undefined) {
-      if (this.engine.isClosed) throw closedError()
+      if (this.engine.isClosed) throw this.engine.closedError()
       return
     }
     this.parent.begin()

@@ -11,7 +11,6 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { requeueTaken, itemsTakenBy, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
-import { closedError } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import { Attempt } from "./Attempt.ts"
@@ -121,7 +120,7 @@ export const runAlone = (spec: OperationEffect<unknown>, engine: Engine, fiber: 
  * conflict, or has hooks to run after the commit.
  */
 const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: AnyFiber): AnyEffect | undefined => {
-  if (engine.isClosed) return Exit.fail(closedError())
+  if (engine.isClosed) return Exit.fail(engine.closedError())
   if (isAnyPrioritized(engine) || fencesOf(fiber.context, engine).length > 0) return undefined
   const transaction = new RunningTransaction(engine, fiber, spec)
   transaction.hasQueued = true

@@ -20,6 +20,7 @@ const take = (from: string): Write => ({ _tag: "Take", from, to: undefined, limi
 
 const commit = (reads: SpeculativeReads, writes: ReadonlyArray<Write>): PendingCommit => {
   const pending = new PendingCommit(++reads.position, 0, new Journal(), writes)
+  pending.status = "sent"
   pending.lineage = reads.lineage
   reads.add(pending)
   return pending

@@ -33,6 +33,7 @@ it("finds the newest pending write of every key, and forgets keys without one", 
       else journal.set(key, text(`${position}`))
     }
     const pending = new PendingCommit(position, 0, journal)
+    pending.status = "sent"
     unacknowledged.add(pending)
     open.push(pending)
     while (open.length > 0 && random.chance(open.length > 16 ? 0.9 : 0.4)) {
@@ -82,6 +83,7 @@ it("computes sums from the store and the pending writes alone", () => {
       ? ({ _tag: "Set", key, value: fromCounter(n) } as const)
       : ({ _tag: "Add", key, delta: n } as const)
     const pending = new PendingCommit(position, 0, new Journal(), [write])
+    pending.status = "sent"
     pending.lineage = lineage
     unacknowledged.add(pending)
     open.push(pending)
