@@ -209,7 +209,7 @@ export class NotUnique extends Schema.TaggedError<NotUnique>()("NotUnique", {
   }
 }
 
-/** The installed Effect reads or writes values in another format than Weft's. The store was not opened. */
+/** The installed Effect reads or writes values in another format than Weft's, or lacks something that Weft needs. */
 export class UnsupportedEffect extends Schema.TaggedError<UnsupportedEffect>()("UnsupportedEffect", {
   message: Schema.String
 }) {

@@ -34,6 +34,12 @@ export const closedError = (): Reasons.StoreError =>
     "The store was closed while this process still used it. Nothing was written. Keep its Layer open until all fibers have ended."
   )
 
+/** The error if Effect has changed something that it does not promise. `what` is what Weft then can't do. */
+export const unknownEffect = (what: string): Reasons.StoreError =>
+  unsupportedEffect(
+    `With the installed version of Effect, Weft can't ${what}. Nothing was written. Install the version that Weft's README names, or a newer Weft.`
+  )
+
 type CodeOf<Reason> = "code" extends keyof Reason ? NonNullable<Reason["code"]> : never
 
 /** No two reasons share a code. */

@@ -40,6 +40,7 @@ import { handleJob } from "./handleJob.ts"
 import { decodeExit, defects, despiteOutages, encodeExit, forever, jsonCodec } from "./outcomes.ts"
 import { CurrentRun, type WorkflowRun, type Shared } from "./WorkflowRun.ts"
 import { runStep, suspended } from "./steps.ts"
+import { checkEffectInternals } from "./effectInternals.ts"
 
 export { Transact, type Transactor } from "./steps.ts"
 
@@ -159,6 +160,7 @@ const make = Effect.fnUntraced(function* (options: Options) {
   if (keepMillis === 0) throw new RangeError("keep of WeftWorkflow must be longer than 0 ms")
   wholeOption("concurrency of WeftWorkflow", concurrency, 1)
   wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
+  yield* checkEffectInternals
   const [store, scope] = [yield* Store, yield* Effect.scope]
   const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
   const dataWaits = new DataWaits(executions)

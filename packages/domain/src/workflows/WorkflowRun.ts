@@ -28,6 +28,7 @@ import {
 } from "./Executions.ts"
 import { despiteOutages, stalls } from "./outcomes.ts"
 import { UnhandledFailures } from "./UnhandledFailures.ts"
+import { makeInstance } from "./effectInternals.ts"
 
 export type Instance = WorkflowEngine.WorkflowInstance["Service"]
 
@@ -96,10 +97,7 @@ export class WorkflowRun {
     this.order = new ArrivalOrder(expected)
     // Effect skips the compensations of an abandoned instance. A broken run needs that. So does a compensation that
     // suspends: Effect goes on closing the scope, and the next compensation would overtake it.
-    this.instance = Object.defineProperty(WorkflowEngine.WorkflowInstance.initial(workflow, job.id), "abandoned", {
-      get: () => this.broken !== undefined || this.isCompensationWaiting,
-      set: () => {}
-    })
+    this.instance = makeInstance(workflow, job.id, () => this.broken !== undefined || this.isCompensationWaiting)
   }
 
   get isCompensationWaiting(): boolean {

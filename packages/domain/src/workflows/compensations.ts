@@ -8,6 +8,7 @@ import { now } from "./Executions.ts"
 import { encodeExit, stalls } from "./outcomes.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 import { decodeOrStall } from "./steps.ts"
+import { wrapFinalizers, type Finalizer } from "./effectInternals.ts"
 
 type AnyExit = Exit.Exit<unknown, unknown>
 
@@ -16,20 +17,17 @@ const isInterruption = (exit: AnyExit | undefined): boolean =>
 
 /** Effect only adds the defect of a compensation to the result. A resume must know which steps have caused it. */
 const watchFinalizers = (run: WorkflowRun): void => {
-  const { state } = run.instance.scope
-  if (state._tag !== "Open") return
   const note = (cause: Cause.Cause<never>) => {
     if (stalls(cause)) run.broken ??= cause
     else if (Cause.hasDies(cause))
       run.failedCompensations.push({ cause, forget: run.failures.entries(Cause.squash(cause)) })
   }
-  const watched = (finalizer: (exit: AnyExit) => Effect.Effect<void>) => (exit: AnyExit) =>
+  const watched = (finalizer: Finalizer) => (exit: AnyExit) =>
     Effect.onError(
       Effect.suspend(() => (run.failures.clear(), finalizer(exit))),
       (cause) => Effect.sync(() => note(cause))
     )
-  state.finalizer &&= watched(state.finalizer)
-  for (const [key, finalizer] of state.finalizers ?? []) state.finalizers!.set(key, watched(finalizer))
+  wrapFinalizers(run.instance, watched)
 }
 
 /**

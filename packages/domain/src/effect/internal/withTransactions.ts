@@ -19,6 +19,7 @@ import { independently } from "../../transaction/external/strayWrites.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
+import { unknownEffect } from "../../backend/errors.ts"
 
 type Storage = MessageStorage.MessageStorage["Service"]
 type Step = Effect.Effect<unknown, unknown>
@@ -94,6 +95,12 @@ const aroundWait = (wait: Effect.Effect<void, unknown>) =>
     Effect.die(new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again"))
   )
 
+/** If Effect had another key for `AfterCommit`, callers would get responses before their commit. */
+const checkAfterCommit = (storage: Storage): Effect.Effect<void> =>
+  Effect.flatMap(storage.withTransaction(AfterCommit), (steps) =>
+    steps === undefined ? Effect.die(unknownEffect("delay a response until its commit")) : Effect.void
+  )
+
 /** Makes a storage whose `withTransaction` runs transactions of the store. */
 export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.Shape) => {
   // If Effect can't encode a handler's result, it saves a defect instead. The caller gets that, so nothing may be written.
@@ -103,7 +110,10 @@ export const withTransactions = (encoded: MessageStorage.Encoded, store: Store.S
         saved.setback ??= { cause: Cause.die("The result can't be encoded") }
       return encoded.saveReply(reply)
     })
-  return Effect.map(MessageStorage.makeEncoded({ ...encoded, saveReply }), (storage) => transactional(storage, store))
+  return MessageStorage.makeEncoded({ ...encoded, saveReply }).pipe(
+    Effect.tap(checkAfterCommit),
+    Effect.map((storage) => transactional(storage, store))
+  )
 }
 
 const transactional = (storage: Storage, store: Store.Shape): Storage => ({

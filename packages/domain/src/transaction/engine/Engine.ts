@@ -8,7 +8,7 @@ import type { Backend } from "../../backend/Backend.ts"
 import type { CommitId, Outcome } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { SessionNames } from "./SessionNames.ts"
-import { unavailable } from "../../backend/errors.ts"
+import { unavailable, unknownEffect } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
@@ -164,6 +164,9 @@ export const make = (backend: Backend["Service"], options: EngineOptions): Effec
     const clientId = yield* yield* SessionNames
     const engine = new Engine(backend, options, scope, context, clientId)
     // This finalizer is registered first, so it runs after all others.
+    // `sessions/Turns.ts` reads this field, and would otherwise hold interrupted handlers back.
+    if (!("_interruptedCause" in (yield* Effect.fiber)))
+      return yield* Effect.die(unknownEffect("tell whether a fiber is interrupted"))
     yield* Effect.addFinalizer(() => engine.close)
     const { sync } = backend
     if (sync !== undefined) engine.noticeEpoch(sync.version)

@@ -3,7 +3,7 @@
  * the first, a write inside `sql.withTransaction` would no longer be refused, and would stay after a rollback. So each
  * store tries both when it opens.
  */
-import { invalidInput } from "@weft/domain/internal/errors"
+import { unknownEffect } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -16,12 +16,6 @@ import { isInBareTransaction } from "./bareTransaction.ts"
 
 type Client = Pick<SqlClient, "transactionService" | "withTransaction">
 type NestingKey = Context.Key<Semaphore.Semaphore, Semaphore.Semaphore>
-
-const unknownVersion = (what: string): StoreError =>
-  invalidInput(
-    `The PostgreSQL store can't ${what} with this version of Effect, so its writes could stay after a rollback of your SQL. ` +
-      "Nothing was written. Upgrade Weft, or go back to the earlier version of Effect."
-  )
 
 const nestingKeys = new WeakMap<object, NestingKey>()
 
@@ -36,8 +30,7 @@ export const nestingKeyOf = (client: Client): Effect.Effect<NestingKey, StoreErr
   const nested = Context.makeUnsafe(new Map([[client.transactionService.key, [undefined, 0]]]))
   return Effect.flatMap(Effect.exit(Effect.setContext(client.withTransaction(Effect.void), nested)), (exit) => {
     const error = Exit.isFailure(exit) ? Cause.squash(exit.cause) : undefined
-    if (!Context.isServiceNotFoundError(error))
-      return Effect.fail(unknownVersion("follow a nested sql.withTransaction"))
+    if (!Context.isServiceNotFoundError(error)) return Effect.fail(unknownEffect("follow a nested sql.withTransaction"))
     const key = Context.Service<Semaphore.Semaphore>(error.key)
     nestingKeys.set(client.transactionService, key)
     return Effect.succeed(key)
@@ -67,6 +60,6 @@ export const checkEffectKeys: Effect.Effect<void, StoreError> = Effect.gen(funct
   // Nothing is sent, so nothing uses the connection.
   const withTransaction = withoutStatements(transactionService, {} as Connection)
   const isSeen = yield* Effect.orDie(withTransaction(Effect.map(Effect.context<never>(), isInBareTransaction)))
-  if (!isSeen) return yield* unknownVersion("tell whether it is used inside sql.withTransaction")
+  if (!isSeen) return yield* unknownEffect("tell whether it is used inside sql.withTransaction")
   yield* Effect.asVoid(nestingKeyOf({ transactionService, withTransaction }))
 }).pipe(Effect.withTracerEnabled(false))

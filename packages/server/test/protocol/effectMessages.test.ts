@@ -1,0 +1,30 @@
+/** `effect/rpc` has no code for two conditions, so the client knows them by their messages. */
+import { Effect, Layer, Schema } from "effect"
+import { expect, it } from "vitest"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Client, Collections, ServerFunction } from "../../src/index.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { portOf } from "../support/endUsers.ts"
+import { run } from "../support/served.ts"
+
+const returning = <A>(name: string, success: Schema.Codec<A>, value: A) =>
+  ServerFunction.make(name, { payload: {}, success, run: () => Effect.succeed(value) })
+
+const served = { changed: returning("changed", Schema.String, "text") }
+const known = { changed: returning("changed", Schema.Boolean, true), missing: returning("missing", Schema.Int, 1) }
+const { changed, missing } = Collections.remote(known)
+
+it("a client tells an unknown call from a write whose result it can't read", () =>
+  run(
+    Effect.gen(function* () {
+      const server = yield* Layer.build(
+        Layer.provide(StoreServer.layerWith(served, { port: 0 }), MemoryBackend.layer())
+      )
+      const calls = Effect.all([Effect.flip(missing({})), Effect.flip(changed({}))])
+      const errors = yield* Effect.provide(calls, Client.layer(known, `ws://127.0.0.1:${portOf(server)}`))
+      expect(errors.map((error) => [error.reason._tag, error.isRetryable, error.mayHaveTakenEffect])).toEqual([
+        ["Denied", false, false],
+        ["Undecodable", false, true]
+      ])
+    })
+  ))
