@@ -25,6 +25,8 @@ export interface Timeouts {
   readonly callMillis: number
 }
 
+const failoversPerLease = 5
+
 export const timeoutsOf = (failoverMillis = 2_000): Timeouts => ({
   failoverMillis,
   tickMillis: failoverMillis / 40,
@@ -32,7 +34,7 @@ export const timeoutsOf = (failoverMillis = 2_000): Timeouts => ({
   silenceMillis: failoverMillis / 2,
   backoffMillis: failoverMillis / 4,
   connectMillis: Math.max(5_000, failoverMillis * 2.5),
-  leaseMillis: failoverMillis * 5,
+  leaseMillis: failoverMillis * failoversPerLease,
   minLeaseMillis: failoverMillis * 3,
   callMillis: failoverMillis * 15
 })
@@ -45,6 +47,10 @@ export const checksPerSilence = 4
 
 export const minFailoverMillis = 200
 export const maxFailoverMillis = 120_000
+
+/** Returns the times with which a lease of this length outlasts a failover. */
+export const timeoutsOfLease = (leaseMillis: number): Timeouts =>
+  timeoutsOf(Math.min(maxFailoverMillis, Math.max(minFailoverMillis, leaseMillis / failoversPerLease)))
 
 /** Says why a setting can't be used, if it can't. */
 export const failoverProblem = (millis: number | undefined): string | undefined =>

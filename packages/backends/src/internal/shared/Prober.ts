@@ -1,0 +1,80 @@
+/** The temporary connection by which `Watchdog.ts` tells slow from silent. It is open only while another is suspect. */
+import { setTimeout as sleep } from "node:timers/promises"
+import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
+
+/** A new connection to the server. A call rejects if the server has not answered it, at the latest at `close`. */
+export interface Probe {
+  /** Whether the server is working on a call of the connection with this tag, or lets it wait. */
+  readonly isWorkingFor: (tag: string | undefined) => Promise<boolean>
+  /** Resolves when the server has received these bytes. */
+  readonly send: (padding: Buffer) => Promise<unknown>
+  readonly close: () => void
+}
+
+const maxPaddingBytes = 64 * 1024
+
+/** A link is slow if one chunk of padding takes longer than this, in milliseconds. */
+const slowPaddingMillis = 25
+
+export class Prober {
+  private readonly open: () => Probe
+  private readonly timeouts: Timeouts
+  /** The timer closes a probe that has had no response for `failoverMillis`. It is not needed any more, or silent itself. */
+  private current: { readonly probe: Probe; readonly openedMillis: number; readonly timer: NodeJS.Timeout } | undefined
+  private isClosed = false
+
+  constructor(open: () => Probe, timeouts: Timeouts) {
+    this.open = open
+    this.timeouts = timeouts
+  }
+
+  isWorkingFor(tag: string | undefined): Promise<boolean> {
+    return this.use((probe) => probe.isWorkingFor(tag))
+  }
+
+  /** Sends one chunk of at most `maxBytes`, and returns its size. */
+  async sendPadding(maxBytes: number): Promise<number> {
+    // A tunnel could compress zeros.
+    const padding = crypto.getRandomValues(Buffer.alloc(Math.min(maxBytes, maxPaddingBytes)))
+    const startMillis = performance.now()
+    await this.use((probe) => probe.send(padding))
+    const millis = performance.now() - startMillis
+    // The suspect call may share a slow link with the probe. The pause leaves most of the link to that call.
+    if (padding.length < maxBytes && millis > slowPaddingMillis)
+      await sleep(Math.min(2 * millis, this.timeouts.backoffMillis), undefined, { ref: false })
+    return padding.length
+  }
+
+  /** `millis` is in the time of `performance.now()`. */
+  closeIfOlder(millis: number): void {
+    if (this.current !== undefined && this.current.openedMillis < millis) this.closeProbe()
+  }
+
+  close(): void {
+    this.isClosed = true
+    this.closeProbe()
+  }
+
+  private async use<A>(call: (probe: Probe) => Promise<A>): Promise<A> {
+    if (this.isClosed) throw new Error("the store is closed")
+    const current = (this.current ??= {
+      probe: this.open(),
+      openedMillis: performance.now(),
+      timer: setTimeout(() => this.closeProbe(), this.timeouts.failoverMillis).unref()
+    })
+    try {
+      const response = await call(current.probe)
+      if (this.current === current) current.timer.refresh()
+      return response
+    } catch (error) {
+      if (this.current === current) this.closeProbe()
+      throw error
+    }
+  }
+
+  private closeProbe(): void {
+    clearTimeout(this.current?.timer)
+    this.current?.probe.close()
+    this.current = undefined
+  }
+}

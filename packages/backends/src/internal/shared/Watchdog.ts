@@ -1,0 +1,192 @@
+/**
+ * The rule for each connection of a store: a silent one is replaced, and a slow one is kept. The times are the defaults.
+ *
+ * 1. A connection is *suspect* if it waits for a response or a handshake, and no byte has arrived for 1 second.
+ * 2. A probe then asks the server on a newer connection (`Prober.ts`). If the server does not answer there either, or is
+ *    working on the call, the connection stays, and the probe is repeated.
+ * 3. A large call may still be on its way, which the sender can't see. So the probe first sends as many bytes itself.
+ * 4. If the probe has overtaken the call by half a second, the connection is replaced.
+ * 5. After `replyMillis` without any progress, it is replaced in any case.
+ *
+ * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. The code counts checks
+ * instead of measuring time, because the event loop of this process may have been blocked.
+ */
+import * as Effect from "effect/Effect"
+import { checksPerSilence, type Timeouts, timeoutsOf, timeoutsOfLease } from "@weft/domain/core/sessions/Timeouts"
+import { type Probe, Prober } from "./Prober.ts"
+
+export const defaultReplyMillis = timeoutsOf().leaseMillis
+
+export interface Options {
+  /** Longest wait without progress, in milliseconds. The other times are those of a lease of this length. */
+  readonly replyMillis: number
+  readonly warn: (message: string) => void
+}
+
+/** Returns a `warn` that logs with the caller's services. */
+export const makeWarn: Effect.Effect<Options["warn"]> = Effect.map(
+  Effect.context<never>(),
+  (context) => (message: string) => void Effect.runForkWith(context)(Effect.logWarning(message))
+)
+
+/** What the rule needs of a connection. */
+export interface Watched {
+  /** By this name a probe asks for its call, if the server can tell. */
+  readonly tag?: string
+  readonly bytesRead: () => number
+  /** The size of the calls that wait for a response. */
+  readonly unansweredBytes: () => number
+  /** Sends a call that does nothing. Without it, an idle connection is checked only by its next call. */
+  readonly ping?: (() => void) | undefined
+  /** Closes the connection at once, and fails its calls. Their callers send them again. */
+  readonly drop: (why: string) => void
+}
+
+/** A response that the probe has overtaken gets so many more checks. TCP may have to send it again. */
+const graceChecks = 2
+
+/** Watches the connections to one server. They share its probe. */
+export class Watchdog {
+  readonly options: Options
+  readonly timeouts: Timeouts
+  readonly prober: Prober
+  /** How the log names the server. */
+  readonly label: string
+
+  constructor(label: string, openProbe: () => Probe, options: Options) {
+    this.label = label
+    this.options = options
+    this.timeouts = timeoutsOfLease(options.replyMillis)
+    this.prober = new Prober(openProbe, this.timeouts)
+  }
+
+  /** Call it when the connection begins to open. */
+  watch(connection: Watched): Watch {
+    return new Watch(connection, this)
+  }
+
+  close(): void {
+    this.prober.close()
+  }
+}
+
+/** A time in which a connection waits, and receives nothing. */
+interface Silence {
+  checks: number
+  /** The check of the last progress. */
+  progressAt: number
+  /** The check of the next probe. `Infinity` while one runs. */
+  probeAt: number
+  /** The check at which the connection is replaced. `Infinity` unless a probe has overtaken it. */
+  replaceAt: number
+  /** What probes must still send, to have sent as much as the connection. */
+  bytesToSend: number
+}
+
+/** Applies the rule to one connection. A call only changes a count, because a timer for each would slow it. */
+export class Watch {
+  private readonly connection: Watched
+  private readonly watchdog: Watchdog
+  private readonly openedMillis = performance.now()
+  private state: "idle" | "checking" | "closed" = "idle"
+  private timer: NodeJS.Timeout | undefined
+  private calls = 0
+  private blockMillis = 0
+  private bytesRead = 0
+  private silence: Silence | undefined
+
+  constructor(connection: Watched, watchdog: Watchdog) {
+    this.connection = connection
+    this.watchdog = watchdog
+  }
+
+  /** A call or the handshake begins. `blockMillis`: for how long the call tells the server to wait. */
+  begin(blockMillis = 0): void {
+    this.calls++
+    this.blockMillis = blockMillis
+    if (this.state !== "idle") return
+    this.state = "checking"
+    this.schedule(this.check, this.watchdog.timeouts.checkMillis)
+  }
+
+  end(): void {
+    this.calls--
+    this.silence = undefined
+  }
+
+  close(): void {
+    this.state = "closed"
+    this.silence = undefined
+    clearTimeout(this.timer)
+  }
+
+  private schedule(next: () => void, millis: number): void {
+    clearTimeout(this.timer)
+    this.timer = setTimeout(next, millis).unref()
+  }
+
+  private readonly check = (): void => {
+    const { options, timeouts } = this.watchdog
+    const { checkMillis } = timeouts
+    if (this.calls === 0) return this.rest()
+    this.schedule(this.check, checkMillis)
+    const { silence } = this
+    if (silence === undefined || this.connection.bytesRead() !== this.bytesRead) return this.beginSilence()
+    silence.checks++
+    if (silence.checks >= silence.replaceAt)
+      this.replace(`no response within ${Math.round(silence.checks * checkMillis)} ms, though a new connection got one`)
+    else if ((silence.checks - silence.progressAt) * checkMillis >= options.replyMillis)
+      this.replace(`no response within ${options.replyMillis} ms (replyMillis)`)
+    else if (silence.checks >= silence.probeAt) void this.probe(silence)
+  }
+
+  private rest(): void {
+    this.state = "idle"
+    const { ping } = this.connection
+    if (ping !== undefined) this.schedule(ping, this.watchdog.timeouts.failoverMillis)
+  }
+
+  private beginSilence(): void {
+    const dueAt = Math.ceil(this.blockMillis / this.watchdog.timeouts.checkMillis)
+    this.bytesRead = this.connection.bytesRead()
+    this.silence = {
+      checks: 0,
+      progressAt: dueAt,
+      probeAt: dueAt + checksPerSilence,
+      replaceAt: Infinity,
+      bytesToSend: this.connection.unansweredBytes()
+    }
+  }
+
+  private async probe(silence: Silence): Promise<void> {
+    const nextAt = silence.checks + checksPerSilence
+    silence.probeAt = Infinity
+    // A probe that fails proves nothing.
+    const isOvertaken = await this.overtakes(silence).catch(() => false)
+    if (isOvertaken) silence.replaceAt = silence.checks + graceChecks
+    else silence.probeAt = nextAt
+  }
+
+  private async overtakes(silence: Silence): Promise<boolean> {
+    const { prober } = this.watchdog
+    const { tag } = this.connection
+    // An older probe has a head start on a handshake, and may lead to another server.
+    prober.closeIfOlder(this.openedMillis)
+    if (await prober.isWorkingFor(tag)) return false
+    while (silence.bytesToSend > 0 && this.silence === silence) {
+      silence.bytesToSend -= await prober.sendPadding(silence.bytesToSend)
+      silence.progressAt = silence.checks
+    }
+    // The call may have arrived meanwhile.
+    return this.silence === silence && !(await prober.isWorkingFor(tag))
+  }
+
+  private replace(why: string): void {
+    const { label, options } = this.watchdog
+    this.close()
+    options.warn(
+      `A connection to ${label} is silent: ${why}. It is replaced, and its calls are sent again. If this repeats, check the server and the network.`
+    )
+    this.connection.drop(why)
+  }
+}
