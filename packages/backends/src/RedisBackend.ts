@@ -38,9 +38,13 @@ import { toStoreError, failureOf, isTransient } from "./internal/redis/redisErro
 import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
 import { discover } from "./internal/redis/topology.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
+import { defaultReplyMillis, makeWarn } from "./internal/shared/Watchdog.ts"
 
 export interface Options extends Location {
-  /** Longest wait for one response before the call is sent again, in milliseconds. 3,000 by default. */
+  /**
+   * Longest wait for a slow server before a call is sent again, in milliseconds. A silent connection is replaced after a
+   * fifth of it, so keep it at most as long as your leases. Default: 10,000.
+   */
   readonly replyMillis?: number | undefined
   /**
    * How long a call is retried before it fails, in milliseconds. Must be longer than a failover takes. 30,000 by
@@ -162,13 +166,14 @@ const topologies = new SharedResources<Topology, Cause.UnknownError>()
 
 const openConnection = Effect.fnUntraced(function* (options: Options) {
   const { database, keys, storeLabel, target } = yield* locate(options)
-  const settings = { ...target, replyMillis: options.replyMillis ?? 3000 }
+  const settings = { ...target, replyMillis: options.replyMillis ?? defaultReplyMillis }
+  const warn = yield* makeWarn
   const discovered = Effect.acquireRelease(
-    retryWhileUnreachable(() => discover(settings)),
+    retryWhileUnreachable(() => discover({ ...settings, warn })),
     (topology) => Effect.sync(topology.close)
   )
   const topology = yield* Effect.mapError(topologies.use([settings], discovered), openingError(storeLabel))
-  const connected = retryWhileUnreachable(() => connect(topology, keys, settings.replyMillis, database))
+  const connected = retryWhileUnreachable(() => connect(topology, keys, database))
   const connection = yield* Effect.mapError(connected, openingError(storeLabel))
   yield* Effect.addFinalizer(() => Effect.sync(() => connection.close()))
   const runSync = Effect.runSyncWith(yield* Effect.context<never>())

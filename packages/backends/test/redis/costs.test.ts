@@ -111,10 +111,10 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     asked?: CacheRequest
   ) {
     const topology = yield* Effect.acquireRelease(
-      Effect.promise(() => discover({ urls: [shared().url], replyMillis: 30_000 })),
+      Effect.promise(() => discover({ urls: [shared().url], replyMillis: 30_000, warn: () => {} })),
       ({ close }) => Effect.sync(close)
     )
-    const connection = yield* Effect.promise(() => connect(topology, keysOf(namespace), 30_000))
+    const connection = yield* Effect.promise(() => connect(topology, keysOf(namespace)))
     const empty: Call = { script: counting, write: (to) => writeBatch(to, [], []) }
     const learned = { cache: new ReadCache(), clock: yield* StoreClock.make("") }
     const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, ...learned }

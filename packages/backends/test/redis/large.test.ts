@@ -27,10 +27,10 @@ onRedis("a commit that is too large", ({ fresh }) => {
         for (const key of ["a", "b", "c"]) yield* client.set(key, "x".repeat(400))
         const version = yield* client.version
         const topology = yield* Effect.acquireRelease(
-          Effect.promise(() => discover({ urls: [options.url], replyMillis: 3000 })),
+          Effect.promise(() => discover({ urls: [options.url], replyMillis: 3000, warn: () => {} })),
           ({ close }) => Effect.sync(close)
         )
-        const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace!), 3000))
+        const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace!)))
         const requests = [client.request(version, [{ _tag: "DeleteRange", start: "a", end: "d" }])]
         const message = new Writer().number(0).text("").text("").number(version).boolean(false).number(-1).array(0)
         writeBatch(message, requests, [])

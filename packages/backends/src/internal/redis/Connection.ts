@@ -2,9 +2,10 @@
 import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import { checkCommands, mayUseChannels } from "./commands.ts"
+import type { Args } from "./Endpoint.ts"
 import type { Health } from "./Health.ts"
 import { channelEnd, clusterHashes, keysBeforeHashes } from "./keys.ts"
-import type { Args, Subscribe } from "./Link.ts"
+import type { Subscribe } from "./Link.ts"
 import type { Primary, Route, Topology } from "./Primary.ts"
 import { ClosedError, failureOf, isTransient, NotSent, textOf } from "./redisError.ts"
 
@@ -26,12 +27,7 @@ interface StreamEntry {
 const maxBlockMillis = 1000
 
 /** `keys` are all that a store may have. Rejects if the user lacks a command on them. */
-export const connect = async (
-  topology: Topology,
-  keys: ReadonlyArray<string>,
-  replyMillis: number,
-  database = 0
-): Promise<Connection> => {
+export const connect = async (topology: Topology, keys: ReadonlyArray<string>, database = 0): Promise<Connection> => {
   const channel = keys[1]! + channelEnd(database)
   const route = await topology.routeTo(keys[0]!)
   const { ask } = route.primary()
@@ -50,7 +46,6 @@ export const connect = async (
     keys: used,
     channel,
     hasChannels,
-    replyMillis,
     database,
     hasStore: state !== null
   })
@@ -70,7 +65,6 @@ interface Options {
   readonly channel: string
   /** Whether the user may use them. */
   readonly hasChannels: boolean
-  readonly replyMillis: number
   readonly database: number
   /** Whether the store was there when this process connected. */
   readonly hasStore: boolean
@@ -132,10 +126,9 @@ export class Connection {
    * blocked connection delays all its calls. Without one, it returns nothing after that time.
    */
   async awaitEntries(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
-    const blockMillis = Math.min(maxBlockMillis, Math.ceil(this.options.replyMillis / 2))
-    const command = ["XREAD", "COUNT", String(count), "BLOCK", String(blockMillis), "STREAMS", this.changes, after]
+    const command = ["XREAD", "COUNT", String(count), "BLOCK", String(maxBlockMillis), "STREAMS", this.changes, after]
     try {
-      const blocked = this.options.route.primary().block(command)
+      const blocked = this.options.route.primary().block(command, maxBlockMillis)
       if (blocked === undefined) this.onPolling()
       else {
         // The reply of XREAD for one stream.
@@ -143,11 +136,11 @@ export class Connection {
         return found === null ? [] : entries(found[0]![1])
       }
     } catch (error) {
-      // Only the client of the cluster follows a slot that moves, and learns of a new primary.
+      // Only the route follows a slot that moves, and learns of a new primary.
       if (!this.isCluster || textOf(error).startsWith("NOPERM")) throw error
     }
     const found = await this.readStream(after, count)
-    if (found.length === 0) await sleep(blockMillis, undefined, { ref: false })
+    if (found.length === 0) await sleep(maxBlockMillis, undefined, { ref: false })
     return found
   }
 

@@ -1,15 +1,8 @@
 /** One connection to one Redis server or Sentinel. The next call replaces a connection that was lost. */
+import type { Options } from "../shared/Watchdog.ts"
+import { type Args, Endpoint, type Target, type WatchedClient } from "./Endpoint.ts"
 import { ClosedError, failureOf, NotSent } from "./redisError.ts"
-import { type Subscriber, Subscriptions } from "./Subscriptions.ts"
-import { TimeLimit } from "./TimeLimit.ts"
-
-export type Args = ReadonlyArray<string | Buffer>
-
-/** What a store needs of a client of the package `redis`. */
-export interface NodeClient extends Subscriber {
-  connect(): Promise<unknown>
-  sendCommand(args: Array<string>, options?: object): Promise<unknown>
-}
+import { Subscriptions } from "./Subscriptions.ts"
 
 /**
  * Subscribes to a channel, and returns the function that unsubscribes. `onLost` is called when the subscription ends with
@@ -19,8 +12,8 @@ export type Subscribe = (channel: string, listener: (value: Buffer) => void, onL
 
 /** Sends commands to one primary. */
 export interface Client {
-  /** With `raw`, byte strings in the reply come as buffers. */
-  readonly send: (args: Args, raw: boolean) => Promise<unknown>
+  /** With `raw`, byte strings in the reply come as buffers. `blockMillis`: for how long the command may block. */
+  readonly send: (args: Args, raw: boolean, blockMillis?: number) => Promise<unknown>
   /** Sends a command that names no key. */
   readonly ask: (args: Args) => Promise<unknown>
   readonly subscribe: Subscribe
@@ -29,41 +22,26 @@ export interface Client {
 }
 
 /** Option of the client: byte strings in replies (type 36 of the protocol) come as buffers. */
-export const bytesAsBuffers = { typeMapping: { 36: Buffer } }
-
-/** For errors that need no handling, because the calls fail, too. */
-export const ignore = (): void => {}
-
-const destroy = (client: NodeClient | undefined): void => {
-  if (client?.isOpen === true) client.destroy()
-}
+const bytesAsBuffers = { typeMapping: { 36: Buffer } }
 
 const lost = () => new NotSent("the connection was lost")
 
 export class Link implements Client {
-  private readonly create: () => NodeClient
-  private readonly timeLimit: TimeLimit
-  private readonly isClusterNode: boolean
-  private readonly subscriptions = new WeakMap<NodeClient, Subscriptions>()
-  private client: NodeClient | undefined
-  private connecting: Promise<NodeClient> | undefined
+  private readonly endpoint: Endpoint
+  private readonly subscriptions = new WeakMap<WatchedClient, Subscriptions>()
+  private current: WatchedClient | undefined
   private isClosed = false
 
-  /** `create` returns a client that does not connect again by itself. */
-  constructor(create: () => NodeClient, replyMillis: number, isClusterNode = false) {
-    this.isClusterNode = isClusterNode
-    this.create = create
-    this.timeLimit = new TimeLimit(replyMillis)
+  constructor(endpoint: Endpoint) {
+    this.endpoint = endpoint
   }
 
-  send(args: Args, raw: boolean): Promise<unknown> {
-    const { client } = this
-    if (client?.isReady === true) return this.sendOn(client, args, raw)
-    return this.connect().then((next) => (next.isReady ? this.sendOn(next, args, raw) : Promise.reject(lost())))
-  }
-
-  private sendOn(client: NodeClient, args: Args, raw: boolean): Promise<unknown> {
-    return this.timeLimit.apply(client.sendCommand(args as Array<string>, raw ? bytesAsBuffers : undefined))
+  send(args: Args, raw: boolean, blockMillis = 0): Promise<unknown> {
+    const { current } = this
+    if (current?.client.isReady === true) return sendOn(current, args, raw, blockMillis)
+    return this.connect().then((next) =>
+      next.client.isReady ? sendOn(next, args, raw, blockMillis) : Promise.reject(lost())
+    )
   }
 
   ask(args: Args): Promise<unknown> {
@@ -71,11 +49,12 @@ export class Link implements Client {
   }
 
   async subscribe(channel: string, listener: (value: Buffer) => void, onLost: () => void): Promise<() => void> {
-    const client = this.client?.isReady === true ? this.client : await this.connect()
-    if (!client.isReady) throw lost()
-    if (!this.subscriptions.has(client)) this.subscriptions.set(client, new Subscriptions(client, this.isClusterNode))
-    const { confirmed, remove } = this.subscriptions.get(client)!.add(channel, { onMessage: listener, onLost })
-    await this.timeLimit.apply(confirmed).catch((error: unknown) => {
+    const current = this.current?.client.isReady === true ? this.current : await this.connect()
+    if (!current.client.isReady) throw lost()
+    if (!this.subscriptions.has(current))
+      this.subscriptions.set(current, new Subscriptions(current.client, this.endpoint.target.kind === "clusterNode"))
+    const { confirmed, remove } = this.subscriptions.get(current)!.add(channel, { onMessage: listener, onLost })
+    await current.watched(confirmed).catch((error: unknown) => {
       remove()
       throw error
     })
@@ -84,18 +63,16 @@ export class Link implements Client {
 
   /** Ends the connection after the calls that were sent on it. */
   reconnect(): void {
-    const { client } = this
-    if (client?.isReady !== true) return
-    const end = () => destroy(client)
-    this.ask(["PING"]).then(end, end)
-    this.client = undefined
+    const { current } = this
+    if (current?.client.isReady !== true) return
+    this.ask(["PING"]).then(current.close, current.close)
+    this.current = undefined
   }
 
   /** Ends the connection at once. Calls that were sent on it fail. */
   drop(): void {
-    destroy(this.client)
-    this.client = undefined
-    this.connecting = undefined
+    this.current?.close()
+    this.current = undefined
   }
 
   destroy(): void {
@@ -103,24 +80,33 @@ export class Link implements Client {
     this.drop()
   }
 
-  private async connect(): Promise<NodeClient> {
+  private async connect(): Promise<WatchedClient> {
     if (this.isClosed) throw new ClosedError()
-    if (this.connecting !== undefined) return this.connecting
-    const client = this.create()
-    const connecting: Promise<NodeClient> = this.timeLimit.apply(client.connect()).then(
-      () => {
-        // After `drop`, this may be a connection to a server that must not be used.
-        if (this.connecting !== connecting) destroy(client)
-        else [this.client, this.connecting] = [client, undefined]
-        return client
-      },
-      (error: unknown) => {
-        destroy(client)
-        if (this.connecting === connecting) this.connecting = undefined
-        throw failureOf(error) === "unknown" ? new NotSent(String(error), { cause: error }) : error
-      }
-    )
-    this.connecting = connecting
-    return connecting
+    if (this.current?.client.isOpen !== true) this.current = this.endpoint.open()
+    const { current } = this
+    try {
+      await current.ready
+      return current
+    } catch (error) {
+      current.close()
+      throw failureOf(error) === "unknown" ? new NotSent(String(error), { cause: error }) : error
+    }
   }
+}
+
+/** Only the last argument of a command can be large. */
+const sendOn = (current: WatchedClient, args: Args, raw: boolean, blockMillis: number): Promise<unknown> =>
+  current.watched(current.client.sendCommand(args, raw ? bytesAsBuffers : undefined), args.at(-1)!.length, blockMillis)
+
+/** Sends one command on a connection of its own. */
+export const askOnce = (target: Target, options: Options, args: Args, signal?: AbortSignal): Promise<unknown> => {
+  const endpoint = new Endpoint(target, options)
+  const link = new Link(endpoint)
+  const close = () => {
+    signal?.removeEventListener("abort", close)
+    link.destroy()
+    endpoint.close()
+  }
+  signal?.addEventListener("abort", close)
+  return link.ask(args).finally(close)
 }

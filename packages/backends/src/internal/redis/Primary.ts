@@ -2,8 +2,9 @@
  * What all stores of this process share on one primary: its health check, one connection for pushes, and a few for
  * blocking reads. Each connection opens when it is first needed.
  */
+import type { Args } from "./Endpoint.ts"
 import { Health } from "./Health.ts"
-import type { Args, Client, Subscribe } from "./Link.ts"
+import type { Client, Subscribe } from "./Link.ts"
 
 /** The way to the keys of one store. */
 export interface Route {
@@ -58,13 +59,13 @@ export class Primary {
   }
 
   /** Sends a command that blocks its connection. Returns `undefined` if all such connections are in use. */
-  block(command: Args): Promise<unknown> | undefined {
+  block(command: Args, blockMillis: number): Promise<unknown> | undefined {
     if (this.freeReaders.length === 0 && this.readers.length < maxBlockingReads) {
       this.readers.push(this.open())
       this.freeReaders.push(this.readers.at(-1)!)
     }
     const reader = this.freeReaders.pop()
-    return reader?.send(command, true).finally(() => this.freeReaders.push(reader))
+    return reader?.send(command, true, blockMillis).finally(() => this.freeReaders.push(reader))
   }
 
   reconnect(): void {

@@ -10,15 +10,16 @@
  *
  * The `createSentinel` of the package `redis` does not do that: it stays with a primary until it hears of another.
  */
-import { type Client, ignore, Link, type NodeClient } from "./Link.ts"
-import { failureOf, isTransient, NotSent, Refusal, textOf } from "./redisError.ts"
+import type * as Watchdog from "../shared/Watchdog.ts"
+import { Endpoint, type NodeClient } from "./Endpoint.ts"
+import { type Client, Link } from "./Link.ts"
+import { failureOf, ignore, isTransient, NotSent, Refusal, textOf } from "./redisError.ts"
 
-export interface Options {
+export interface Options extends Watchdog.Options {
   /** The name under which the Sentinels monitor the primary. */
   readonly name: string
   /** The addresses of the Sentinels, with their user and password. */
   readonly urls: ReadonlyArray<string>
-  readonly replyMillis: number
   readonly sentinelClient: (url: string, channels: ReadonlyArray<string>, onEvent: () => void) => NodeClient
   /** `address` is `host:port`. */
   readonly primaryClient: (address: string) => NodeClient
@@ -46,6 +47,7 @@ interface Report {
 
 interface Sentinel {
   readonly host: string
+  readonly endpoint: Endpoint
   readonly link: Link
   report: Report | undefined
   /** Why it gave no report when it was last asked. */
@@ -58,6 +60,8 @@ interface Sentinel {
 export class Sentinels {
   private readonly options: Options
   private readonly sentinels: ReadonlyArray<Sentinel>
+  /** Leads to the present primary. */
+  private readonly endpoint: Endpoint
   /** The links to the primary. The first one asks it for its replicas. */
   private readonly links: Array<Link> = []
   private primary: Report | undefined
@@ -72,11 +76,21 @@ export class Sentinels {
     this.options = options
     this.sentinels = options.urls.map((url) => {
       const create = () => options.sentinelClient(url, channels, () => this.onEvent(sentinel))
-      const link = new Link(create, options.replyMillis)
       const { host } = new URL(url)
-      const sentinel: Sentinel = { host, link, report: undefined, error: undefined, asking: undefined, hasNews: false }
+      const endpoint = new Endpoint({ label: `the Sentinel at ${host}`, kind: "sentinel", create }, options)
+      const sentinel: Sentinel = {
+        host,
+        endpoint,
+        link: new Link(endpoint),
+        report: undefined,
+        error: undefined,
+        asking: undefined,
+        hasNews: false
+      }
       return sentinel
     })
+    const create = () => options.primaryClient(this.primary!.address)
+    this.endpoint = new Endpoint({ label: `the Redis primary "${options.name}"`, kind: "server", create }, options)
     this.addLink()
   }
 
@@ -108,12 +122,15 @@ export class Sentinels {
     this.isClosed = true
     clearTimeout(this.timer)
     for (const link of [...this.links, ...this.sentinels.map(({ link }) => link)]) link.destroy()
+    for (const { endpoint } of this.sentinels) endpoint.close()
+    this.endpoint.close()
   }
 
   /** A client that sends to the primary, and refuses to send without evidence. */
   client(): Client {
     const link = this.addLink()
-    const send: Client["send"] = (args, raw) => (this.isTrusted() ? link.send(args, raw) : Promise.reject(this.doubt()))
+    const send: Client["send"] = (args, raw, blockMillis) =>
+      this.isTrusted() ? link.send(args, raw, blockMillis) : Promise.reject(this.doubt())
     return {
       send,
       ask: (args) => send(args, false),
@@ -124,7 +141,7 @@ export class Sentinels {
   }
 
   private addLink(): Link {
-    const link = new Link(() => this.options.primaryClient(this.primary!.address), this.options.replyMillis)
+    const link = new Link(this.endpoint)
     this.links.push(link)
     return link
   }

@@ -8,7 +8,7 @@ export interface Subscriber {
   unsubscribe(channel: string, listener: (value: Buffer) => void, isRaw: true): Promise<void>
   sSubscribe(channel: string, listener: (value: Buffer) => void, isRaw: true): Promise<void>
   sUnsubscribe(channel: string, listener: (value: Buffer) => void, isRaw: true): Promise<void>
-  on(event: "terminated" | "end" | "error" | "ready", listener: () => void): unknown
+  on(event: "terminated" | "end" | "error" | "connect" | "ready", listener: () => void): unknown
   on(event: "sharded-channel-moved", listener: (channel: string) => void): unknown
   destroy(): void
 }

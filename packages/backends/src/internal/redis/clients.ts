@@ -1,37 +1,32 @@
 /**
  * Creates clients of the npm package `redis`, from an address or as copies of a client of the user.
  *
- * Every setting here is needed (docs/internals/REDIS.md): without pings and limits of its own, the client waits for a
- * paused server for as long as the connection stands.
+ * A client neither pings, times out nor connects again by itself. `Endpoint.ts` and `Link.ts` do that.
  */
 import { isIP } from "node:net"
 import type * as Redis from "@redis/client"
-import { type Args, ignore, type NodeClient } from "./Link.ts"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import type { NodeClient, Target } from "./Endpoint.ts"
+import { ignore } from "./redisError.ts"
 import type { Certificates, OwnClient } from "./settings.ts"
 
 export interface Options {
   readonly tls?: Certificates | undefined
   readonly serverName?: string | undefined
-  /** Longest wait for a response, in milliseconds. */
-  readonly replyMillis: number
 }
 
-const never = () => false as const
-
-// The client's own strategy closes it permanently after a socket timeout.
-const soon = () => 100 + Math.random() * 100
-
-const settingsOf = ({ replyMillis }: Options, socket: object | undefined, reconnectStrategy: () => false | number) => ({
-  // Without pings, an idle connection would count as dead.
-  pingInterval: Math.min(1000, Math.ceil(replyMillis / 3)),
+const settingsOf = (socket: object | undefined) => ({
+  RESP: 2 as const,
+  // Without an AbortSignal for each call, which costs a third of a commit's CPU time.
+  commandOptions: { timeout: 0 },
+  pingInterval: undefined,
+  clientSideCache: undefined,
   // A call fails at once while there is no connection. In the client's queue it would wait, and count as sent.
   disableOfflineQueue: true,
   maintNotifications: "disabled" as const,
-  socket: { connectTimeout: 1000, ...socket, socketTimeout: replyMillis, reconnectStrategy }
+  // Only `connectTimeout` can end an attempt of TCP to connect.
+  socket: { connectTimeout: timeoutsOf().failoverMillis, ...socket, socketTimeout: undefined, reconnectStrategy: false }
 })
-
-// Without an AbortSignal for each call, which costs a third of a commit's CPU time. `TimeLimit` limits the time.
-const protocol = { RESP: 2 as const, commandOptions: { timeout: 0 } }
 
 /** The name that TLS sends (SNI), and for which the certificate must be valid. An IP address is not sent. */
 const nameOf = (host: string, { serverName }: Options) => {
@@ -42,21 +37,13 @@ const nameOf = (host: string, { serverName }: Options) => {
 const tlsOf = (url: string, { tls }: Options) => (url.startsWith("rediss:") ? { ...tls, tls: true } : {})
 
 const nodeSettings = (url: string, options: Options) => ({
-  ...protocol,
-  ...settingsOf(options, { ...tlsOf(url, options), ...nameOf(new URL(url).hostname, options) }, never),
+  ...settingsOf({ ...tlsOf(url, options), ...nameOf(new URL(url).hostname, options) }),
   url
 })
 
 /** `createClient` would first build a class of 400 commands, which takes tens of milliseconds. A store calls none. */
 const bareClient = (redis: typeof Redis, settings: object): NodeClient =>
   new redis.RedisClient(settings).on("error", ignore)
-
-const copyOf = (template: OwnClient, settings: object): NodeClient => {
-  // `OwnClient` leaves the type of a copy open.
-  const copy = template.duplicate(settings) as NodeClient
-  copy.on("error", ignore)
-  return copy
-}
 
 /** A client of one server. It is not connected yet. */
 export const nodeClient = (redis: typeof Redis, url: string, options: Options): NodeClient =>
@@ -76,52 +63,58 @@ export const sentinelClient = (
   return client
 }
 
-interface ClusterNode {
-  readonly address: string
-  readonly client?: OwnClient | undefined
+/** A node of a cluster. `address` is `host:port`, without brackets around the host. */
+type ClusterNode = Target & { readonly address: string }
+
+/** How to connect to the nodes of a cluster. */
+export interface ClusterClients {
+  /** The nodes that the user has named. */
+  readonly seeds: ReadonlyArray<ClusterNode>
+  /** The node that the cluster announces under an address. */
+  readonly nodeAt: (address: string) => ClusterNode
 }
 
-/** What a store needs of a cluster client of the package `redis`. */
-export interface Cluster {
-  readonly slots: ReadonlyArray<{ readonly master: ClusterNode } | undefined>
-  readonly masters: ReadonlyArray<ClusterNode>
-  on(event: "error", listener: () => void): unknown
-  connect(): Promise<unknown>
-  sendCommand(key: string, isReadonly: boolean, args: Args, options?: object): Promise<unknown>
-  nodeClient(node: unknown): Promise<{ sendCommand(args: Args): Promise<unknown> }>
-  destroy(): void
+interface Place {
+  readonly host: string
+  readonly port: number
 }
 
-const clusterSettings = { ...protocol, minimizeConnections: true, topologyRefreshOnReconnectionAttemptStrategy: 500 }
+const defaultPlace: Place = { host: "localhost", port: 6379 }
 
-/** A client of the cluster that has these nodes. It is not connected yet. */
-export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, options: Options): Cluster => {
-  const { password, username } = new URL(urls[0]!)
-  return redis.createCluster({
-    ...clusterSettings,
-    rootNodes: urls.map((url) => ({
-      url,
-      ...(url.startsWith("rediss:") && { socket: { tls: true as const, ...nameOf(new URL(url).hostname, options) } })
-    })),
-    // The client takes what this returns as settings of the socket, so each node gets its own name.
-    nodeAddressMap: (address) => {
-      const colon = address.lastIndexOf(":")
-      const host = address.slice(0, colon)
-      return { host, port: Number(address.slice(colon + 1)), ...nameOf(host, options) }
-    },
-    defaults: {
-      ...settingsOf(options, tlsOf(urls[0]!, options), soon),
-      ...(username === "" ? {} : { username: decodeURIComponent(username) }),
-      ...(password === "" ? {} : { password: decodeURIComponent(password) })
-    }
-  })
+const placeOfUrl = (url: string): Place => {
+  const { hostname, port } = new URL(url)
+  return { host: hostname.replace(/^\[|\]$/g, ""), port: Number(port || defaultPlace.port) }
+}
+
+const placeOfAddress = (address: string): Place => {
+  const colon = address.lastIndexOf(":")
+  return { host: address.slice(0, colon), port: Number(address.slice(colon + 1)) }
+}
+
+const clusterNode = ({ host, port }: Place, create: () => NodeClient): ClusterNode => ({
+  address: `${host}:${port}`,
+  label: `the Redis node at ${host}:${port}`,
+  kind: "clusterNode",
+  create
+})
+
+/** For the cluster that has these nodes. */
+export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, options: Options): ClusterClients => {
+  const nodeOf = (place: Place) => {
+    const host = `${isIP(place.host) === 6 ? `[${place.host}]` : place.host}:${place.port}`
+    return clusterNode(place, () => nodeClient(redis, Object.assign(new URL(urls[0]!), { host }).href, options))
+  }
+  return { seeds: urls.map((url) => nodeOf(placeOfUrl(url))), nodeAt: (address) => nodeOf(placeOfAddress(address)) }
 }
 
 interface OwnSettings {
+  readonly url?: string | undefined
   readonly socket?: object
   readonly database?: number
-  readonly defaults?: OwnSettings
   readonly keyPrefix?: string | Buffer
+  readonly defaults?: OwnSettings
+  readonly rootNodes?: ReadonlyArray<OwnSettings>
+  readonly nodeAddressMap?: Readonly<Record<string, Place>> | ((address: string) => Place | undefined)
 }
 
 /** The settings with which the user has created a client or a cluster. */
@@ -135,17 +128,28 @@ export const kindOfOwn = (own: OwnClient): "server" | "cluster" | undefined =>
   "masters" in own ? "cluster" : "isReady" in own && "options" in own ? "server" : undefined
 
 /** A client with the address and the credentials of the user's. It is not connected yet. */
-export const copyOfClient = (own: OwnClient, options: Options): NodeClient => {
-  const settings = settingsOf(options, settingsOfOwn(own).socket, never)
-  return copyOf(own, { ...protocol, ...settings, clientSideCache: undefined })
+export const copyOfClient = (own: OwnClient): NodeClient => {
+  // `OwnClient` leaves the type of a copy open.
+  const copy = own.duplicate(settingsOf(settingsOfOwn(own).socket)) as NodeClient
+  copy.on("error", ignore)
+  return copy
 }
 
-/** Like `copyOfClient`, for a cluster. */
-export const copyOfCluster = (own: OwnClient, options: Options): Cluster => {
-  const { defaults } = settingsOfOwn(own)
-  return own.duplicate({
-    ...clusterSettings,
-    clientSideCache: undefined,
-    defaults: { ...defaults, ...settingsOf(options, defaults?.socket, soon) }
-  }) as Cluster
+/** Like `clusterOf`, with the addresses and the credentials of the user's client of a cluster. */
+export const copyOfCluster = (redis: typeof Redis, own: OwnClient): ClusterClients => {
+  const { defaults, nodeAddressMap, rootNodes = [] } = settingsOfOwn(own)
+  const nodeOf = (place: Place, node: OwnSettings) =>
+    clusterNode(place, () =>
+      bareClient(redis, { ...defaults, ...node, ...settingsOf({ ...defaults?.socket, ...node.socket }) })
+    )
+  return {
+    seeds: rootNodes.map((node) =>
+      nodeOf(node.url === undefined ? { ...defaultPlace, ...node.socket } : placeOfUrl(node.url), node)
+    ),
+    nodeAt: (address) => {
+      const place = placeOfAddress(address)
+      const mapped = typeof nodeAddressMap === "function" ? nodeAddressMap(address) : nodeAddressMap?.[address]
+      return nodeOf(place, { socket: mapped ?? place })
+    }
+  }
 }

@@ -26,7 +26,7 @@ export const neededCommands = [
 ]
 
 /** The same for what a cluster needs in addition. */
-export const clusterCommands = ["ASKING", "CLUSTER KEYSLOT x", "CLUSTER SLOTS"]
+export const clusterCommands = ["ASKING", "CLUSTER SLOTS"]
 
 /** Returns the name that an ACL has for the command of a call, such as `cluster|slots`. */
 export const aclName = (call: string): string =>

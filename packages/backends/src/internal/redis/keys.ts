@@ -34,3 +34,15 @@ export const keysBeforeHashes = names.length
 
 /** All databases of a server have the same channels. So the channel of a store is the name of `changes`, and then this. */
 export const channelEnd = (database: number): string => (database === 0 ? "" : `@${database}`)
+
+export const slotCount = 16_384
+
+/** Returns the slot of one of these keys in a cluster: the CRC-16 (XMODEM) of its hash tag. */
+export const slotOf = (key: string): number => {
+  let crc = 0
+  for (const byte of Buffer.from(key.slice(key.indexOf("{") + 1, key.indexOf("}")))) {
+    crc ^= byte << 8
+    for (let bit = 0; bit < 8; bit++) crc = ((crc << 1) ^ (crc & 0x8000 ? 0x1021 : 0)) & 0xffff
+  }
+  return crc % slotCount
+}

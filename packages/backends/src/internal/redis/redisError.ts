@@ -95,11 +95,16 @@ export const failureOf = (error: unknown): Failure => {
   if ("code" in error && certificates.test(String(error.code))) return "untrusted"
   if (name === "ClientClosedError" || error instanceof ClosedError) return "closed"
   if (unsent.has(name)) return "refused"
-  if (name === "MaxCommandRedirectionsError") return "refused"
   if (!answered.has(name)) return "unknown"
   // The client has no code on its errors. That of Redis is the first word of the message.
   return failuresByCode.find(([pattern]) => pattern.test(error.message))?.[1] ?? "fault"
 }
+
+/** Whether the error is a response of the server. */
+export const isResponse = (error: unknown): boolean => error instanceof Error && answered.has(classNameOf(error))
+
+/** For errors that need no handling, because the calls fail, too. */
+export const ignore = (): void => {}
 
 /** Whether the client had no connection, so the call was not sent. */
 export const isOffline = (error: unknown): boolean =>

@@ -3,17 +3,19 @@
  * with the same `Options` share the result.
  */
 import type * as Redis from "@redis/client"
+import type * as Watchdog from "../shared/Watchdog.ts"
 import * as Clients from "./clients.ts"
 import { ofCluster } from "./cluster.ts"
 import { checkCommands } from "./commands.ts"
-import { type Client, ignore, Link, type NodeClient } from "./Link.ts"
+import { Endpoint, type Target } from "./Endpoint.ts"
+import { askOnce, type Client, Link } from "./Link.ts"
 import { Primary, type Route, type Topology } from "./Primary.ts"
-import { failureOf, isTransient, Refusal } from "./redisError.ts"
+import { failureOf, ignore, isTransient, Refusal } from "./redisError.ts"
 import { loadRedis } from "./redisPackage.ts"
 import { Sentinels } from "./Sentinels.ts"
 import type { OwnClient } from "./settings.ts"
 
-export interface Options extends Clients.Options {
+export interface Options extends Clients.Options, Watchdog.Options {
   /** The addresses of the server, of some nodes of a cluster, or of Sentinels. Not used with `client`. */
   readonly urls: ReadonlyArray<string>
   readonly client?: OwnClient | undefined
@@ -30,13 +32,14 @@ export const discover = async (options: Options): Promise<Topology> => {
   if (options.client !== undefined) return ofOwnClient(options.client, options)
   const redis = await loadRedis()
   if (options.sentinel !== undefined) return ofSentinels(redis, options.sentinel, options)
+  const cluster = () => ofCluster(Clients.clusterOf(redis, options.urls, options), options)
+  // The first node may be paused. A cluster asks the others meanwhile. If that fails, the loop finds out why.
+  const found = options.urls.length > 1 ? await cluster().catch(() => undefined) : undefined
+  if (found !== undefined) return found
   let last: unknown
   for (const url of options.urls) {
-    const create = () => Clients.nodeClient(redis, url, options)
     try {
-      return (
-        (await ofServer(create, options)) ?? (await ofCluster(Clients.clusterOf(redis, options.urls, options), options))
-      )
+      return (await ofServer(serverAt(redis, url, options), options)) ?? (await cluster())
     } catch (error) {
       if (error instanceof Refusal) throw error
       // A Sentinel knows neither the users nor the databases of its primary.
@@ -47,8 +50,14 @@ export const discover = async (options: Options): Promise<Topology> => {
   throw last
 }
 
-/** `open` returns one more client of the primary. */
-const ofPrimary = (main: Client, open: () => Client): Topology => {
+const serverAt = (redis: typeof Redis, url: string, options: Options): Target => ({
+  label: `the Redis server at ${new URL(url).host}`,
+  kind: "server",
+  create: () => Clients.nodeClient(redis, url, options)
+})
+
+/** `open` returns one more client of the primary. `close` ends `main`, and what all clients share. */
+const ofPrimary = (main: Client, open: () => Client, close: () => void): Topology => {
   const primary = new Primary((args) => main.ask(args), open)
   const route: Route = { send: (args, raw) => main.send(args, raw), primary: () => primary }
   return {
@@ -60,26 +69,31 @@ const ofPrimary = (main: Client, open: () => Client): Topology => {
     },
     close: () => {
       primary.close()
-      main.destroy()
+      close()
     }
   }
 }
 
 /** Returns `undefined` if the server is a node of a cluster. Rejects if it is a Sentinel. */
-const ofServer = async (create: () => NodeClient, { replyMillis }: Options): Promise<Topology | undefined> => {
-  const open = () => new Link(create, replyMillis)
+const ofServer = async (target: Target, options: Options): Promise<Topology | undefined> => {
+  const endpoint = new Endpoint(target, options)
+  const open = () => new Link(endpoint)
   const link = open()
+  const close = () => {
+    link.destroy()
+    endpoint.close()
+  }
   try {
     const info = String(await link.ask(["INFO"]))
     refuseSentinel(info)
-    if (!info.includes("cluster_enabled:1")) return ofPrimary(link, open)
-    // Otherwise the client of the cluster would only say that no node answers.
+    if (!info.includes("cluster_enabled:1")) return ofPrimary(link, open, close)
+    // Otherwise the error would name only the first command that the user lacks.
     await checkCommands((args) => link.ask(args), [], true)
   } catch (error) {
-    link.destroy()
+    close()
     throw error
   }
-  link.destroy()
+  close()
   return undefined
 }
 
@@ -94,17 +108,16 @@ const refuseSentinel = (info: string): void => {
 
 const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Options): Promise<void> => {
   const { host, protocol } = new URL(url)
-  const link = new Link(() => Clients.nodeClient(redis, `${protocol}//${host}`, options), options.replyMillis)
-  const info = await link.ask(["INFO"]).catch(ignore)
-  link.destroy()
+  const info = await askOnce(serverAt(redis, `${protocol}//${host}`, options), options, ["INFO"]).catch(ignore)
   refuseSentinel(String(info))
 }
 
 const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> => {
+  if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(await loadRedis(), own), options)
   // Only for the classes of its errors. The client may come from `@redis/client` instead.
   await loadRedis().catch(ignore)
-  if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(own, options), options)
-  const topology = await ofServer(() => Clients.copyOfClient(own, options), options)
+  const create = () => Clients.copyOfClient(own)
+  const topology = await ofServer({ label: "the Redis server of the given client", kind: "server", create }, options)
   if (topology !== undefined) return topology
   throw new Refusal("misaddressed", "The server is a node of a cluster. Give a client of createCluster.")
 }
@@ -114,12 +127,14 @@ const ofSentinels = async (redis: typeof Redis, name: string, options: Options):
     name,
     urls: options.urls.map((url) => sentinelUrl(url, options)),
     replyMillis: options.replyMillis,
+    warn: options.warn,
     sentinelClient: (url, channels, onEvent) => Clients.sentinelClient(redis, url, options, channels, onEvent),
     // The user, the password and the database in the address are those of the primary.
     primaryClient: (host) => Clients.nodeClient(redis, Object.assign(new URL(options.urls[0]!), { host }).href, options)
   })
   await sentinels.start()
-  return { ...ofPrimary(sentinels.client(), () => sentinels.client()), failoverMillis: () => sentinels.failoverMillis }
+  const open = () => sentinels.client()
+  return { ...ofPrimary(open(), open, () => sentinels.close()), failoverMillis: () => sentinels.failoverMillis }
 }
 
 const sentinelUrl = (url: string, { sentinelPassword = "", sentinelTls, sentinelUsername = "" }: Options): string => {
