@@ -24,6 +24,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { maxKeyBytes } from "./internal/postgres/columns.ts"
+import * as Endpoint from "./internal/postgres/Endpoint.ts"
 import { MakeCircuitBreaker } from "./internal/postgres/fastPath/CircuitBreaker.ts"
 import { callOf } from "./internal/postgres/inboxSql.ts"
 import { dropStore, hasStore, install } from "./internal/postgres/install.ts"
@@ -41,6 +42,7 @@ import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
+import { defaultReplyMillis } from "./internal/shared/Watchdog.ts"
 
 /** Give either `url` or `client`. */
 export interface Options {
@@ -77,7 +79,10 @@ export interface Options {
   readonly listenUrl?: string | undefined
   /** How often a process that waits and can't listen asks for commits of others, in milliseconds. Default: 100. */
   readonly pollMillis?: number | undefined
-  /** Longest wait for one response before the call is sent again, in milliseconds. Default: 10,000. */
+  /**
+   * Longest wait for a slow server before a call is sent again, in milliseconds. A silent connection is replaced after a
+   * fifth of it, so keep it at most as long as your leases. Default: 10,000.
+   */
   readonly replyMillis?: number | undefined
   /**
    * How long a call is retried after its first failure, in milliseconds. Make it longer than a failover. `PostgresTx` waits
@@ -113,7 +118,7 @@ export const defaults = {
   migrate: true,
   maxConnections: 6,
   pollMillis: 100,
-  replyMillis: 10_000,
+  replyMillis: defaultReplyMillis,
   patienceMillis: 30_000,
   restartEpochs: 16,
   recentBytes: 64 * 1024 * 1024
@@ -239,7 +244,7 @@ const defined = (options: object): object =>
   Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 
 /** Returns the settings of the driver for each way to connect that an address allows. */
-const configsOf = (address: string, tls: Options["tls"]): Effect.Effect<Server.Configs, StoreError> => {
+const configsOf = (address: string, tls: Options["tls"]): Effect.Effect<Endpoint.Configs, StoreError> => {
   const url = urlOf(address)
   if (url === undefined)
     return Effect.fail(
@@ -291,11 +296,15 @@ const openSchema = Effect.fnUntraced(function* (
 ) {
   const { listenUrl, pollMillis, schema, tls, url } = options
   const configs = url === undefined ? [{ ...options.config, ...(tls && { ssl: tls }) }] : yield* configsOf(url, tls)
-  const server = yield* Server.make({ ...options, configs })
+  const endpointOf = (ways: Endpoint.Configs) =>
+    Server.withRealClock(Endpoint.make(ways, `the server of ${place}`, options.replyMillis))
+  const endpoint = yield* endpointOf(configs)
+  const server = yield* Server.make({ ...options, endpoint })
   yield* install(server, schema, options.migrate, place)
   const { isDirect, isDurable } = server.session()!
   if (!isDurable)
     yield* Effect.logWarning(`The server of ${place} has fsync off, so a power cut can destroy the store. Turn it on.`)
-  const listenConfigs = listenUrl === undefined ? (isDirect ? configs : undefined) : yield* configsOf(listenUrl, tls)
-  return { server, notifier: yield* Notifier.make({ server, schema, listenConfigs, pollMillis }) }
+  const direct = isDirect ? endpoint : undefined
+  const listenAt = listenUrl === undefined ? direct : yield* endpointOf(yield* configsOf(listenUrl, tls))
+  return { server, notifier: yield* Notifier.make({ server, schema, listenAt, pollMillis }) }
 })

@@ -23,16 +23,17 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import * as InboxCells from "@weft/domain/core/InboxCells"
 import type { Channel } from "@weft/domain/core/keys/Channels"
 import { bytesOf } from "./columns.ts"
+import type { Endpoint } from "./Endpoint.ts"
 import { callFailed } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
-import { type Configs, type Server, withRealClock } from "./Server.ts"
+import { type Server, withRealClock } from "./Server.ts"
 import { inboxNameOf, listenNameOf, tagOf } from "./tags.ts"
 
 export interface Options {
   readonly server: Server
   readonly schema: string
-  /** How to connect for `LISTEN`. `undefined`: only poll. */
-  readonly listenConfigs: Configs | undefined
+  /** Where to connect for `LISTEN`. `undefined`: only poll. */
+  readonly listenAt: Endpoint | undefined
   readonly pollMillis: number
 }
 
@@ -165,11 +166,10 @@ const listenToChannels = Effect.fnUntraced(function* (connection: PgConnection.P
   return yield* Effect.raceFirst(Effect.forever(update), FiberMap.join(fibers))
 })
 
-const listen = ({ schema, server }: Options, configs: Configs, watchers: Watchers) => {
+const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
-    const named = configs.map((config) => ({ ...config, applicationName: listenerName }))
-    const connection = yield* (yield* server.connect(named)).pin
+    const { driver: connection } = yield* endpoint.connect({ listenerName })
     const notifications = yield* connection.listen(schema)
     watchers.setListening(true)
     hasWarned = false
@@ -274,10 +274,10 @@ const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) 
 
 /** Sends nothing while nobody commits or watches. */
 export const make = Effect.fnUntraced(function* (options: Options): Effect.fn.Return<Notifier, never, Scope.Scope> {
-  const { listenConfigs } = options
+  const { listenAt } = options
   const watchers = new Watchers()
   const start = Effect.gen(function* () {
-    if (listenConfigs !== undefined) yield* Effect.forkScoped(listen(options, listenConfigs, watchers))
+    if (listenAt !== undefined) yield* Effect.forkScoped(listen(options, listenAt, watchers))
     yield* Effect.forkScoped(Effect.forever(poll(options, watchers)))
   })
   const running = yield* withRealClock(RcRef.make({ acquire: withRealClock(start), idleTimeToLive: lingerMillis }))

@@ -7,19 +7,13 @@
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import type * as Scope from "effect/Scope"
-import type { SqlError } from "effect/sql/SqlError"
-import { invalidInput } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
-import { CallFailed, callFailed, maxRowBytes, transientMillis, wantsOtherTls } from "./postgresError.ts"
-
-/** One way to connect, or two if TLS is optional. The second is for a server that refuses the first. */
-export type Configs = ReadonlyArray<PgConnection.Config>
+import * as Pool from "effect/Pool"
+import { type Connection, type Endpoint, Silence } from "./Endpoint.ts"
+import { CallFailed, callFailed, transientMillis } from "./postgresError.ts"
 
 export interface Options {
-  readonly configs: Configs
+  readonly endpoint: Endpoint
   readonly maxConnections: number
-  readonly replyMillis: number
   readonly patienceMillis: number
 }
 
@@ -48,8 +42,6 @@ export interface Server {
     params?: ReadonlyArray<unknown>,
     isOpening?: boolean
   ) => Effect.Effect<Response<Row>, CallFailed>
-  /** Opens a connection outside the pool. */
-  readonly connect: (configs: Configs) => Effect.Effect<PgConnection.PgConnection, SqlError, Scope.Scope>
   /** Of the newest connection. `undefined` before the first. */
   readonly session: () => Session | undefined
 }
@@ -67,31 +59,21 @@ const maxOpenMillis = 10_000
 /** A transaction of `PostgresTx` keeps one connection of the pooler while it waits for a read, which needs another. */
 const poolerHint = ". Open transactions may hold all connections of the pooler, so give the store a pool of its own"
 
-/** Bundlers accept a missing package only if its import is inside `try`. */
-const importDriver = async () => {
-  try {
-    return { pool: await import("@effect/sql-pg/PgPool"), connection: await import("@effect/sql-pg/PgConnection") }
-  } catch (cause) {
-    const message = `The store "postgres" needs a package that is not installed. Nothing was opened. Run: npm install @effect/sql-pg`
-    throw invalidInput(message, { cause })
-  }
-}
-
-// The cast is right, because `importDriver` throws only `StoreError`.
-const loadDriver = Effect.tryPromise({ try: importDriver, catch: (error) => error as StoreError })
+/** A connection that no call has used for so long is closed, in milliseconds. */
+const maxIdleMillis = 60_000
 
 const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
   current_setting('transaction_read_only') as read_only, current_setting('fsync') as fsync`
 
-const inspect = (connection: PgConnection.PgConnection): Effect.Effect<Session, CallFailed> =>
-  connection.query(sessionSql, [], false).pipe(
+const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, CallFailed> =>
+  watched(driver.query(tag + sessionSql, [], false)).pipe(
     Effect.mapError((error) => callFailed(error, false)),
     Effect.flatMap(({ rows: [row = {}] }) =>
       row["read_only"] === "on"
         ? Effect.fail(new CallFailed({ kind: "standby", message: "it is a standby, or read-only", mayHaveRun: false }))
         : Effect.succeed({
             // A pooler makes up the number that it gives its clients.
-            isDirect: row["pid"] === connection.processId,
+            isDirect: row["pid"] === driver.processId,
             isReadCommitted: row["isolation"] === "read committed",
             isDurable: row["fsync"] === "on"
           })
@@ -99,72 +81,73 @@ const inspect = (connection: PgConnection.PgConnection): Effect.Effect<Session, 
   )
 
 /** A commit must see what was committed while it waited for the lock. A database can have a default that hides that. */
-const send = (connection: PgConnection.PgConnection, session: Session, sql: string, params: ReadonlyArray<unknown>) =>
-  Effect.mapError(
-    session.isReadCommitted
-      ? connection.query(sql, params, session.isDirect)
-      : Effect.map(
-          connection.batch([{ sql: "begin isolation level read committed" }, { sql, params }, { sql: "commit" }]),
-          (results) => results[1]!
-        ),
-    (error) => callFailed(error, true)
-  )
-
-/** Connects in the first of `ways`, or in the second if the server wants that. The one that has worked is then the first. */
-const inEitherWay = <Way, A, E extends SqlError | CallFailed, R>(
-  ways: Array<Way>,
-  use: (way: Way) => Effect.Effect<A, E, R>
-): Effect.Effect<A, E, R> =>
-  Effect.suspend(() => {
-    const [first, second] = ways
-    if (second === undefined) return use(first!)
-    return Effect.catch(use(first!), (error) =>
-      error._tag === "SqlError" && wantsOtherTls(error)
-        ? Effect.tap(use(second), () => Effect.sync(() => ways.splice(0, 2, second, first!)))
-        : Effect.fail(error)
-    )
-  })
+const send = ({ driver, tag, watched }: Connection, session: Session, sql: string, params: ReadonlyArray<unknown>) => {
+  const call = session.isReadCommitted
+    ? driver.query(tag + sql, params, session.isDirect)
+    : Effect.map(
+        driver.batch([
+          { sql: `${tag}begin isolation level read committed` },
+          { sql: tag + sql, params },
+          { sql: `${tag}commit` }
+        ]),
+        (results) => results[1]!
+      )
+  return Effect.mapError(watched(call), (error) => callFailed(error, true))
+}
 
 type Attempt = (sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<PgConnection.Result, CallFailed>
 
+const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Options) {
+  const runFork = Effect.runForkWith(yield* Effect.context<never>())
+  const open = new Set<Connection>()
+  /** The pool closes the connection once no call uses it. */
+  const retire = (connection: Connection): void => {
+    if (open.delete(connection)) runFork(Pool.invalidate(pool, connection))
+  }
+  const acquire = Effect.mapBoth(endpoint.connect({ onClose: retire }), {
+    onFailure: (error) => callFailed(error, false),
+    onSuccess: (connection) => {
+      open.add(connection)
+      return connection
+    }
+  })
+  const pool: Pool.Pool<Connection, CallFailed> = yield* Pool.makeWithTTL({
+    acquire,
+    min: 0,
+    max: maxConnections,
+    timeToLive: maxIdleMillis
+  })
+  // A NAT or a failover silences all connections at once. A call would otherwise wait on one after the other.
+  endpoint.onSilence.add(() => Array.from(open).forEach(retire))
+  return pool
+})
+
 /** Makes the pool. It connects at the first call. */
 export const make = Effect.fnUntraced(function* (options: Options) {
-  const { maxConnections, replyMillis } = options
-  const driver = yield* loadDriver
-  const own = { multiplex: false, types: undefined, maxMessageSize: maxRowBytes }
-  const configOf = (config: PgConnection.Config) => ({ keepAlive: "10 seconds" as const, ...config, ...own })
-  const pools = yield* Effect.forEach(options.configs, (config) =>
-    Effect.orDie(withRealClock(driver.pool.make({ ...configOf(config), maxConnections })))
-  )
-  const sessions = new WeakMap<PgConnection.PgConnection, Session & { readonly sinceMillis: number }>()
+  const pool = yield* withRealClock(makePool(options))
+  const sessions = new WeakMap<Connection, Session>()
   let newest: Session | undefined
-  /** When a call last had no response in time. The connections from before may all lead to a server that is gone. */
-  let silentMillis = -Infinity
-  const timedOut = Effect.suspend(() => {
-    silentMillis = performance.now()
-    const message = `none within ${replyMillis} ms (replyMillis)${newest?.isDirect === false ? poolerHint : ""}`
-    return Effect.fail(new CallFailed({ kind: "lost", message, mayHaveRun: true }))
-  })
-  const sendOn = (connection: PgConnection.PgConnection, sql: string, params: ReadonlyArray<unknown>) => {
+  const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>) => {
     const known = sessions.get(connection)
-    if (known === undefined)
-      return Effect.flatMap(inspect(connection), (session) => {
-        sessions.set(connection, { ...(newest = session), sinceMillis: performance.now() })
-        return send(connection, session, sql, params)
-      })
-    if (known.sinceMillis >= silentMillis) return send(connection, known, sql, params)
-    return Effect.fail(new CallFailed({ kind: "unreachable", message: "it has stopped to answer", mayHaveRun: false }))
+    if (known !== undefined) return send(connection, known, sql, params)
+    return Effect.flatMap(inspect(connection), (session) => {
+      sessions.set(connection, session)
+      newest = session
+      return send(connection, session, sql, params)
+    })
+  }
+  const onFailure = (connection: Connection, failure: CallFailed): Effect.Effect<never, CallFailed> => {
+    const { cause, kind, mayHaveRun, message } = failure
+    if (kind === "busy" && sessions.get(connection)?.isReadCommitted === true) return Effect.fail(failure)
+    const hint = Silence.is(cause) && newest?.isDirect === false ? poolerHint : ""
+    const explained = new CallFailed({ kind, message: message + hint, cause, mayHaveRun })
+    // It may be within a failed transaction, or lead to a server that is no longer the primary.
+    return Effect.andThen(Pool.invalidate(pool, connection), Effect.fail(explained))
   }
   const attempt: Attempt = (sql, params) =>
-    inEitherWay(pools, (pool) =>
-      pool.use((connection) =>
-        sendOn(connection, sql, params).pipe(
-          Effect.timeoutOrElse({ duration: replyMillis, orElse: () => timedOut }),
-          // It may be within a failed transaction, or lead to a server that is no longer the primary.
-          Effect.tapError(() => pool.invalidate(connection))
-        )
-      )
-    ).pipe(Effect.mapError((error) => (error._tag === "SqlError" ? callFailed(error, false) : error)))
+    Pool.use(pool, (connection) =>
+      Effect.catch(sendOn(connection, sql, params), (failure) => onFailure(connection, failure))
+    )
   const server: Server = {
     query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
       Effect.suspend(() => {
@@ -172,7 +155,6 @@ export const make = Effect.fnUntraced(function* (options: Options) {
         const patienceMillis = (failure: CallFailed) => Math.min(maxMillis, transientMillis(failure, isOpening))
         return withRealClock(retried<Row>(attempt(sql, params), patienceMillis))
       }),
-    connect: (configs) => inEitherWay(configs.map(configOf), driver.connection.make),
     session: () => newest
   }
   return server

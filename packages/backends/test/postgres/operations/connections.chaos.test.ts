@@ -6,34 +6,26 @@ import type { Client } from "../../redis/support.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { startPgBouncer, withoutPgBouncer } from "../../services/pgbouncer.ts"
-import type { PostgresServer } from "../../services/postgres.ts"
 import { untilTrue } from "../../services/kit.ts"
-import { ask, networkTo, open, scoped, serverOf, sessionOf, untilRow } from "./support.ts"
+import {
+  ask,
+  networkTo,
+  open,
+  requireStandby,
+  scoped,
+  serverOf,
+  sessionOf,
+  untilCommitsWait,
+  untilRow,
+  waitingForStandby
+} from "./support.ts"
 
 /** Each copy of it that takes effect makes a new version. */
 const increment: Write = { _tag: "Add", key: "counter", delta: 1 }
 
 const noPolls = { pollMillis: 3_600_000 }
 
-const listeners = "from pg_stat_activity where query ilike 'listen%' and state = 'idle'"
-const waitingForStandby = "from pg_stat_activity where wait_event = 'SyncRep'"
-
-/** Makes commits wait for a synchronous standby that does not exist, or ends their wait. */
-const requireStandby = (server: PostgresServer, name: string) =>
-  Effect.andThen(
-    ask(server, `alter system set synchronous_standby_names = '${name}'`),
-    ask(server, "select pg_reload_conf()")
-  )
-
-/** Returns once the server has applied `requireStandby`, and a commit of a session of its own waits. */
-const untilCommitsWait = Effect.fnUntraced(function* (server: PostgresServer, statement = "") {
-  const session = yield* sessionOf(server.superuserUrl)
-  yield* session("create table notes (id int)")
-  yield* requireStandby(server, "absent")
-  const committing = yield* Effect.forkScoped(Effect.forever(session(`insert into notes values (1); ${statement}`)))
-  yield* untilRow(server, `select ${waitingForStandby}`)
-  yield* Fiber.interrupt(committing)
-})
+const listeners = "from pg_stat_activity where application_name = 'weft listener' and query <> '' and state = 'idle'"
 
 /** Starts a stream. The result commits by another client, and waits until the stream has that commit. */
 const follow = Effect.fnUntraced(function* (reader: Client) {

@@ -1,6 +1,6 @@
 /** Servers, networks and clients that last as long as the scope of a test. */
 import * as net from "node:net"
-import { Effect, type Scope } from "effect"
+import { Effect, Fiber, type Scope } from "effect"
 import { epochOf } from "@weft/domain/core/commits/Version"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { Client } from "../../redis/support.ts"
@@ -26,6 +26,25 @@ export const sessionOf = (url: string) =>
     ),
     (session) => (sql: string) => Effect.promise(() => session.query(sql))
   )
+
+export const waitingForStandby = "from pg_stat_activity where wait_event = 'SyncRep'"
+
+/** Makes commits wait for a synchronous standby that does not exist, or ends their wait. */
+export const requireStandby = (server: PostgresServer, name: string) =>
+  Effect.andThen(
+    ask(server, `alter system set synchronous_standby_names = '${name}'`),
+    ask(server, "select pg_reload_conf()")
+  )
+
+/** Returns once the server has applied `requireStandby`, and a commit of a session of its own waits. */
+export const untilCommitsWait = Effect.fnUntraced(function* (server: PostgresServer, statement = "") {
+  const session = yield* sessionOf(server.superuserUrl)
+  yield* session("create table notes (id int)")
+  yield* requireStandby(server, "absent")
+  const committing = yield* Effect.forkScoped(Effect.forever(session(`insert into notes values (1); ${statement}`)))
+  yield* untilRow(server, `select ${waitingForStandby}`)
+  yield* Fiber.interrupt(committing)
+})
 
 let processes = 0
 

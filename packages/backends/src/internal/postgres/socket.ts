@@ -1,0 +1,23 @@
+/** Opens the socket of a connection. The driver would keep its own to itself, but the store must watch and close it. */
+import * as net from "node:net"
+import type { Duplex } from "node:stream"
+import type * as PgConnection from "@effect/sql-pg/PgConnection"
+import * as Duration from "effect/Duration"
+import * as Redacted from "effect/Redacted"
+
+/** A stream of the user may not count its bytes. */
+export type Socket = Duplex & { readonly bytesRead?: number; readonly bytesWritten?: number }
+
+/** Finds the server as the driver does, which has checked the settings by now. */
+export const openSocket = (config: PgConnection.Config): Socket => {
+  if (config.stream !== undefined) return config.stream()
+  const url = config.url === undefined ? undefined : new URL(Redacted.value(config.url))
+  const parameter = (name: string) => url?.searchParams.getAll(name).at(-1)
+  const hostname = decodeURIComponent(url?.hostname ?? "").replace(/^\[(.*)\]$/, "$1")
+  const host = config.host ?? parameter("host") ?? (hostname || "localhost")
+  const port = config.port ?? Number(parameter("port") ?? (url?.port || 5432))
+  const path = config.path ?? (host.startsWith("/") ? `${host}/.s.PGSQL.${port}` : undefined)
+  if (path !== undefined) return net.connect({ path })
+  const keepAliveInitialDelay = Duration.toMillis(config.keepAlive ?? "10 seconds")
+  return net.connect({ host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay })
+}
