@@ -11,7 +11,7 @@ import { describeSocketError } from "./security.ts"
 const keepAliveMillis = 1000
 
 /** A connection is dead if nothing has arrived for this number of keep-alives. */
-const maxSilence = 4
+const maxSilence = 3
 
 /** Up to this size, one buffer is cheaper than a write of many. */
 const maxJoinedBytes = 64 * 1024
@@ -64,6 +64,11 @@ export class FrameSocket {
       this.wasWrong = true
       this.close(error instanceof Error ? error.message : String(error))
     }
+  }
+
+  /** Whether the connection was open, and then nothing has arrived for too long. */
+  get isSilent(): boolean {
+    return this.isTrusted && this.silence > maxSilence
   }
 
   /** The handshake is complete. Larger frames are allowed now. */

@@ -27,7 +27,7 @@ type Connect = (attempt: number, listener: ConnectionListener) => FrameSocket
 class ReconnectingSocket {
   private readonly connect: Connect
   /** `failures`: attempts since there was a connection. Returns false if no more are needed. */
-  private readonly onLost: (why: string, failures: number) => boolean
+  private readonly onLost: (why: string, failures: number, wasSilent: boolean) => boolean
   private socket: FrameSocket | undefined
   private backoff: NodeJS.Timeout | undefined
   private failures = 0
@@ -35,7 +35,7 @@ class ReconnectingSocket {
   /** Identifies the process at the other end. Undefined without a connection. */
   runId: number | undefined
 
-  constructor(connect: Connect, lost: (why: string, failures: number) => boolean) {
+  constructor(connect: Connect, lost: (why: string, failures: number, wasSilent: boolean) => boolean) {
     this.connect = connect
     this.onLost = lost
     this.open()
@@ -46,10 +46,11 @@ class ReconnectingSocket {
     this.socket = this.connect(this.failures, {
       ready: (runId) => void (this.runId = runId),
       closed: (why) => {
+        const wasSilent = this.socket?.isSilent === true
         this.failures = this.isReady ? 0 : this.failures + 1
         this.runId = undefined
         this.socket = undefined
-        if (this.ended || !this.onLost(why, this.failures)) return
+        if (this.ended || !this.onLost(why, this.failures, wasSilent)) return
         const longest = Math.min(maxBackoffMillis, firstBackoffMillis * 2 ** this.failures)
         // A random part, so that the nodes do not all connect at the same moment.
         this.backoff = setTimeout(() => this.open(), longest * (0.5 + Math.random() / 2))
@@ -121,14 +122,15 @@ export class Peer {
     this.options = options
     this.control = new ReconnectingSocket(
       (attempt, listener) => options.connect(this.addressFor(attempt), "control", listener),
-      (why, failures) => {
-        if (this.isMember && failures === failuresToReport) options.warn(why)
+      (why, failures, wasSilent) => {
+        if (this.isMember && (wasSilent || failures === failuresToReport)) options.warn(why)
         return this.isMember
       }
     )
     this.data = new ReconnectingSocket(
       (attempt, listener) => options.connect(this.addressFor(attempt), "data", listener),
-      (_why, failures) => {
+      (why, failures, wasSilent) => {
+        if (this.isMember && wasSilent) options.warn(why)
         if (failures === 0) options.unreachable()
         return this.isMember
       }

@@ -3,7 +3,7 @@ import { connect, createServer, type Server, type Socket } from "node:net"
 import { networkInterfaces } from "node:os"
 import { connect as connectTls } from "node:tls"
 import { assert, describe, it } from "@effect/vitest"
-import { Deferred, Effect, Exit, Redacted, Schedule, Scope } from "effect"
+import { Deferred, Effect, Exit, Logger, Redacted, Schedule, Scope } from "effect"
 import type { Configuration, Message } from "../../src/core/Types.ts"
 import * as TcpTransport from "../../src/TcpTransport.ts"
 import { formatAddress, isLoopback, parseAddress } from "../../src/tcp/address.ts"
@@ -434,11 +434,14 @@ describe("a peer", () => {
         opened++
         socket.once("data", () => socket.write(frameOf(welcome)))
       })
-      const connections = yield* connectTo(address)
+      const logs: Array<string> = []
+      const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
+      const connections = yield* Effect.provide(connectTo(address), logger)
       yield* until(() => !connections.isConnected("b"))
       assert.isFalse(connections.send(timeoutNow))
       // There are two connections, which may be lost one after the other.
       yield* until(() => connections.isConnected("b") && opened >= 4)
+      assert.isAtLeast(logs.filter((line) => line.includes("no response")).length, 2)
     })
   )
 })

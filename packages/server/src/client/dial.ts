@@ -58,6 +58,12 @@ export interface Connection<L extends Link> extends ServerState {
   readonly socket: L
 }
 
+/** Says that a new connection replaces one that was silent for `millis`. */
+export const logSilence = ({ host, port }: Server, millis: number): Effect.Effect<void> =>
+  Effect.logWarning(
+    `A connection to the server at ${host}:${port} is silent: no response within ${millis} ms, though a new connection got one. It is replaced, and its calls are sent again. If this repeats, check the server and the network.`
+  )
+
 /**
  * Tries the servers in order. Each has a head start of `checkMillis`, so a silent one delays the others only that long.
  * A server whose store is late is returned only if all others have failed, or after `settleMillis`. Fails if all have
@@ -65,8 +71,8 @@ export interface Connection<L extends Link> extends ServerState {
  */
 export const dial = <L extends Link>(
   servers: ReadonlyArray<Server>,
-  { connect, prepare }: Transport<L>,
-  { callMillis, checkMillis, connectMillis }: Timeouts,
+  { connect, page, prepare }: Transport<L>,
+  { callMillis, checkMillis, connectMillis, failoverMillis }: Timeouts,
   settleMillis: number
 ): Effect.Effect<Connection<L>, Error> =>
   Effect.suspend(() => {
@@ -83,8 +89,21 @@ export const dial = <L extends Link>(
       if (best !== undefined) Deferred.doneUnsafe(result, Effect.succeed(best))
       else if (isComplete) Deferred.doneUnsafe(result, Effect.fail(errors.find(isFinalRefusal) ?? errors[0]!))
     }
+    const attempt = (server: Server) => {
+      const first = connect(server, sockets)
+      // Another server can stand in for a silent handshake. Pages are many, and would double the logins of a busy server.
+      if (servers.length > 1 || page !== undefined) return first
+      const second = Effect.sleep(failoverMillis).pipe(
+        Effect.flatMap(() => connect(server, sockets)),
+        Effect.matchEffect({
+          onFailure: () => Effect.never,
+          onSuccess: (connection) => Effect.as(logSilence(server, failoverMillis), connection)
+        })
+      )
+      return Effect.raceFirst(first, second)
+    }
     const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
-      connect(server, sockets).pipe(
+      attempt(server).pipe(
         Effect.timeoutOrElse({
           duration: connectMillis,
           orElse: () =>

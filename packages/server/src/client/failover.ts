@@ -20,7 +20,7 @@ import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
 import { Backoff } from "./Backoff.ts"
 import { renewed } from "./ClientLogin.ts"
-import { type Connection, dial, type Link, type Transport } from "./dial.ts"
+import { type Connection, dial, type Link, logSilence, type Transport } from "./dial.ts"
 import { Servers } from "./Servers.ts"
 import { isFinalRefusal } from "../protocol/introduction.ts"
 
@@ -35,7 +35,10 @@ const protocolOptions = {
 }
 
 /** A client with one address waits so many times as long, because it can only connect to the same address again. */
-const patienceWhenAlone = 5
+const patienceWhenAlone = 2
+
+/** The same for a page. Pages are many, and their links are slow. */
+const patienceOfPage = 5
 
 /**
  * A page with one address that has sent nothing pings only at this silent check: 10 seconds. With a ping after
@@ -127,9 +130,10 @@ class Failover<L extends Link> {
   }
 
   /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
-  #watch({ isLate, socket }: Connection<L>, ping: Uint8Array | string): Effect.Effect<void> {
+  #watch({ isLate, server, socket }: Connection<L>, ping: Uint8Array | string): Effect.Effect<void> {
     const timeouts = this.#timeouts
-    const checkMillis = timeouts.checkMillis * (this.#servers.length > 1 ? 1 : patienceWhenAlone)
+    const patience = this.#transport.page === undefined ? patienceWhenAlone : patienceOfPage
+    const checkMillis = timeouts.checkMillis * (this.#servers.length > 1 ? 1 : patience)
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
     let silentChecks = isLate === true ? maxSilentChecks() : 0
     let heardChecks = 0
@@ -157,9 +161,22 @@ class Failover<L extends Link> {
       const found = yield* Effect.option(dial(order, this.#transport, timeouts, timeouts.connectMillis))
       this.#shouldLeave.closeUnsafe()
       if (found._tag === "None") return
-      if (found.value.isLate === true || (wasSilent && !isSilent())) return void found.value.socket.destroy()
-      if (wasSilent) this.#departures++
-      this.#moveTo(found.value, socket, wasSilent ? "the server was silent" : "its store does not answer")
+      if (found.value.isLate === true || (wasSilent && !isSilent())) {
+        found.value.socket.destroy()
+        // The only server is slow, and a new connection after each check would slow it further.
+        if (this.#servers.length === 1) silentChecks = 0
+        return
+      }
+      // If the same address answers at once, a connection that has worked was lost. More patience would cost locks.
+      const mayBeBlocked = found.value.server !== server || heardChecks === 0
+      if (wasSilent && mayBeBlocked) this.#departures++
+      // The end of the old connection interrupts this fiber, so the log comes first.
+      const log = wasSilent ? logSilence(server, silentChecks * checkMillis) : Effect.void
+      const why = wasSilent ? "the server was silent" : "its store does not answer"
+      yield* Effect.ensuring(
+        log,
+        Effect.sync(() => this.#moveTo(found.value, socket, why))
+      )
       return yield* Effect.never
     })
     return Effect.raceFirst(Effect.forever(Effect.delay(check, checkMillis)), Effect.forever(search))

@@ -152,7 +152,8 @@ describe.for(clients)("$name", ({ name, open }) => {
         reads.openUnsafe()
         commits.openUnsafe()
         yield* Fiber.join(writing)
-        expect(first.opened).toBe(2)
+        // Each client may have asked once, on a second connection, whether its first is silent.
+        expect(first.opened).toBeLessThanOrEqual(4)
       }),
       20
     ))

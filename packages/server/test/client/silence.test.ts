@@ -80,7 +80,7 @@ it("a long answer arrives, however slow the link is, and a silent connection is 
         while (link.pass(0) < 60_000) yield* pause
         while (link.pass(10_000) > 0) {
           yield* pause
-          yield* TestClock.adjust("5 seconds")
+          yield* TestClock.adjust("1500 millis")
         }
         expect((yield* Fiber.join(reading)).cells[0]?.value.size).toBe(60_000)
         expect(link.opened()).toBe(1)
@@ -91,8 +91,8 @@ it("a long answer arrives, however slow the link is, and a silent connection is 
       })
       const url = `weft://127.0.0.1:${link.port}`
       const opening = yield* Effect.forkScoped(Layer.build(RemoteStore.layer({ url, timeout: "10 minutes" })))
-      // Its time limit is five seconds, so a pause must be a small part of them.
-      while (opening.pollUnsafe() === undefined) yield* Effect.andThen(pause, TestClock.adjust("20 millis"))
+      // A second handshake begins after two seconds, so a pause must be a small part of them.
+      while (opening.pollUnsafe() === undefined) yield* Effect.andThen(pause, TestClock.adjust("5 millis"))
       yield* Effect.provideContext(program, yield* Fiber.join(opening))
     }).pipe(Effect.provide(TestClock.layer()))
   ))
