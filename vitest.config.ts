@@ -14,6 +14,8 @@ export default defineConfig({
     globalSetup: "scripts/tests/temporaryDirectory.ts",
     // Many files wait for disks, servers and leases. With one worker for each core, the cores were idle a quarter of the time.
     maxWorkers: availableParallelism() + 1,
+    // Tests are concurrent only if they mostly wait.
+    maxConcurrency: 16,
     // No test changes what is global (checked by the linter), so files share a process and load each module once.
     isolate: false,
     // Node runs the sources itself, as it does for users. Vite's transform costs time, and slows each call of an import.

@@ -1,0 +1,128 @@
+/** Proxies between one process and its servers. They can silence each connection, as a NAT that has forgotten it. */
+import { once } from "node:events"
+import * as net from "node:net"
+import { setTimeout as sleep } from "node:timers/promises"
+import { Effect, Logger } from "effect"
+
+/** What a connection is for, by what it has sent. Any other is for calls. */
+const purposes = [
+  ["probe", /is_working|pg_terminate_backend|\r\nreturn 0\r\n|\*2\r\n\$4\r\nPING/],
+  ["slots", /\r\nSLOTS\r\n/],
+  ["Sentinel", /\r\nSENTINEL\r\n|switch-master/],
+  ["pushes", /application_name.weft listener|\r\ns?subscribe\r\n/i],
+  ["blocking reads", /\r\nXREAD\r\n/]
+] as const
+
+export interface Wire {
+  /** The position of its server among those of the network. */
+  readonly server: number
+  purpose: (typeof purposes)[number][0] | "calls"
+  /** Nothing passes any more, not even its end. */
+  isSilent: boolean
+  /** Whether the process still has it. */
+  isOpen: boolean
+}
+
+/** A slow link passes so many bytes at once. */
+const packetBytes = 8192
+
+export class Network {
+  readonly wires: Array<Wire> = []
+  /** The warnings of the process about silent connections, if it runs with `logger`. */
+  readonly warnings: Array<string> = []
+  readonly logger = Logger.layer([
+    Logger.make(({ message }) => {
+      if (String(message).includes("is silent")) this.warnings.push(String(message))
+    })
+  ])
+  /** So many of the next connections are silent from the start. */
+  silentHandshakes = 0
+  /** Of each direction, for all connections together. */
+  bytesPerSecond = Infinity
+  /** Gets what the process sends, as latin1. What it returns arrives, even if it silences the wire. */
+  onRequest: (wire: Wire, text: string) => string = (_, text) => text
+  onResponse: (wire: Wire, text: string) => void = () => {}
+  /** The port of the proxy for each port of a server. */
+  readonly #ports = new Map<number, number>()
+  readonly #proxies: Array<net.Server> = []
+  readonly #sockets: Array<net.Socket> = []
+  readonly #busyUntilMillis = { up: 0, down: 0 }
+
+  get open(): ReadonlyArray<Wire> {
+    return this.wires.filter(({ isOpen }) => isOpen)
+  }
+
+  /** Returns an address with the ports of the proxies. */
+  through(url: string): string {
+    return url.replaceAll(/(?<=:)\d{5}\b/g, this.#mapPort)
+  }
+
+  readonly #mapPort = (port: string): string => String(this.#ports.get(Number(port)) ?? port)
+
+  async listen(ports: ReadonlyArray<number>): Promise<this> {
+    for (const [index, port] of ports.entries()) {
+      const proxy = net.createServer({ noDelay: true }, (client) => this.#accept(client, port, index))
+      await once(proxy.listen(0, "127.0.0.1"), "listening")
+      this.#proxies.push(proxy)
+      this.#ports.set(port, (proxy.address() as net.AddressInfo).port)
+    }
+    return this
+  }
+
+  close(): void {
+    for (const proxy of this.#proxies) proxy.close()
+    for (const socket of this.#sockets) socket.destroy()
+  }
+
+  #accept(client: net.Socket, port: number, index: number): void {
+    const wire: Wire = { server: index, purpose: "calls", isSilent: this.silentHandshakes > 0, isOpen: true }
+    if (wire.isSilent) this.silentHandshakes--
+    const server = net.connect({ port, host: "127.0.0.1", noDelay: true })
+    this.wires.push(wire)
+    this.#sockets.push(client, server)
+    client.on("close", () => (wire.isOpen = false))
+    this.#forward(wire, client, server, "up", (text) => {
+      if (wire.purpose === "calls") wire.purpose = purposes.find(([, sign]) => sign.test(text))?.[0] ?? "calls"
+      return this.onRequest(wire, text)
+    })
+    this.#forward(wire, server, client, "down", (text) => {
+      this.onResponse(wire, text)
+      // Sentinels and the nodes of a cluster name servers, which the process must reach through the proxies, too.
+      const namesServers = wire.purpose === "slots" || wire.purpose === "Sentinel"
+      return namesServers ? text.replaceAll(/(?<=[:\n])\d{5}(?=\r\n)/g, this.#mapPort) : text
+    })
+  }
+
+  /** Takes all bytes at once, as large buffers do. So the sender can't see how far they have come. */
+  #forward(wire: Wire, from: net.Socket, to: net.Socket, way: "up" | "down", change: (text: string) => string): void {
+    let last = Promise.resolve()
+    from.on("error", () => {})
+    from.on("data", (data) => {
+      if (wire.isSilent) return
+      const bytes = Buffer.from(change(data.toString("latin1")), "latin1")
+      last = last.then(() => this.#carry(bytes, to, way))
+    })
+    from.on("close", () => {
+      if (!wire.isSilent) void last.then(() => to.end())
+    })
+  }
+
+  async #carry(bytes: Buffer, to: net.Socket, way: "up" | "down"): Promise<void> {
+    if (this.bytesPerSecond === Infinity) return void to.write(bytes)
+    for (let start = 0; start < bytes.length && !to.destroyed; start += packetBytes) {
+      const packet = bytes.subarray(start, start + packetBytes)
+      const now = performance.now()
+      const endMillis = Math.max(now, this.#busyUntilMillis[way]) + (1000 * packet.length) / this.bytesPerSecond
+      this.#busyUntilMillis[way] = endMillis
+      await sleep(endMillis - now)
+      to.write(packet)
+    }
+  }
+}
+
+/** A network to the servers at these ports, until the scope closes. */
+export const networkTo = (servers: ReadonlyArray<{ readonly port: number }>) =>
+  Effect.acquireRelease(
+    Effect.promise(() => new Network().listen(servers.map(({ port }) => port))),
+    (network) => Effect.sync(() => network.close())
+  )

@@ -1,0 +1,134 @@
+/**
+ * The law for silent connections, on each store with default settings. The tests mostly wait, so they run together.
+ * `npm run test:full -- connections/silent --silent=false` makes three passes, and prints each stall.
+ */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Stream } from "effect"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { until } from "@weft/domain/testing/until"
+import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
+import { type Network, networkTo, type Wire } from "./Network.ts"
+import { type Place, stores, typedClients } from "./places.ts"
+
+const pause = Effect.sleep(50)
+
+const waitUntil = (what: string, isTrue: () => boolean) => until(isTrue, { what, pause, maxPauses: 1000 })
+
+const nameOf = ({ purpose, server }: Wire): string => `${purpose} of server ${server}`
+
+/** Waits until the process has the connections that it keeps, and no probe. Returns their names. */
+const settled = Effect.fnUntraced(function* (network: Network, purposes: ReadonlyArray<string>) {
+  const kept = () => new Map(network.open.map((wire) => [nameOf(wire), wire.purpose]))
+  yield* waitUntil("its connections", () => String([...kept().values()].sort()) === String(purposes.toSorted()))
+  return [...kept().keys()]
+})
+
+/** Silences the next connection of a name that commits. Its request arrives, and the response is lost. */
+const silenceNextCall = (network: Network, name: string) =>
+  Effect.callback<ReadonlyArray<Wire>>((resume) => {
+    const { onRequest } = network
+    network.onRequest = (wire, text) => {
+      // A frame of a WebSocket is masked, so any counts.
+      const isCommit = text.includes("writes") || /^[\x81\x82]/.test(text)
+      if (nameOf(wire) !== name || !isCommit) return text
+      network.onRequest = onRequest
+      wire.isSilent = true
+      resume(Effect.succeed([wire]))
+      return text
+    }
+  })
+
+const silence = (network: Network, name: string) =>
+  Effect.sync(() => {
+    const wires = network.open.filter((wire) => name === "all" || nameOf(wire) === name)
+    for (const wire of wires) wire.isSilent = true
+    return wires
+  })
+
+/** Follows the bell. The result checks that each of several commits of another process is pushed, and wakes the stream. */
+const follow = Effect.fnUntraced(function* <R>({ layer, office, push }: Place<R>, url: string, network: Network) {
+  const ring = Effect.provideContext(Effect.orDie(office.bell.increment), yield* Layer.build(layer(url)))
+  let [wakeUps, pushes] = [0, 0]
+  network.onResponse = ({ purpose }, text) => {
+    if (push === undefined || (purpose !== "calls" && push.test(text))) pushes++
+  }
+  yield* Effect.forkScoped(Stream.runForEach(office.bell.changes(), () => Effect.sync(() => wakeUps++)))
+  const isWoken = () => wakeUps > 0 && pushes > 0
+  return Effect.gen(function* () {
+    wakeUps = pushes = 0
+    yield* until(isWoken, { what: "the first push", pause: Effect.andThen(ring, Effect.sleep(200)), maxPauses: 250 })
+    for (let i = 0; i < 3; i++) {
+      wakeUps = pushes = 0
+      yield* ring
+      yield* waitUntil("a push", isWoken)
+    }
+  })
+})
+
+const law = Effect.fnUntraced(function* <R>(place: Place<R>, mode: "under traffic" | "at rest") {
+  const { servers, url } = yield* place.start
+  const { desk, writes } = place.office
+  const network = yield* networkTo(servers)
+  let [commits, stallMillis] = [0, 0]
+  const commit = Effect.gen(function* () {
+    const startMillis = performance.now()
+    yield* writes.increment
+    commits++
+    stallMillis = Math.max(stallMillis, performance.now() - startMillis)
+  })
+  const print = (name: string, startMillis: number) => {
+    const figures = `replaced after ${Math.round(performance.now() - startMillis)} ms, longest call ${Math.round(stallMillis)} ms`
+    if (isFullScale) console.log(`${place.name}, ${mode}, ${name}: ${figures}`)
+  }
+
+  const loseConnection = Effect.fnUntraced(function* (name: string) {
+    let isOver = false
+    network.warnings.length = stallMillis = 0
+    const hasTraffic = mode === "under traffic"
+    const busy = Effect.repeat(Effect.delay(commit, 100), { until: () => isOver })
+    const traffic = yield* Effect.forkChild(Effect.all(hasTraffic ? [busy, busy] : [], { concurrency: 2 }))
+    const wires = yield* (hasTraffic && name.startsWith("calls") ? silenceNextCall : silence)(network, name)
+    const startMillis = performance.now()
+    yield* waitUntil(`the end of ${name}`, () => wires.every(({ isOpen }) => !isOpen))
+    isOver = true
+    yield* commit
+    yield* Fiber.join(traffic)
+    print(name, startMillis)
+    assert.isNotEmpty(network.warnings, name)
+    assert.strictEqual(yield* writes.get, commits, name)
+  })
+
+  network.silentHandshakes = 1
+  const startMillis = performance.now()
+  yield* Effect.gen(function* () {
+    yield* commit
+    print("the first handshake", startMillis)
+    const wakesUp = yield* follow(place, url, network)
+    const inTurn = Effect.gen(function* () {
+      const names = yield* settled(network, place.purposes)
+      for (const name of [...names, "all"]) {
+        yield* loseConnection(name)
+        yield* wakesUp
+        assert.sameMembers(yield* settled(network, place.purposes), names)
+      }
+    })
+    yield* wakesUp
+    yield* desk.write("/import").withLock(Effect.replicateEffect(inTurn, isFullScale ? 3 : 1, { discard: true }))
+  }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(place.layer(network.through(url)), network.logger)))
+})
+
+const register = <R>(place: Place<R>) =>
+  describeUnless(
+    place.lacking,
+    place.name,
+    () =>
+      it.live(
+        "each silent connection is replaced and logged, and costs no lock, call or wake-up",
+        () => Effect.all([law(place, "under traffic"), law(place, "at rest")], { concurrency: 2 }),
+        300_000
+      ),
+    { concurrent: true }
+  )
+
+stores.forEach(register)
+typedClients.forEach(register)
