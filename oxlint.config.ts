@@ -112,6 +112,7 @@ const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   jobs: structures,
   locks: structures,
   coordination: [...structures, "locks"],
+  workflows: [...structures, "jobs"],
   admin: [...structures, "jobs", "locks", "coordination"],
   partitions: [...structures, "jobs", "admin"],
   effect: [...structures, "jobs", "locks"]
@@ -134,6 +135,45 @@ const attempt: Ban = {
 
 const domainLayer = (folder: string): OxlintOverride => layer("domain", [`${folder}/**`], domainBan(folder), attempt)
 
+const serving = ["protocol", "auth", "collections"]
+
+/** The other folders of `server/src` that each folder may import. `protocol` and `client` have stricter rules below. */
+const serverArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
+  protocol: [],
+  client: ["protocol"],
+  auth: ["protocol"],
+  collections: ["protocol", "client", "auth"],
+  atoms: ["client", "collections"],
+  serve: serving,
+  monitoring: ["auth"],
+  admin: ["protocol", "auth", "serve", "monitoring"],
+  chaos: [],
+  cli: [...serving, "serve", "admin", "chaos"]
+}
+
+/** The same for the folders of `server/src/serve`. The files beside them connect them, so no folder imports those. */
+const serveArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
+  errors: [],
+  limits: [],
+  net: ["limits"],
+  store: ["errors", "limits"],
+  calls: ["errors", "limits", "store"],
+  locks: ["calls"],
+  live: ["errors", "net", "calls"]
+}
+
+const serverBan = (folder: string): Ban => ({
+  regex: `^(\\.\\./)+(${Object.keys(serverArrows)
+    .filter((other) => other !== folder && !serverArrows[folder]!.includes(other))
+    .join("|")})/`,
+  message: `${folder}/ must not import it. \`serverArrows\` in oxlint.config.ts lists what it may import.`
+})
+
+const serveBan = (folder: string): Ban => ({
+  regex: `^\\.\\./${noneOf(["../", ...serveArrows[folder]!.map((other) => `${other}/`)])}`,
+  message: `serve/${folder}/ must not import it. \`serveArrows\` in oxlint.config.ts lists what it may import.`
+})
+
 const clientOnly = "The client loads nothing of the server: import only client/ and protocol/."
 const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
@@ -142,6 +182,10 @@ const layers = [
   ...Object.keys(domainArrows).map(domainLayer),
   // Any process cleans up after any other, so the cleanup knows the cells of jobs.
   layer("domain", ["sessions/cleanup.ts"], domainBan("sessions", ["jobs"]), attempt),
+  ...Object.keys(serverArrows).map((folder) => layer("server", [`${folder}/**`], serverBan(folder))),
+  ...Object.keys(serveArrows).map((folder) =>
+    layer("server", [`serve/${folder}/*`], serverBan("serve"), serveBan(folder))
+  ),
   // These three allow only each other, so the client can't load the server through a third module either.
   layer("server", ["protocol/**"], { regex: "^\\.\\./", message: "protocol/ must import neither client nor server." }),
   layer("server", ["client/**"], { regex: `^\\.\\./${noneOf(["protocol/"])}`, message: clientOnly }),

@@ -11,7 +11,7 @@ import { Store } from "@weft/domain/Store"
 import { covers } from "../auth/needs.ts"
 import { rights, User } from "../auth/Rights.ts"
 import { CatalogRpcs } from "../protocol/CatalogRpcs.ts"
-import { guards } from "../serve/middleware.ts"
+import { guards } from "../serve/calls/middleware.ts"
 
 const readableNames = Effect.gen(function* () {
   const user = yield* User

@@ -16,13 +16,17 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { Resume } from "../client/resume.ts"
-import type { Locks } from "../serve/locks/lockHandlers.ts"
-import type { Sessions } from "../serve/locks/sessionHandlers.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Change, Frame, Opening } from "../protocol/liveFrames.ts"
 import type { Mode } from "../protocol/Mode.ts"
-import type { Done } from "../serve/calls/RecentCalls.ts"
 import type { ClockSkew } from "../protocol/protocolError.ts"
+import type { Locks, Sessions } from "./locks/handlerTypes.ts"
+
+/**
+ * Reports the result of a call. No interruption may come between the change and this. `requeue` undoes it. Returns the
+ * result.
+ */
+export type Done<A> = (result: A, requeue?: Effect.Effect<unknown, StoreError, any>) => A
 
 /** Requeues what a call has taken. */
 export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>

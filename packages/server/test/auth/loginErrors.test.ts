@@ -13,7 +13,7 @@ import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { portOf, reasonOf } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"
-import { redactErrors } from "../../src/serve/redactErrors.ts"
+import { redactErrors } from "../../src/serve/errors/redactErrors.ts"
 
 const Account = Schema.Struct({ email: Schema.String, cents: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0)) })
 const plain = { key: Schema.String, value: Account }

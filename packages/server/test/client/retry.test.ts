@@ -9,7 +9,7 @@ import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import * as StoreError from "@weft/domain/StoreError"
 import { ReachesRawStore } from "../../src/auth/rawStore.ts"
-import { withoutDefects } from "../../src/serve/defects.ts"
+import { withoutDefects } from "../../src/serve/errors/defects.ts"
 import { untilAnswered } from "../../src/client/retry.ts"
 
 const refusal = StoreError.make(new StoreError.Unavailable({ message: "there is no leader" }))

@@ -8,7 +8,7 @@ import { expect, it } from "vitest"
 import { DDoc, DMap, DQueue, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
 import { deduplicate } from "../../src/serve/calls/idempotency.ts"
-import { share } from "../../src/serve/privateStores.ts"
+import { share } from "../../src/serve/store/privateStores.ts"
 import { protocol, serve } from "../support/connection.ts"
 
 const Mixed = Schema.Union([Schema.Date, Schema.String, Schema.BigInt, Schema.Number, Schema.Null, Schema.Undefined])

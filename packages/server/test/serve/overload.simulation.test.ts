@@ -10,7 +10,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Sim from "@weft/domain/testing/Sim"
 import { User } from "../../src/auth/Rights.ts"
-import { guards } from "../../src/serve/middleware.ts"
+import { guards } from "../../src/serve/calls/middleware.ts"
 import { withLimits } from "../../src/serve/limits/withLimits.ts"
 import { type WorkLimits, Workload } from "../../src/serve/limits/Workload.ts"
 

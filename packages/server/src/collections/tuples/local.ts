@@ -9,9 +9,8 @@ import { isLocal } from "@weft/tuplespace/LocalTupleSpace"
 import type { LocalTupleSpace, TupleSpace } from "@weft/tuplespace/TupleSpace"
 import type { Remote } from "../../client/Remote.ts"
 import { timeToLive, wire } from "../../protocol/Wire.ts"
-import type { Done } from "../../serve/calls/RecentCalls.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
-import { type Caller, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
+import { type Caller, type Done, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { noticeOf, templateField, type Templates, templatesOf } from "./templates.ts"
 
 const unguarded = { runs: "unguarded" } as const

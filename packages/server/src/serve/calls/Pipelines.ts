@@ -31,7 +31,7 @@ import { User } from "../../auth/Rights.ts"
 import { defaultMaxCalls } from "../../protocol/callLimits.ts"
 import type { Order } from "../../protocol/callOrder.ts"
 import { isClockSkew } from "../../protocol/protocolError.ts"
-import { isPrivate } from "../privateStores.ts"
+import { isPrivate } from "../store/privateStores.ts"
 import { aloneInPipeline, lastOfPipeline } from "./RecentPipelines.ts"
 
 type AnyEffect<A = any> = Effect.Effect<A, any, any>

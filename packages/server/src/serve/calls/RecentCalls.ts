@@ -14,6 +14,7 @@ import { monotonicMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit } from "../../auth/permitted.ts"
 import { User } from "../../auth/Rights.ts"
+import type { Done } from "../../collections/Kind.ts"
 import {
   type CallId,
   deduplicationMillis,
@@ -39,12 +40,6 @@ interface LastCall {
   outcome: Outcome<unknown> | undefined
   requeue: Effect.Effect<unknown, StoreError, any> | undefined
 }
-
-/**
- * Reports the result of a call. No interruption may come between the change and this. `requeue` undoes it. Returns the
- * result.
- */
-export type Done<A> = (result: A, requeue?: Effect.Effect<unknown, StoreError, any>) => A
 
 /** After so many new series, those of clients that never came back are removed. */
 const seriesPerSweep = 1024

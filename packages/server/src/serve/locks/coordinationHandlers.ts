@@ -13,18 +13,9 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import { requireRights, whileAllowed } from "../../auth/permitted.ts"
-import type { CallId } from "../../protocol/callId.ts"
-import type { LockRequest } from "../../collections/locks/fields.ts"
-import { type Answer, modesFrom, type Question } from "../../collections/locks/modeAnswers.ts"
-import { grantOf, type Served } from "./requestHandlers.ts"
-
-export interface Named {
-  readonly name: string
-}
-type Semaphore = Named & { readonly permits: number }
-type Modes = Named & { readonly modes: ReadonlyArray<string> }
-type Latch = Named & { readonly count: number }
-type Barrier = Named & { readonly parties: number }
+import type { Latch, LockHandlers, Named, Served, SynchronizerHandlers } from "../../collections/locks/handlerTypes.ts"
+import { modesFrom, type Question } from "../../collections/locks/modeAnswers.ts"
+import { grantOf } from "./requestHandlers.ts"
 
 /** A member, and the tools that the server defines as members of their own in the same store. */
 interface Described extends CoordinationDescription {
@@ -64,31 +55,28 @@ const callsOf =
     return waits ? whileAllowed(needs, call) : Effect.andThen(outsideTransactions(requireRights(needs)), call)
   }
 
-const lockHandlers = (description: Described, all: Coordination.Coordination<any>) => {
+const lockHandlers = (description: Described, all: Coordination.Coordination<any>): LockHandlers => {
   const { store } = description
   const call = callsOf(description)
   return {
-    lock: (p: Named & LockRequest & { readonly isShared: boolean }) =>
+    lock: (p) =>
       call(["mutex", "readWriteLock"], p, true, () => {
         const { read, write } = all.readWriteLock(p.name, { owner: p.owner })
         return grantOf(store, mutexTree, p, p.isShared ? read : write)
       }),
-    take: (p: Semaphore & LockRequest & { readonly weight: number }) =>
+    take: (p) =>
       call(["semaphore"], p, true, (own) =>
         grantOf(store, undefined, p, all.semaphore(p.name, own ?? p).take(p.weight, { owner: p.owner }))
       ),
-    available: (p: Semaphore) => call(["semaphore"], p, false, (own) => all.semaphore(p.name, own ?? p).available),
-    lockMode: (
-      p: Modes &
-        LockRequest & { readonly mode: string; readonly weight: number; readonly answers: ReadonlyArray<Answer> }
-    ) =>
+    available: (p) => call(["semaphore"], p, false, (own) => all.semaphore(p.name, own ?? p).available),
+    lockMode: (p) =>
       call(["modes"], p, true, (own) =>
         untilQuestion((ask) => {
           const lock = all.modes(p.name, own?.modes ?? modesFrom(p.modes, p.answers, ask))
           return grantOf(store, undefined, p, lock.lock(p.mode, { owner: p.owner, weight: p.weight }))
         })
       ),
-    modeStatus: (p: Modes) =>
+    modeStatus: (p) =>
       call(["modes"], p, false, (own) => all.modes(p.name, own?.modes ?? modesFrom(p.modes, [], () => {})).status)
   }
 }
@@ -110,7 +98,7 @@ const untilQuestion = <A>(
   )
 }
 
-const synchronizerHandlers = (description: Described, all: Coordination.Coordination<any>) => {
+const synchronizerHandlers = (description: Described, all: Coordination.Coordination<any>): SynchronizerHandlers => {
   const { maxWaiters, store } = description
   const call = callsOf(description)
   const elections = Lock.make(electionTree, { store, maxWaiters })
@@ -120,16 +108,16 @@ const synchronizerHandlers = (description: Described, all: Coordination.Coordina
     use: (latch: Coordination.Latch<any>) => Effect.Effect<A, StoreError, any>
   ) => call(["latch"], p, waits, (own) => use(all.latch(p.name, own ?? p)))
   return {
-    countDown: (p: Latch & { readonly by: number }) => ofLatch(p, false, (latch) => latch.countDown(p.by)),
-    resetLatch: (p: Latch) => ofLatch(p, false, (latch) => latch.reset),
-    count: (p: Latch) => ofLatch(p, false, (latch) => latch.count),
-    awaitLatch: (p: Latch) => ofLatch(p, true, (latch) => latch.await),
-    arrive: (p: Barrier & { readonly id: CallId }) =>
+    countDown: (p) => ofLatch(p, false, (latch) => latch.countDown(p.by)),
+    resetLatch: (p) => ofLatch(p, false, (latch) => latch.reset),
+    count: (p) => ofLatch(p, false, (latch) => latch.count),
+    awaitLatch: (p) => ofLatch(p, true, (latch) => latch.await),
+    arrive: (p) =>
       call(["barrier"], p, true, (own) =>
         ClientLocks.request(store, undefined, { id: p.id, holding: [] }, all.barrier(p.name, own ?? p).await)
       ),
-    waiting: (p: Barrier) => call(["barrier"], p, false, (own) => all.barrier(p.name, own ?? p).waiting),
-    lead: (p: Named & LockRequest) =>
+    waiting: (p) => call(["barrier"], p, false, (own) => all.barrier(p.name, own ?? p).waiting),
+    lead: (p) =>
       call(["election"], p, true, () => {
         const options = { owner: p.owner }
         const elected = all
@@ -141,8 +129,8 @@ const synchronizerHandlers = (description: Described, all: Coordination.Coordina
         const free = grantOf(store, electionTree, p, elections.request({ write: [[p.name]] }, options))
         return Effect.flatMap(free, (found) => (Option.isNone(found) ? Effect.succeedNone : lead))
       }),
-    leader: (p: Named) => call(["election"], p, false, () => all.election(p.name).leader),
-    nextTerm: (p: Named & { readonly last: number }) =>
+    leader: (p) => call(["election"], p, false, () => all.election(p.name).leader),
+    nextTerm: (p) =>
       call(["election"], p, true, () =>
         all.election(p.name).terms.pipe(
           Stream.filter((term) => (Option.getOrUndefined(term)?.number ?? 0) !== p.last),

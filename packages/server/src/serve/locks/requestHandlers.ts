@@ -4,10 +4,8 @@ import type * as Option from "effect/Option"
 import type { StoreKey } from "@weft/domain/extension"
 import { ClientLocks } from "@weft/domain/internal"
 import type * as Lock from "@weft/domain/Lock"
-import type { StoreError } from "@weft/domain/StoreError"
 import type { Grant, LockRequest } from "../../collections/locks/fields.ts"
-
-export type Served<A> = Effect.Effect<A, Lock.LockError | StoreError, any>
+import type { Served } from "../../collections/locks/handlerTypes.ts"
 
 /** Takes a lock for a client. `tree` is the name of its tree, if it is in one. */
 export const grantOf = (

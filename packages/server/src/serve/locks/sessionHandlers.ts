@@ -18,6 +18,7 @@ import { noRights } from "../../auth/needs.ts"
 import { maxSessions, tooManySessions } from "../../auth/ownCells.ts"
 import { requireAnyRight, rightsOf } from "../../auth/permitted.ts"
 import { User } from "../../auth/Rights.ts"
+import type { Sessions } from "../../collections/locks/handlerTypes.ts"
 import * as Header from "../../protocol/sessionHeaders.ts"
 import { digest } from "../calls/secrets.ts"
 import { FenceLost } from "../../protocol/protocolError.ts"
@@ -68,23 +69,21 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
 })
 
 /** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
-export const sessionsIn = (store: StoreKey<any>) => ({
+export const sessionsIn = (store: StoreKey<any>): Sessions => ({
   identity: Effect.map(store, ({ capabilities }) => capabilities.identity ?? null),
-  open: (name: string, leaseMillis: number | undefined) =>
+  open: (name, leaseMillis) =>
     withId(name, (id) =>
       ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyRight, belowMaxSessions(store, id)))
     ),
-  renew: (name: string, version: number) =>
+  renew: (name, version) =>
     withId(name, (id) =>
       requireAnyRight.pipe(
         Effect.andThen(closeIfForbidden(store, id)),
         Effect.andThen(ClientSessions.renew(store, id, version))
       )
     ),
-  close: (name: string) => withId(name, (id) => ClientSessions.close(store, id))
+  close: (name) => withId(name, (id) => ClientSessions.close(store, id))
 })
-
-export type Sessions = ReturnType<typeof sessionsIn>
 
 const decodeSession = Schema.decodeOption(Header.SessionHeader)
 const decodeFences = Schema.decodeOption(Header.FencesHeader)

@@ -12,19 +12,8 @@ import * as Lock from "@weft/domain/Lock"
 import { covers, missingRight, type Need, stepsOf } from "../../auth/needs.ts"
 import { rightsOf, whileAllowed } from "../../auth/permitted.ts"
 import { User } from "../../auth/Rights.ts"
-import type { CallId } from "../../protocol/callId.ts"
-import type { LockRequest } from "../../collections/locks/fields.ts"
-import { grantOf, type Served } from "./requestHandlers.ts"
-
-export interface Claims<P> {
-  readonly read: ReadonlyArray<P>
-  readonly write: ReadonlyArray<P>
-}
-
-export interface Change extends Claims<Key> {
-  readonly stamp: Key
-  readonly id: CallId
-}
+import type { Claims, Served, TreeHandlers } from "../../collections/locks/handlerTypes.ts"
+import { grantOf } from "./requestHandlers.ts"
 
 /**
  * Each ancestor of a path gets a ticket with its own path. So a short request can be much work: its depth times its
@@ -47,7 +36,7 @@ const partsOf = (key: Key): ReadonlyArray<Part> => {
   return path
 }
 
-export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
+export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): TreeHandlers => {
   const tree = Lock.make(name, { store, maxWaiters })
   const needOf = (path: ReadonlyArray<Part>): Need => ({ kind: "lock", tree: name, path })
 
@@ -81,12 +70,12 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
   })
 
   return {
-    acquire: (request: Claims<Key> & LockRequest) =>
+    acquire: (request) =>
       ifAllowed(request, (claims) => grantOf(store, name, request, tree.request(claims, { owner: request.owner }))),
-    upgrade: (change: Change & Pick<LockRequest, "holding">) =>
+    upgrade: (change) =>
       ifAllowed(change, (claims) => ClientLocks.upgrade(store, { tree: name, stamp: change.stamp, claims }, change)),
     // It gives up a part of a lock of the caller's own session, which needs no right.
-    downgrade: ({ abandoned, id, stamp, ...keys }: Change & { readonly abandoned?: CallId | undefined }) =>
+    downgrade: ({ abandoned, id, stamp, ...keys }) =>
       withPaths(keys, (claims) => ClientLocks.downgrade(store, { tree: name, stamp, claims }, id, abandoned)),
     status: Effect.flatMap(visibility, (isVisible) =>
       Effect.map(tree.status, (all) =>

@@ -23,9 +23,9 @@ import { isChanges, isCommit, isId, isRead, isVersion } from "../../protocol/wel
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../../protocol/wireValues.ts"
 import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
 import { ChunkPace } from "../limits/ChunkPace.ts"
-import { streamWithoutDefects, withoutDefects } from "../defects.ts"
+import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
-import { share } from "../privateStores.ts"
+import { share } from "./privateStores.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
 

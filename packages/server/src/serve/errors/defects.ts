@@ -8,9 +8,9 @@ import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { unavailable } from "@weft/domain/internal/errors"
-import { ReachesRawStore } from "../auth/rawStore.ts"
-import { User } from "../auth/Rights.ts"
-import { defectOf, ServerDefect } from "../protocol/protocolError.ts"
+import { ReachesRawStore } from "../../auth/rawStore.ts"
+import { User } from "../../auth/Rights.ts"
+import { defectOf, ServerDefect } from "../../protocol/protocolError.ts"
 
 const reasonOf = (what: string, commit: CommitId | undefined) =>
   commit === undefined

@@ -14,7 +14,7 @@ import {
   undecodable
 } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { refusals } from "../auth/refusals.ts"
+import { refusals } from "../../auth/refusals.ts"
 
 /** Returns `undefined` for a reason that is only about the caller. */
 const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {

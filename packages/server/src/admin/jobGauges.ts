@@ -9,7 +9,7 @@ import * as Workflows from "@weft/domain/internal/Workflows"
 import * as DJobs from "@weft/domain/DJobs"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { manyAtOnce } from "../admin/manyCollections.ts"
+import { manyAtOnce } from "./manyCollections.ts"
 import { OfferedNames } from "../auth/rawStore.ts"
 
 /** Time in which the store must answer for all queues, in milliseconds. Prometheus waits 10 seconds. */
