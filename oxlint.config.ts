@@ -157,7 +157,7 @@ const serveArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   limits: [],
   net: ["limits"],
   store: ["errors", "limits"],
-  calls: ["errors", "limits", "store"],
+  calls: ["errors", "limits"],
   locks: ["calls"],
   live: ["errors", "net", "calls"]
 }

@@ -2,15 +2,12 @@
 import { setFlagsFromString } from "node:v8"
 import { runInNewContext } from "node:vm"
 import { Context, Effect, Layer, References } from "effect"
-import * as RpcServer from "effect/rpc/RpcServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend, Store } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
-import * as Collections from "@weft/server/Collections"
 import * as Rights from "@weft/server/Rights"
 import * as StoreServer from "@weft/server/StoreServer"
-import * as Tcp from "@weft/server/Tcp"
 import { answer, childSettings } from "../support/children.ts"
 import { orders, served, type ServerApi, type Settings, tokenOf, users } from "./overloadModel.ts"
 
@@ -61,11 +58,7 @@ const serve = Effect.gen(function* () {
     users: Object.fromEntries(users.map((user) => [user, tokenOf(user)]))
   }
   const raw = yield* Layer.build(StoreServer.layer(options))
-  const typed = yield* RpcServer.layer(Collections.rpcs(served), { disableTracing: true }).pipe(
-    Layer.provide(Collections.layerHandlers(served)),
-    Layer.provideMerge(Tcp.layerServer(options)),
-    Layer.build
-  )
+  const typed = yield* Layer.build(StoreServer.layerWith(served, options))
   answer({
     ports: () => ({ raw: portOf(raw), typed: portOf(typed) }),
     memory: () => {

@@ -3,8 +3,8 @@ import { fork } from "node:child_process"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Client from "@weft/server/Client"
 import * as Collections from "@weft/server/Collections"
-import * as Tcp from "@weft/server/Tcp"
 import { warmUp } from "../lib.ts"
 import { cpuMicrosOf, ownCpuMicros } from "../support/counts.ts"
 import { collections } from "./remoteChild.ts"
@@ -68,8 +68,7 @@ export const rateOfBoth = <E, R>(
 }
 
 /** A connection for remote handles. */
-export const remoteConnection = (port: number) =>
-  Collections.layerRemote(collections).pipe(Layer.provide(Tcp.layerClient({ port })))
+export const remoteConnection = (port: number) => Layer.orDie(Client.layer(collections, `weft://127.0.0.1:${port}`))
 
 export const remote = Collections.remote(collections)
 

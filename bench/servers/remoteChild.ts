@@ -13,9 +13,8 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as DMap from "@weft/domain/DMap"
 import * as DRef from "@weft/domain/DRef"
-import { Store } from "@weft/domain/Store"
-import * as Collections from "@weft/server/Collections"
-import * as Tcp from "@weft/server/Tcp"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreServer from "@weft/server/StoreServer"
 import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import { listen } from "../../packages/server/test/support/connection.ts"
 
@@ -53,16 +52,9 @@ const bare = RpcServer.layer(Bare, { disableTracing: true }).pipe(
   )
 )
 
-const ours = RpcServer.layer(Collections.rpcs(collections), { disableTracing: true }).pipe(
-  Layer.provide(Collections.layerHandlers(collections)),
-  Layer.provide(Store.layerMemory)
-)
+const ours = StoreServer.layerWith(collections, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
 
-/** Serves through our own connections. */
-const listenTcp = Effect.map(
-  Layer.build(Layer.provideMerge(ours, Tcp.layerServer({ port: 0 }))),
-  (context) => Context.get(context, SocketServer).address
-)
+const listenTcp = Effect.map(Layer.build(ours), (context) => Context.get(context, SocketServer).address)
 
 if (process.argv[1] === import.meta.filename) {
   // The parent was stopped before it could end this process.

@@ -31,7 +31,6 @@ export {
   runQuery,
   untilOutdated
 } from "./transaction/run/liveQuery.ts"
-export { isOperation } from "./transaction/run/OperationSpec.ts"
 export { attemptOf, isInTransaction } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"

@@ -29,11 +29,11 @@ import type { Locks, Sessions } from "./locks/handlerTypes.ts"
 export type Done<A> = (result: A, requeue?: Effect.Effect<unknown, StoreError, any>) => A
 
 /** Requeues what a call has taken. */
-export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
+type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
 
 /** How a member requeues what a call has taken. */
 export interface Requeuing {
-  /** That of `undoBy`. */
+  /** Gets the text of `noteTaken`. */
   readonly undo?: Undo | undefined
   /** Default: `true`. An item of a queue goes back without the right, because it would be lost otherwise. */
   readonly needsRight?: boolean | undefined
@@ -87,7 +87,7 @@ export interface ServerCall {
   /** Requeues what the call with this id has taken from the member. */
   requeue(id: CallId, how?: Requeuing): Effect.Effect<void, StoreError, any>
   /** For a take that does more than delete its items. `requeue` gives `taken` to `undo`, unless it is empty. */
-  undoBy(taken: string, undo: Undo): void
+  noteTaken(taken: string): void
   /** Returns the handles of the members with a name. It checks no right. */
   named(name: string): ReadonlyArray<unknown>
 }

@@ -6,7 +6,7 @@ import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
-import { Description, isOperation, IsYielding, outsideTransactions } from "@weft/domain/internal"
+import { Description, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -15,7 +15,7 @@ import { type AnyLogin, callerOf, contextOfCaller, LoggedIn } from "../auth/iden
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
-import type { Call, Done, IdempotencyKey, Member, Operation, Requeuing, ServerCall, Undo } from "../collections/Kind.ts"
+import type { Call, Done, IdempotencyKey, Member, Operation, Requeuing, ServerCall } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import type { Locks } from "../collections/locks/handlerTypes.ts"
 import { planOf } from "../collections/plan.ts"
@@ -62,10 +62,9 @@ class MemberCall implements ServerCall {
   readonly id: CallId | undefined
   readonly permit: Permit
   readonly #request: Request
-  took: { readonly taken: string; readonly undo: Undo } | undefined
+  taken: string | undefined
   key: IdempotencyKey | undefined
   pipelined: PipelinedCall | undefined
-  isOneStep = false
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, request: Request) {
     this.#member = member
@@ -154,8 +153,8 @@ class MemberCall implements ServerCall {
     return idempotency.requeue({ name, store }, id, this.permit, how)
   }
 
-  undoBy(taken: string, undo: Undo) {
-    this.took = { taken, undo }
+  noteTaken(taken: string) {
+    this.taken = taken
   }
 
   named(name: string) {
@@ -237,9 +236,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     call.pipelined = pipelined
     call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
-    const unchecked = refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal)
-    call.isOneStep = isOperation(unchecked)
-    const run = conform(unchecked)
+    const run = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
     const handled = others.live.reporting(request, (onAttempt) =>

@@ -10,7 +10,6 @@ import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { describe, expect, it } from "vitest"
 import { DCounter, DMap, DQueue, DRef, DStruct, Store, type StoreError, Tx } from "@weft/domain"
-import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import * as Prng from "@weft/domain/testing/Prng"
@@ -40,13 +39,6 @@ const client = Collections.remote(collections)
 const handlers = Collections.layerHandlers(collections)
 const quick = { retry: Schedule.spaced("5 millis") }
 
-/** A store in memory, or one that says that other processes use it. Then the results of calls are stored there. */
-const storeOf = (reach: "process" | "host" = "process") =>
-  Layer.sync(Backend, () => {
-    const backend = MemoryBackend.make()
-    return { ...backend, capabilities: { ...backend.capabilities, reach } }
-  })
-
 /** Runs a program of a client in the scope of a server and a store, through a proxy. */
 const connected = <A, E>(
   run: (world: {
@@ -58,7 +50,6 @@ const connected = <A, E>(
     readonly format?: Format
     readonly timeout?: number
     readonly maxCalls?: number
-    readonly reach?: "process" | "host"
   } = {}
 ) =>
   Effect.gen(function* () {
@@ -70,7 +61,7 @@ const connected = <A, E>(
     )
     return yield* Effect.provide(run({ ...between, port }), remote)
   }).pipe(
-    Effect.provide(Store.layer(storeOf(options.reach))),
+    Effect.provide(Store.layer(MemoryBackend.layer())),
     // Servers log each connection that was cut.
     Effect.provideService(References.MinimumLogLevel, "None"),
     Effect.scoped,
@@ -134,92 +125,86 @@ describe("functions run at the client", () => {
     ))
 })
 
-describe.each(["process", "host"] as const)("once, whatever is lost, on a store with the reach %s", (reach) => {
+describe("once, whatever is lost", () => {
   it("counts, offers and takes through cut connections", () =>
-    connected(
-      ({ cut, swallowAnswers }) =>
-        Effect.gen(function* () {
-          const random = Prng.make(seed)
-          const calls = isFullScale ? 1_000 : 50
-          const faultsMin = isFullScale ? 200 : 20
-          let asked = 0
-          const taken: Array<number> = []
-          const round = Effect.suspend(() => {
-            const values = Array.from({ length: calls }, (_, i) => asked + i)
-            asked += calls
-            return Effect.andThen(
-              Effect.forEach(
-                values,
-                (i) => Effect.all([client.total.increment, client.inbox.offer(i)], { discard: true }),
-                {
-                  concurrency: 8,
-                  discard: true
-                }
-              ),
-              Effect.forEach(values, () => Effect.map(client.inbox.take, (value) => void taken.push(value)), {
+    connected(({ cut, swallowAnswers }) =>
+      Effect.gen(function* () {
+        const random = Prng.make(seed)
+        const calls = isFullScale ? 1_000 : 50
+        const faultsMin = isFullScale ? 200 : 20
+        let asked = 0
+        const taken: Array<number> = []
+        const round = Effect.suspend(() => {
+          const values = Array.from({ length: calls }, (_, i) => asked + i)
+          asked += calls
+          return Effect.andThen(
+            Effect.forEach(
+              values,
+              (i) => Effect.all([client.total.increment, client.inbox.offer(i)], { discard: true }),
+              {
                 concurrency: 8,
                 discard: true
-              })
-            )
-          })
-          const faults = yield* throughCuts(round, { cut, swallowAnswers }, random, faultsMin)
-          // Its last connection may still swallow answers.
-          cut()
-          expect(yield* client.total.get, replay).toBe(asked)
-          expect(
-            taken.toSorted((a, b) => a - b),
-            replay
-          ).toEqual(Array.from({ length: asked }, (_, i) => i))
-          expect(faults, replay).toBeGreaterThanOrEqual(faultsMin)
-          // One result is remembered for each call that was in flight at the same time.
-          const kept = yield* lastCallsOf(Store).size
-          expect(kept, replay).toBeLessThan(40)
-          expect(kept > 0, replay).toBe(reach === "host")
-        }),
-      { reach }
+              }
+            ),
+            Effect.forEach(values, () => Effect.map(client.inbox.take, (value) => void taken.push(value)), {
+              concurrency: 8,
+              discard: true
+            })
+          )
+        })
+        const faults = yield* throughCuts(round, { cut, swallowAnswers }, random, faultsMin)
+        // Its last connection may still swallow answers.
+        cut()
+        expect(yield* client.total.get, replay).toBe(asked)
+        expect(
+          taken.toSorted((a, b) => a - b),
+          replay
+        ).toEqual(Array.from({ length: asked }, (_, i) => i))
+        expect(faults, replay).toBeGreaterThanOrEqual(faultsMin)
+        // One result is remembered for each call that was in flight at the same time.
+        const kept = yield* lastCallsOf(Store).size
+        expect(kept, replay).toBeLessThan(40)
+        expect(kept, replay).toBeGreaterThan(0)
+      })
     ))
 
   it("a take that is interrupted while it waits has taken nothing; one that is done is told", () =>
-    connected(
-      () =>
-        Effect.gen(function* () {
-          const waiting = yield* Effect.forkChild(client.inbox.take)
-          yield* Effect.sleep("20 millis")
-          yield* Fiber.interrupt(waiting)
-          yield* client.inbox.offer(1)
-          expect(yield* client.inbox.size).toBe(1)
-          const next = yield* Effect.forkChild(client.inbox.takeN(2))
-          yield* client.inbox.offer(2)
-          expect(yield* Fiber.join(next)).toEqual([1, 2])
-          // A full queue: the offer waits at the server's side of nothing, and goes on when there is room.
-          yield* client.box.offer(1)
-          const full = yield* Effect.forkChild(client.box.offer(2))
-          expect(yield* client.box.take).toBe(1)
-          expect(yield* Fiber.join(full)).toBe(true)
-        }),
-      { reach }
+    connected(() =>
+      Effect.gen(function* () {
+        const waiting = yield* Effect.forkChild(client.inbox.take)
+        yield* Effect.sleep("20 millis")
+        yield* Fiber.interrupt(waiting)
+        yield* client.inbox.offer(1)
+        expect(yield* client.inbox.size).toBe(1)
+        const next = yield* Effect.forkChild(client.inbox.takeN(2))
+        yield* client.inbox.offer(2)
+        expect(yield* Fiber.join(next)).toEqual([1, 2])
+        // A full queue: the offer waits at the server's side of nothing, and goes on when there is room.
+        yield* client.box.offer(1)
+        const full = yield* Effect.forkChild(client.box.offer(2))
+        expect(yield* client.box.take).toBe(1)
+        expect(yield* Fiber.join(full)).toBe(true)
+      })
     ))
 
   it("a copy that comes late does nothing, and a copy in time answers the same", () =>
-    connected(
-      ({ port }) =>
-        Effect.gen(function* () {
-          const raw = yield* RpcClient.make(group)
-          const as = (id: string) => ({ headers: { "weft-call": id } })
-          const again = raw["total.addAndGet"]({ delta: 5 }, as("me:1"))
-          expect([yield* again, yield* again]).toEqual([5, 5])
-          // The next call tells that the first has been answered.
-          yield* raw["total.addAndGet"]({ delta: 1 }, as("me:2"))
-          const late = yield* Effect.flip(again)
-          expect(late._tag === "StoreError" && late.reason._tag).toBe("CommitUnknown")
-          expect(yield* raw["total.get"]({})).toBe(6)
-          const bad = yield* Effect.flip(raw["total.add"]({ delta: 5 }, as("no id")))
-          expect(bad._tag === "StoreError" && bad.reason._tag).toBe("InvalidInput")
-          // A client without ids is served too.
-          yield* raw["total.add"]({ delta: 4 })
-          expect(yield* raw["total.get"]({})).toBe(10)
-        }).pipe(Effect.provide(protocol(port)), Effect.scoped),
-      { reach }
+    connected(({ port }) =>
+      Effect.gen(function* () {
+        const raw = yield* RpcClient.make(group)
+        const as = (id: string) => ({ headers: { "weft-call": id } })
+        const again = raw["total.addAndGet"]({ delta: 5 }, as("me:1"))
+        expect([yield* again, yield* again]).toEqual([5, 5])
+        // The next call tells that the first has been answered.
+        yield* raw["total.addAndGet"]({ delta: 1 }, as("me:2"))
+        const late = yield* Effect.flip(again)
+        expect(late._tag === "StoreError" && late.reason._tag).toBe("CommitUnknown")
+        expect(yield* raw["total.get"]({})).toBe(6)
+        const bad = yield* Effect.flip(raw["total.add"]({ delta: 5 }, as("no id")))
+        expect(bad._tag === "StoreError" && bad.reason._tag).toBe("InvalidInput")
+        // A client without ids is served too.
+        yield* raw["total.add"]({ delta: 4 })
+        expect(yield* raw["total.get"]({})).toBe(10)
+      }).pipe(Effect.provide(protocol(port)), Effect.scoped)
     ))
 })
 
@@ -227,9 +212,8 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
   const taken = Interruptions.collections
   const ways = Interruptions.takeMethods(Collections.remote(taken))
 
-  const reaches = ["process", "host"] as const
-  const cases = ways.flatMap((way, i) => reaches.map((reach) => ({ way, i, reach, name: way.name })))
-  it.each(cases)("$name (reach $reach)", { timeout: 600_000 }, ({ i, reach, way }) =>
+  const cases = ways.map((way, i) => ({ way, i, name: way.name }))
+  it.each(cases)("$name", { timeout: 600_000 }, ({ i, way }) =>
     Effect.gen(function* () {
       const port = yield* serve(Collections.rpcs(taken), Collections.layerHandlers(taken))
       const between = yield* proxy(() => port)
@@ -241,36 +225,33 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
       const interrupted = yield* Effect.provide(Interruptions.checkInterruptedTakes(way, count), remote)
       expect(interrupted).toBe(count)
     }).pipe(
-      Effect.provide(Store.layer(CollectionSuite.withoutSyncMethods(storeOf(reach)))),
+      Effect.provide(Store.layer(CollectionSuite.withoutSyncMethods(MemoryBackend.layer()))),
       Effect.provideService(References.MinimumLogLevel, "None"),
       Effect.scoped,
       Effect.runPromise
     )
   )
 
-  it.each(["process", "host"] as const)("a call that comes after it was requeued does nothing (reach %s)", (reach) =>
-    connected(
-      ({ port }) =>
-        Effect.gen(function* () {
-          const raw = yield* RpcClient.make(group)
-          const as = (id: string) => ({ headers: { "weft-call": id } })
-          yield* collections.inbox.offerAll([1, 2])
-          const take = raw["inbox.pollUpTo"]({ max: 1 }, as("me:1"))
-          const requeue = raw["inbox.requeue"]({ series: "me", sequence: 1 })
-          expect(yield* take).toEqual([1])
-          yield* requeue
-          yield* requeue
-          expect(yield* collections.inbox.values()).toEqual([1, 2])
-          yield* raw["inbox.requeue"]({ series: "me", sequence: 2 })
-          for (const late of [take, raw["inbox.pollUpTo"]({ max: 1 }, as("me:2"))]) {
-            const error = yield* Effect.flip(late)
-            expect(error._tag === "StoreError" && error.reason._tag).toBe("CommitUnknown")
-          }
-          expect(yield* collections.inbox.values()).toEqual([1, 2])
-        }).pipe(Effect.provide(protocol(port)), Effect.scoped),
-      { reach }
-    )
-  )
+  it("a call that comes after it was requeued does nothing", () =>
+    connected(({ port }) =>
+      Effect.gen(function* () {
+        const raw = yield* RpcClient.make(group)
+        const as = (id: string) => ({ headers: { "weft-call": id } })
+        yield* collections.inbox.offerAll([1, 2])
+        const take = raw["inbox.pollUpTo"]({ max: 1 }, as("me:1"))
+        const requeue = raw["inbox.requeue"]({ series: "me", sequence: 1 })
+        expect(yield* take).toEqual([1])
+        yield* requeue
+        yield* requeue
+        expect(yield* collections.inbox.values()).toEqual([1, 2])
+        yield* raw["inbox.requeue"]({ series: "me", sequence: 2 })
+        for (const late of [take, raw["inbox.pollUpTo"]({ max: 1 }, as("me:2"))]) {
+          const error = yield* Effect.flip(late)
+          expect(error._tag === "StoreError" && error.reason._tag).toBe("CommitUnknown")
+        }
+        expect(yield* collections.inbox.values()).toEqual([1, 2])
+      }).pipe(Effect.provide(protocol(port)), Effect.scoped)
+    ))
 })
 
 describe("errors say what happened", () => {

@@ -8,7 +8,6 @@ import { expect, it } from "vitest"
 import { DDoc, DMap, DQueue, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
 import { deduplicate } from "../../src/serve/calls/idempotency.ts"
-import { share } from "../../src/serve/store/privateStores.ts"
 import { protocol, serve } from "../support/connection.ts"
 
 const Mixed = Schema.Union([Schema.Date, Schema.String, Schema.BigInt, Schema.Number, Schema.Null, Schema.Undefined])
@@ -44,7 +43,6 @@ const callOf = (sequence: number) => ({ id: { series: "a", sequence }, permit: i
 
 it("a retry gets the response of the first call", () =>
   Effect.gen(function* () {
-    share(yield* Store)
     const once = deduplicate({ ...options, success: Mixed })
     for (const [sequence, value] of values.entries()) {
       yield* once(Effect.succeed(value), callOf(sequence))
@@ -54,7 +52,6 @@ it("a retry gets the response of the first call", () =>
 
 it("a retry fails if a new Schema would drop a field of the first response", () =>
   Effect.gen(function* () {
-    share(yield* Store)
     const once = (success: Schema.Codec<unknown, unknown>) => deduplicate({ ...options, success })
     yield* once(Schema.Struct({ phone: Schema.String }))(Effect.succeed({ phone: "1" }), callOf(1))
     const retry = once(Schema.Struct({ mobile: Schema.optionalKey(Schema.String) }))(Effect.die("ran twice"), callOf(1))

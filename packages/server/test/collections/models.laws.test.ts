@@ -24,11 +24,7 @@ type Subject = CollectionSuite.Subject<any, any>
 
 const steps = isFullScale ? 5_000 : 70
 
-/** With the reach `process`, a server keeps the outcomes of calls in its memory, and otherwise in the store. */
-const ways = [
-  { scheme: "weft", reach: "process" },
-  { scheme: "ws", reach: "host" }
-] as const
+const schemes = ["weft", "ws"]
 
 /** Returns how a call would end on the local handle, or `undefined` if it would succeed or wait. Changes nothing. */
 const refusalOf = (local: object, call: Call) => {
@@ -68,19 +64,18 @@ const withBadInput = (subject: Subject, local: object): Subject => ({
   }
 })
 
-describe.for(ways)("$scheme, with the reach $reach", ({ reach, scheme }) => {
+describe.for(schemes)("%s", (scheme) => {
   it.for(CollectionSuite.subjects)("$name", (subject) =>
     run(
       Effect.gen(function* () {
-        const inner = MemoryBackend.make()
-        const store = { ...inner, capabilities: { ...inner.capabilities, reach } }
+        const store = MemoryBackend.make()
         // The types of one kind stand for all.
         const record = { it: subject.make() as DRef.DRef<number> }
         // The models run on a clock that stands still.
         yield* TestClock.setTime(startMillis)
         const { port } = yield* serveRecord(record, store)
         const client = yield* Layer.build(Client.layer(record, `${scheme}://127.0.0.1:${port}`))
-        const seed = Prng.chooseSeed() + ways.findIndex((way) => way.scheme === scheme)
+        const seed = Prng.chooseSeed() + schemes.indexOf(scheme)
         yield* CollectionSuite.check(
           withBadInput(subject, record.it),
           seed,

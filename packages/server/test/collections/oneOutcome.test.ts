@@ -86,14 +86,8 @@ const served = Effect.gen(function* () {
   return { raw, client }
 })
 
-type Reach = "process" | "host"
-
-/** With the reach `process`, the server keeps outcomes in its memory. */
-const on = <A, E>(reach: Reach, test: Effect.Effect<A, E, Store | Backend | Scope.Scope>) => {
-  const backend = Layer.effect(
-    Backend,
-    Effect.map(Backend, (inner) => ({ ...inner, capabilities: { ...inner.capabilities, reach } }))
-  ).pipe(Layer.provide(MemoryBackend.layer()))
+const withStore = <A, E>(test: Effect.Effect<A, E, Store | Backend | Scope.Scope>) => {
+  const backend = MemoryBackend.layer()
   return run(Effect.provide(Effect.scoped(test), Layer.merge(Store.layer(backend), backend)))
 }
 
@@ -112,10 +106,9 @@ const failures = [
   ["wrong error", "ServerDefect"]
 ] as const
 
-describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
+describe("a call has one outcome", () => {
   it("a late copy of a call that has failed fails in the same way", () =>
-    on(
-      reach,
+    withStore(
       Effect.gen(function* () {
         const { raw } = yield* served
         for (const [i, [state, tag]] of failures.entries()) {
@@ -145,15 +138,14 @@ describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
       )
     })
     const logger = Logger.layer([Logger.make(({ message }) => void logged.push(String(message)))])
-    return on(reach, Effect.provideService(Effect.provide(test, logger), References.MinimumLogLevel, "Error"))
+    return withStore(Effect.provideService(Effect.provide(test, logger), References.MinimumLogLevel, "Error"))
   })
 
   it.each(["knows", "does not know"])("a client that sleeps during a call, and %s it, pays once", (knows) =>
-    on(
-      reach,
+    withStore(
       Effect.gen(function* () {
         const [server, laptop] = [yield* machine, yield* machine]
-        const { client, raw } = yield* server.has(served)
+        const { client } = yield* server.has(served)
         const { link, use } = yield* laptop.has(client)
         yield* use(remote.paid.add(0))
         link.swallowAnswers()
@@ -161,14 +153,6 @@ describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
         yield* until(Effect.map(paid.get, (cents) => cents > 0))
         server.state.aheadMillis = server.state.awakeMillis = 3 * hours
         if (knows === "knows") laptop.state.aheadMillis = 3 * hours
-        // Calls of other clients let a server forget the outcomes in its memory.
-        const other = (i: number) =>
-          raw["paid.add"]({ delta: 0 }, { headers: toHeaders({ series: `${i}`, sequence: 1 }) })
-        if (reach === "process")
-          yield* Effect.all(
-            Array.from({ length: 1024 }, (_, i) => other(i)),
-            { concurrency: 64 }
-          )
         link.cut()
         expect(yield* Fiber.join(call)).toBe("CommitUnknown")
         expect(yield* paid.get).toBe(100)
@@ -178,8 +162,7 @@ describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
   )
 
   it.each([-30, 30])("a client whose clock is %i hours off writes once, and in order", (off) =>
-    on(
-      reach,
+    withStore(
       Effect.gen(function* () {
         const laptop = yield* machine
         laptop.state.aheadMillis = off * hours
@@ -196,8 +179,7 @@ describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
   )
 
   it("calls with one idempotency key have one outcome, for a day, and only with one payload", () =>
-    on(
-      reach,
+    withStore(
       Effect.gen(function* () {
         const server = yield* machine
         const { client } = yield* server.has(served)
@@ -227,8 +209,7 @@ describe.each(["process", "host"] as const)("with the reach %s", (reach) => {
 })
 
 it("the store has neither a Redacted result nor what decrypts it, and a copy still gets it", () =>
-  on(
-    "host",
+  withStore(
     Effect.gen(function* () {
       const { raw } = yield* served
       const headers = toHeaders({ series: "the-series", sequence: 1 })

@@ -34,12 +34,12 @@ it("forgets calls that ended without a result, after the time in which they may 
   await Effect.gen(function* () {
     const waiting = yield* Effect.forkChild(calls.once(idOf("left"), () => Effect.never))
     yield* Effect.yieldNow
-    expect(calls.knows(idOf("left"))).toBe(true)
+    expect(calls.size).toBe(1)
     yield* Fiber.interrupt(waiting)
     yield* TestClock.adjust(deduplicationMillis + 1)
     for (let i = 0; i < 2_000; i++) yield* calls.once(idOf(String(i)), (done) => Effect.sync(() => done(i)))
   }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
-  expect(calls.knows(idOf("left"))).toBe(false)
+  expect(calls.size).toBe(2_000)
 })
 
 it("what a call took can be requeued again after a failure", async () => {
@@ -59,3 +59,13 @@ it("what a call took can be requeued again after a failure", async () => {
   }).pipe(Effect.runPromise)
   expect(attempts).toBe(2)
 })
+
+it("refuses the copy of a call that it has forgotten", () =>
+  Effect.gen(function* () {
+    const calls = new RecentCalls()
+    const copy = calls.once({ ...idOf("asleep"), atMillis: 0 }, (done) => Effect.sync(() => done("ran")))
+    yield* copy
+    yield* TestClock.adjust(deduplicationMillis + 1)
+    for (let i = 0; i < 2_000; i++) yield* calls.once(idOf(String(i)), (done) => Effect.sync(() => done(i)))
+    expect((yield* Effect.flip(copy))._tag).toBe("@weft/ClockSkew")
+  }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise))

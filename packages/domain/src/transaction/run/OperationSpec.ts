@@ -45,6 +45,3 @@ export interface OperationEffect<A> extends Effect.Effect<A, StoreError, unknown
 /** Returns the full name for spans and messages, like `users.get`. It is only built when needed. */
 export const labelOf = ({ label, opening }: OperationSpec<unknown>): string =>
   opening === undefined ? label : `${opening.name}.${label}`
-
-/** Whether an effect is a single operation (`Operation.make`). */
-export const isOperation = (effect: object): boolean => "opening" in effect && "durability" in effect

@@ -43,7 +43,10 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>, templ
   const leased = Schema.Option(Schema.Struct({ tuple, returns: Schema.Int }))
   const how = Schema.Literals(["cancelled", "released"])
   const undoable = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
-    Effect.map(taking, ({ tuples, undo }) => (server.undoBy(undo, h.requeue), tuples))
+    Effect.map(taking, ({ tuples, undo }) => {
+      server.noteTaken(undo)
+      return tuples
+    })
   return {
     /** `oldest` takes nothing if a taker waits for the oldest match. `first` and `all` pass over such tuples. */
     take: templates.rpc("take", { which }, Schema.Array(tuple), (template, p, server) =>

@@ -8,13 +8,12 @@
  * - If the call before it has neither ended nor written the entry, a call is too early. It waits, and runs again.
  * - If a later call has written the entry, this is a late copy, perhaps on another server. It does nothing.
  *
- * Data in the memory of this process needs no round trip and no entry (`RecentPipelines.ts`).
+ * A local tuple space has no store, and so no entry (`RecentPipelines.ts`).
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { identity } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Fiber from "effect/Fiber"
@@ -31,7 +30,6 @@ import { User } from "../../auth/Rights.ts"
 import { defaultMaxCalls } from "../../protocol/callLimits.ts"
 import type { Order } from "../../protocol/callOrder.ts"
 import { isClockSkew } from "../../protocol/protocolError.ts"
-import { isPrivate } from "../store/privateStores.ts"
 import { aloneInPipeline, lastOfPipeline } from "./RecentPipelines.ts"
 
 type AnyEffect<A = any> = Effect.Effect<A, any, any>
@@ -169,11 +167,11 @@ export class PipelinedCall {
   }
 
   /** Refuses a late copy of a call, for data in memory. A copy whose outcome is known must not get as far as `work`. */
-  checkedInMemory<A>(work: AnyEffect<A>, transact: (work: AnyEffect<A>) => AnyEffect<A> = identity): AnyEffect<A> {
+  checkedInMemory<A>(work: AnyEffect<A>): AnyEffect<A> {
     return Effect.flatMap(User, (user) => {
       const key = heldFor(user, this.#order.pipeline)
       const checked = Effect.suspend(() => this.#refusal(lastOfPipeline(key)) ?? work)
-      return aloneInPipeline(key, this.#mayBeFollowed ? this.#order.number : 0, transact(checked))
+      return aloneInPipeline(key, this.#mayBeFollowed ? this.#order.number : 0, checked)
     })
   }
 
@@ -307,13 +305,9 @@ export const inOrder = (
   transact: (work: AnyEffect) => AnyEffect
 ): AnyEffect => {
   if (pipelined === undefined) return transact(work)
-  const { isFunction, store } = ordered
+  const { store } = ordered
   if (store === undefined) return pipelined.afterEarlier(transact(work))
-  return Effect.withFiber((fiber) =>
-    !isFunction && isPrivate(Context.getUnsafe(fiber.context, store))
-      ? pipelined.afterEarlier(pipelined.checkedInMemory(work, transact))
-      : pipelined.repeated(transact(pipelined.checked(store, work, ordered)))
-  )
+  return pipelined.repeated(transact(pipelined.checked(store, work, ordered)))
 }
 
 interface Connection {

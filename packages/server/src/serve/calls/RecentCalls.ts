@@ -1,7 +1,7 @@
 /**
  * Gives a call one outcome, even if the client retries it after a broken connection. It keeps the outcomes in the
- * server's memory. This is enough for data that is in the same memory: tuple spaces, and stores in memory.
- * `idempotency.ts` does the same for other stores.
+ * server's memory. This is enough for local tuple spaces, which are in the same memory. `idempotency.ts` does the
+ * same for stores.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -53,9 +53,9 @@ export class RecentCalls {
   /** No removed call began later than this. So an unknown call that did can't have run. */
   #forgottenMillis = Number.NEGATIVE_INFINITY
 
-  /** Whether this call of an administrator, or a later one of its series, has come. */
-  knows({ sequence, series }: CallId): boolean {
-    return (this.#last.get(heldFor(undefined, series))?.sequence ?? 0) >= sequence
+  /** How many series it remembers. */
+  get size(): number {
+    return this.#last.size
   }
 
   /** Runs a call at most once for its id. Without one, runs it in any case. */

@@ -1,7 +1,7 @@
 /**
- * Keeps the number of the last call of each pipeline (`Pipelines.ts`) in the server's memory. This is enough for data that is in
- * the same memory: tuple spaces, and stores in memory. A call there does not wait for a round trip, so the calls of a pipeline
- * run one after the other, on whichever connection they have come.
+ * Keeps the number of the last call of each pipeline (`Pipelines.ts`) in the server's memory. This is enough for local
+ * tuple spaces, which are in the same memory. A call there waits for no round trip, so the calls of a pipeline run one
+ * after the other, on whichever connection they have come.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -22,7 +22,7 @@ interface Progress {
 }
 
 /** After so many new pipelines, those of clients that never came back are removed. */
-const linesPerSweep = 1024
+const pipelinesPerSweep = 1024
 
 /** The names of pipelines are random, so all servers of this process can share one table. */
 const pipelines = sharedByCopies("recentPipelines", () => new Map<string, Progress>())
@@ -44,7 +44,7 @@ export const aloneInPipeline = <A, E, R>(
   Effect.withFiber((fiber) => {
     const now = monotonicMillis(fiber.getRef(Clock.Clock))
     const progress = pipelines.get(key) ?? { turn: Semaphore.makeUnsafe(1), last: 0, atMillis: now, calls: 0 }
-    if (!pipelines.has(key) && pipelines.set(key, progress).size % linesPerSweep === 0) sweep(now)
+    if (!pipelines.has(key) && pipelines.set(key, progress).size % pipelinesPerSweep === 0) sweep(now)
     progress.calls++
     const recorded = Effect.onExitPrimitive(run, (exit) => {
       if (Exit.isSuccess(exit) && number > progress.last) [progress.last, progress.atMillis] = [number, now]

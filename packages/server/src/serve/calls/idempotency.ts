@@ -9,34 +9,25 @@
  *
  * For a call that takes something, the items are stored with the result. If the caller is interrupted before the result
  * arrives, the client asks to requeue them. A copy of the call that arrives later does nothing.
- *
- * A store in the memory of this process does not outlive it. There the outcomes are kept outside the store
- * (`RecentCalls.ts`), which costs a tenth.
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import type { Capabilities } from "@weft/domain/Backend"
 import { requeueTaken, type TakenItems, itemsTakenBy } from "@weft/domain/core/commits/TakenItems"
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { attemptOf } from "@weft/domain/internal"
-import { invalidInput, isDenial, limitExceeded } from "@weft/domain/internal/errors"
-import { StoreError } from "@weft/domain/StoreError"
+import { invalidInput, isDenial } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { sharedByCopies } from "@weft/domain/internal/copies"
 import { ifPermitted, type Permit } from "../../auth/permitted.ts"
-import { User } from "../../auth/Rights.ts"
-import type { Done, IdempotencyKey, Requeuing, Undo } from "../../collections/Kind.ts"
+import type { IdempotencyKey, Requeuing } from "../../collections/Kind.ts"
 import { type CallId, late, maxAgeMillis, maxLeadMillis, clockSkew } from "../../protocol/callId.ts"
 import { reportingDefects } from "../errors/defects.ts"
 import { finalErrorOf, type Outcome, outcomeCodec } from "./outcomes.ts"
 import type { PipelinedCall } from "./Pipelines.ts"
-import { RecentCalls } from "./RecentCalls.ts"
-import { isPrivate } from "../store/privateStores.ts"
 import { fingerprint } from "./secrets.ts"
 import { entryOf, left, storedCalls } from "./storedCalls.ts"
 
@@ -56,7 +47,7 @@ const takenHere: Effect.Effect<string> = Effect.withFiber((fiber) => {
   return Effect.orDie(Schema.encodeEffect(TakenJson)({ ...taken, cells }))
 })
 
-const takenBy = ({ took }: Taker) => (took === undefined ? takenHere : Effect.succeed(took.taken))
+const takenBy = ({ taken }: Taker) => (taken === undefined ? takenHere : Effect.succeed(taken))
 
 const nothingTaken = Effect.succeed("")
 
@@ -67,33 +58,6 @@ const takenOf = (text: string): Effect.Effect<TakenItems> =>
       ...rest
     }))
   )
-
-/** Fails before the commit if the taken items are too long for another commit, which would requeue them. */
-const canBeRequeued = (bytes: number, max: number): Effect.Effect<void, StoreError> => {
-  if (bytes <= max) return Effect.void
-  const message = `The items have ${bytes} bytes, more than the ${max} that one call may take. Nothing was taken. Take less at once`
-  return Effect.fail(limitExceeded(message, { limit: "requestBytes", max, actual: bytes }))
-}
-
-/** The recent calls of each store in the memory of this process, by its capabilities. */
-const recentCalls = sharedByCopies("recentCallsOfStores", () => new WeakMap<Capabilities, RecentCalls>())
-
-/**
- * The calls of a store that are deduplicated outside of it. `undefined`: the store itself deduplicates this one. It
- * also does for users, whose right is checked in the transaction.
- */
-const recentOf = (
-  fiber: Fiber.Fiber<unknown, unknown>,
-  store: StoreKey<any>,
-  id: CallId | undefined
-): RecentCalls | undefined => {
-  const { capabilities } = Context.getUnsafe(fiber.context, store)
-  if (capabilities.reach !== "process" || fiber.getRef(User) !== undefined) return undefined
-  let recent = recentCalls.get(capabilities)
-  if (recent === undefined) recentCalls.set(capabilities, (recent = new RecentCalls()))
-  // This process may have run the call before the store was shared.
-  return !isPrivate({ capabilities }) && (id === undefined || !recent.knows(id)) ? undefined : recent
-}
 
 /** All members of a store share the series of a client. So what a call took begins with the name of its member. */
 const takenFrom = (member: string): string => `${JSON.stringify(member)} `
@@ -112,8 +76,6 @@ export const requeue = (
   }: Requeuing = {}
 ): Effect.Effect<void, StoreError, any> =>
   Effect.withFiber((fiber) => {
-    const recent = recentOf(fiber, store, id)
-    if (recent !== undefined) return recent.requeue(id, permit)
     const { sequence } = id
     const [calls, entry, prefix] = [storedCalls(store), entryOf(fiber, id.series), takenFrom(name)]
     return Effect.gen(function* () {
@@ -135,9 +97,9 @@ export const requeue = (
 const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
   Operation.make(store, "requeue", (tx) => void requeueTaken(tx, taken))
 
-/** A call that may say by itself what it has taken (`ServerCall.undoBy`). Otherwise that is what it has deleted. */
+/** A call that may say by itself what it has taken (`ServerCall.noteTaken`). Otherwise that is what it has deleted. */
 interface Taker {
-  readonly took?: { readonly taken: string; readonly undo: Undo } | undefined
+  readonly taken?: string | undefined
   readonly pipelined?: Pick<PipelinedCall, "lastWrite"> | undefined
 }
 
@@ -147,15 +109,6 @@ const beforeLastWrite = <A>(
   { pipelined }: Taker
 ): Effect.Effect<A, StoreError, any> =>
   pipelined?.lastWrite === undefined ? taken : Effect.tap(taken, pipelined.lastWrite)
-
-/** What the transaction has taken so far: its size, and what requeues it. */
-const takenNow = (fiber: Fiber.Fiber<unknown, unknown>, store: StoreKey<any>, { took }: Taker) => {
-  if (took !== undefined)
-    return { bytes: took.taken.length, undo: took.taken === "" ? undefined : took.undo(took.taken) }
-  const taken = itemsTakenBy(attemptOf(fiber)!)
-  const bytes = taken?.cells.reduce((sum, { key, value }) => sum + key.length + value.size, 0) ?? 0
-  return { bytes, undo: taken && requeueInto(store, taken) }
-}
 
 interface Options {
   readonly label: string
@@ -172,8 +125,6 @@ interface Call extends Taker {
   readonly id: CallId | undefined
   readonly permit: Permit
   readonly key?: IdempotencyKey | undefined
-  /** Whether the call is a single operation. That is atomic by itself, and faster outside of a transaction. */
-  readonly isOneStep?: boolean
 }
 
 type Run<A> = Effect.Effect<A, unknown, any>
@@ -264,31 +215,10 @@ const noId: CallId = { series: "", sequence: 0 }
  * it runs joins the transaction.
  */
 export const deduplicate = <A>(given: Options) => {
-  const { label, store, takes } = given
-  const options = { label, store }
-  const inside = inStore<A>(given)
-  const atomic = (run: Run<A>, { isOneStep }: Call) => (isOneStep ? run : Tx.transactWith(run, options))
-  /** Runs a call on a store in memory. No interruption comes between its commit and `done`. */
-  const outside =
-    (run: Run<A>, call: Call) =>
-    (done: Done<A>): Run<A> => {
-      if (!takes) return Effect.uninterruptible(Effect.map(atomic(run, call), (value) => done(value)))
-      const taking = Effect.flatMap(run, (value) =>
-        Effect.withFiber((fiber) => {
-          const { bytes, undo } = takenNow(fiber, store, call)
-          const { limits } = Context.getUnsafe(fiber.context, store).capabilities
-          return Effect.as(beforeLastWrite(canBeRequeued(bytes, limits.requestBytes), call), [value, undo] as const)
-        })
-      )
-      return Effect.uninterruptible(Effect.map(Tx.transactWith(taking, options), ([value, undo]) => done(value, undo)))
-    }
-  return (run: Run<A>, call: Call): Run<A> => {
-    const { id, key } = call
-    if (id === undefined && key === undefined) return atomic(run, call)
-    return Effect.withFiber((fiber) => {
-      const recent = key === undefined ? recentOf(fiber, store, id) : undefined
-      if (recent === undefined) return inside(fiber, run, call)
-      return recent.once(id, (done) => reportingDefects(label, outside(run, call)(done)))
-    })
-  }
+  const options = { label: given.label, store: given.store }
+  const once = inStore<A>(given)
+  return (run: Run<A>, call: Call): Run<A> =>
+    call.id === undefined && call.key === undefined
+      ? Tx.transactWith(run, options)
+      : Effect.withFiber((fiber) => once(fiber, run, call))
 }

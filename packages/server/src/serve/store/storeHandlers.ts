@@ -25,7 +25,6 @@ import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
 import { ChunkPace } from "../limits/ChunkPace.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
-import { share } from "./privateStores.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
 
@@ -41,7 +40,6 @@ export const layerHandlers: Layer.Layer<
   Backend
 > = StoreRpcs.toLayer(
   Effect.map(Effect.all([Backend, HeldResponses.make]), ([shared, held]) => {
-    share(shared)
     const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
       if (!isWellFormed) return Effect.fail(malformed)
       const error = otherStoreError(headers, shared.capabilities)
