@@ -12,17 +12,10 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
-import {
-  type AnyLogin,
-  callerOf,
-  contextOfCaller,
-  currentCaller,
-  type Identity,
-  type Implementation,
-  noUser,
-  type Request
-} from "./auth/identity.ts"
+import { Caller, endUserOf } from "./auth/Caller.ts"
+import type { AnyLogin, Identity, Implementation, Request } from "./auth/identity.ts"
 import { allOf, type Rights } from "./auth/needs.ts"
+import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
 export type { Identity, Request } from "./auth/identity.ts"
 
@@ -79,10 +72,12 @@ export const make = <I extends Identity, R = never>({ authenticate, rights }: Op
   }
   return {
     "~login": login,
-    identity: Effect.flatMap(currentCaller, ({ endUser }) =>
+    identity: Effect.flatMap(visibleCaller, (caller) =>
       // Only this login's `authenticate` and `as` make its callers, so the identity has its type.
-      endUser?.login === login && endUser.identity !== undefined ? Effect.succeed(endUser.identity as I) : noUser
+      caller._tag === "EndUser" && caller.login === login && caller.identity !== undefined
+        ? Effect.succeed(caller.identity as I)
+        : noUser
     ),
-    as: (identity) => Effect.provideContext(contextOfCaller(callerOf(login, identity)))
+    as: (identity) => Effect.provideService(Caller, endUserOf(login, identity))
   }
 }

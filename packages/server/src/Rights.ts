@@ -11,7 +11,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
-import { currentCaller, noUser } from "./auth/identity.ts"
+import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 import { nobody } from "./auth/needs.ts"
 
 export { Entry } from "./auth/needs.ts"
@@ -19,10 +19,10 @@ export { audit, Commit, rights } from "./auth/Rights.ts"
 
 /**
  * The name of the user who calls a function or a query, as in `rights`. That of an end user begins with `login:`. Fails
- * with `Denied` if no user calls: a visitor without a login, a client of a server without users, or an administrator.
+ * with `Unauthenticated` if no user calls: a visitor without a login, a client of a server without users, or an administrator.
  *
  * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
  */
-export const User: Effect.Effect<string, StoreError> = Effect.flatMap(currentCaller, ({ user }) =>
+export const User: Effect.Effect<string, StoreError> = Effect.flatMap(visibleCaller, ({ user }) =>
   user === undefined || user === nobody ? noUser : Effect.succeed(user)
 )

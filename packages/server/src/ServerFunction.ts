@@ -21,7 +21,7 @@ import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { currentCaller } from "./auth/identity.ts"
+import { visibleCaller } from "./auth/visibleCaller.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
 import type { Options, ServerFunction } from "./collections/serverFunction.ts"
 import { sessionId } from "./serve/locks/sessionHandlers.ts"
@@ -100,7 +100,7 @@ export const withRun = <A, B, R, C, X>(
   { id, job, session }: typeof JobLease.Type,
   step: (run: Run<B, R, C>) => Effect.Effect<X, JobLost | StoreError, NoInfer<R>>
 ): Effect.Effect<X, JobLost | StoreError, R> =>
-  Effect.flatMap(currentCaller, ({ user }) =>
+  Effect.flatMap(visibleCaller, ({ user }) =>
     // `DJobs.make` has made it.
     (jobs as unknown as LocalJobs<A, B>).forClients.use(id, step).pipe(
       Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, sessionId(user, session))),

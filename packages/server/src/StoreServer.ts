@@ -39,7 +39,7 @@ import { withMetrics } from "./monitoring/withMetrics.ts"
 import { superviseUsers } from "./auth/superviseUsers.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRights } from "./auth/withRights.ts"
-import { IsAdministrator, layerMemberHandlers } from "./admin/members.ts"
+import { layerMemberHandlers } from "./admin/members.ts"
 import { layerCatalogHandlers } from "./admin/catalog.ts"
 import { withRefusals } from "./auth/withRefusals.ts"
 import { refusals, RefusalsStore } from "./auth/refusals.ts"
@@ -47,13 +47,13 @@ import { CatalogRpcs } from "./protocol/CatalogRpcs.ts"
 import { MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { defaultPort } from "./protocol/address.ts"
 import { layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
-import { User } from "./auth/Rights.ts"
+import { currentCaller } from "./auth/Caller.ts"
 import type { Check, Services } from "./collections/kinds.ts"
 import { planOf } from "./collections/plan.ts"
-import * as collectionHandlers from "./serve/collectionHandlers.ts"
+import { layerTypedHandlers } from "./serve/collectionHandlers.ts"
 import { serveGroup } from "./serve/net/serveGroup.ts"
 import type { WebSocketOptions } from "./serve/net/webSockets.ts"
-import { ConnectionStore, layerHandlers } from "./serve/store/storeHandlers.ts"
+import { ConnectionStore, layerStoreHandlers } from "./serve/store/storeHandlers.ts"
 
 export type { Credentials } from "./serve/net/credentials.ts"
 export { defaultPort }
@@ -75,7 +75,7 @@ export interface Options extends ListenOptions, WorkLimits {
 }
 
 const raw = StoreRpcs.merge(MemberRpcs, CatalogRpcs)
-const layerRawHandlers = Layer.mergeAll(layerHandlers, layerMemberHandlers, layerCatalogHandlers)
+const layerRawHandlers = Layer.mergeAll(layerStoreHandlers, layerMemberHandlers, layerCatalogHandlers)
 
 /**
  * Runs the server until the scope ends. Fails with `Denied` if the options would open the store to a network, and with
@@ -205,16 +205,17 @@ const serveRecord = Effect.fnUntraced(function* <C extends Readonly<Record<strin
     return yield* invalidInput(message)
   }
   const storeOf = yield* transactionStoresOf(options)
-  const typed = collectionHandlers.layerHandlers<C>(collections, options)
+  const typed = layerTypedHandlers<C>(collections, options)
   const handlers = yield* Layer.build(
     Layer.provide(Layer.mergeAll(layerRawHandlers, layerRawStoreGuard, typed), Layer.effect(Store, storeOf(undefined)))
   )
   const server = yield* accept(options, options)
+  const storeOfCaller = Effect.flatMap(currentCaller, ({ user }) => storeOf(user))
   yield* serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
     // The handlers are those of the two groups.
     handlers: handlers as Context.Context<unknown>,
     disableTracing: options.traces !== true,
-    around: (connection) => Effect.scoped(Effect.provideServiceEffect(connection, Store, Effect.flatMap(User, storeOf)))
+    around: (connection) => Effect.scoped(Effect.provideServiceEffect(connection, Store, storeOfCaller))
   })
   return server
 })
@@ -253,11 +254,7 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
     Context.make(
       ConnectionStore,
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
-    ).pipe(
-      Context.add(IsAdministrator, identity === undefined),
-      Context.add(LostStore, lost),
-      Context.add(RefusalsStore, own)
-    )
+    ).pipe(Context.add(LostStore, lost), Context.add(RefusalsStore, own))
   return yield* listen({ ...options, port, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(failoverMillis !== undefined && { failoverMillis })

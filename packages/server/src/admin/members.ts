@@ -1,5 +1,4 @@
 /** Handles the RPCs that list and change the members of a Raft cluster. */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
@@ -9,19 +8,15 @@ import { Replica } from "@weft/backends/internal"
 import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import type { RaftError } from "@weft/raft/RaftError"
+import { currentCaller } from "../auth/Caller.ts"
 import { checkMember, MemberRpcs, refuse } from "../protocol/MemberRpcs.ts"
 import { clusterOf } from "./overview.ts"
-
-/** Whether the client of this connection is an administrator. */
-export const IsAdministrator = Context.Reference<boolean>("@weft/server/IsAdministrator", {
-  defaultValue: () => false
-})
 
 /** Answers administrators, if the store of the context is a Raft cluster. */
 export const layerMemberHandlers: Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof MemberRpcs>>> = MemberRpcs.toLayer(
   Effect.map(Effect.serviceOption(Replica), (replica) => {
-    const own = Effect.flatMap(IsAdministrator, (isAdministrator) => {
-      if (!isAdministrator) return refuse(new StoreError.Denied({ message: onlyAdministrators }))
+    const own = Effect.flatMap(currentCaller, (caller) => {
+      if (caller._tag !== "Administrator") return refuse(new StoreError.Denied({ message: onlyAdministrators }))
       return Option.isSome(replica)
         ? Effect.succeed(replica.value)
         : refuse(new StoreError.InvalidInput({ message: noCluster }))

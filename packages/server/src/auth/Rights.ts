@@ -1,16 +1,9 @@
-/** The collections of rights and of the audit log, and the user of a call. `../Rights.ts` has the part that users see. */
-import * as Context from "effect/Context"
+/** The collections of rights and of the audit log. `../Rights.ts` has the part that users see. */
 import * as Schema from "effect/Schema"
 import { auditLog } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"
 import * as DTopic from "@weft/domain/DTopic"
 import { Entry, reserved } from "./needs.ts"
-
-/**
- * The user for whom a server runs a call. Each connection provides it (`identity.ts`). With `undefined`, no right is
- * checked: the caller is an administrator, or the server has no users.
- */
-export const User = Context.Reference<string | undefined>("@weft/server/User", { defaultValue: () => undefined })
 
 /** The rights of each user, by name. A user without an entry may do nothing. */
 export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {

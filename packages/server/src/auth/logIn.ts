@@ -8,7 +8,8 @@ import * as Schema from "effect/Schema"
 import { type Reason, StoreError, Unauthenticated, Unavailable } from "@weft/domain/StoreError"
 import type { Claims } from "../protocol/introduction.ts"
 import type { Refused } from "./refusals.ts"
-import { type Caller, callerOf, type Identity, type Implementation, type Request } from "./identity.ts"
+import { type Caller, endUserOf } from "./Caller.ts"
+import type { Identity, Implementation, Request } from "./identity.ts"
 
 const isIdentity = Schema.is(
   Schema.Struct({
@@ -82,6 +83,6 @@ export const logInBy = (login: Implementation<any>, refused: Refused) => {
         identity === undefined ? "The login has expired or ended" : "Another user has logged in since this client began"
       )
     if (identity === undefined && !login.admitsNobody) return yield* refusal("The server needs a valid login")
-    return callerOf(login, identity)
+    return endUserOf(login, identity)
   })
 }

@@ -10,9 +10,9 @@ import { denied, isDenial, unauthenticated } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { outsideTransactions } from "@weft/domain/internal"
-import { isGranted, LoggedIn } from "./identity.ts"
 import { allOf, covers, mayHaveSessions, missingRight, type Need, nobody, type Rights } from "./needs.ts"
-import { rights, User } from "./Rights.ts"
+import { type Caller, currentCaller, isGranted, type Restricted } from "./Caller.ts"
+import { rights } from "./Rights.ts"
 
 export type { Need } from "./needs.ts"
 
@@ -47,46 +47,42 @@ const entryOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError>
   )
 
 /** Returns the rights of the calling user: those of its entry, and those of its login. */
-export const rightsOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
-  Effect.flatMap(LoggedIn, (endUser) =>
-    endUser === undefined
-      ? entryOf(user)
-      : Effect.map(entryOf(user), (entry) => Option.some(allOf([endUser.rights, Option.getOrUndefined(entry)])))
-  )
+export const rightsOf = (caller: Restricted): Effect.Effect<Option.Option<Rights>, StoreError> =>
+  caller._tag === "User"
+    ? entryOf(caller.user)
+    : Effect.map(entryOf(caller.user), (entry) => Option.some(allOf([caller.rights, Option.getOrUndefined(entry)])))
 
 /** A visitor without a login may have the right once logged in. */
 const refusalOf = (user: string, message: string): StoreError =>
   user === nobody ? unauthenticated(message) : denied(message)
 
-const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
-  Effect.withFiber((fiber) =>
-    isGranted(fiber, needs)
-      ? Effect.void
-      : Effect.flatMap(rightsOf(user), (found) => {
-          const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
-          if (missing === undefined) return Effect.void
-          return Effect.fail(refusalOf(user, missingRight(user, missing)))
-        })
-  )
+const check = (caller: Restricted, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+  isGranted(caller, needs)
+    ? Effect.void
+    : Effect.flatMap(rightsOf(caller), (found) => {
+        const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
+        if (missing === undefined) return Effect.void
+        return Effect.fail(refusalOf(caller.user, missingRight(caller.user, missing)))
+      })
 
 /** Fails with `Denied` if the caller has no right for which it would need a session. */
-export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(User, (user) => {
-  if (user === undefined) return Effect.void
-  return Effect.flatMap(rightsOf(user), (found) => {
+export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(currentCaller, (caller) => {
+  if (caller._tag === "Administrator") return Effect.void
+  return Effect.flatMap(rightsOf(caller), (found) => {
     if (Option.exists(found, mayHaveSessions)) return Effect.void
-    const message = `User ${JSON.stringify(user)} may neither write nor lock, and so can't have a session. Ask an administrator for the right`
-    return Effect.fail(refusalOf(user, message))
+    const message = `User ${JSON.stringify(caller.user)} may neither write nor lock, and so can't have a session. Ask an administrator for the right`
+    return Effect.fail(refusalOf(caller.user, message))
   })
 })
 
 /** Waits until the user has lost a right, then fails with `Denied`. */
-const lossOfRight = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<never, StoreError> =>
+const lossOfRight = (caller: Restricted, needs: ReadonlyArray<Need>): Effect.Effect<never, StoreError> =>
   Effect.flatMap(Effect.serviceOption(Store), (store) =>
     Option.isNone(store)
-      ? Effect.andThen(check(user, needs), Effect.never)
+      ? Effect.andThen(check(caller, needs), Effect.never)
       : outsideTransactions(
           Effect.provideService(
-            outsideLocks(Tx.transact(Effect.andThen(check(user, needs), Tx.retry))),
+            outsideLocks(Tx.transact(Effect.andThen(check(caller, needs), Tx.retry))),
             Store,
             store.value
           )
@@ -98,23 +94,25 @@ const lossOfRight = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<ne
  * commit after the user has lost one. Costs a read, and nothing for an administrator.
  */
 export const requireRights = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
-  Effect.flatMap(User, (user) => (user === undefined ? Effect.void : check(user, needs)))
+  Effect.flatMap(currentCaller, (caller) => (caller._tag === "Administrator" ? Effect.void : check(caller, needs)))
 
 /** Runs a call if the caller has all these rights. If the user loses one, interrupts it and fails with `Denied`. */
 export const whileAllowed = <A, E, R>(
   needs: ReadonlyArray<Need>,
   call: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | StoreError, R> =>
-  Effect.flatMap(User, (user) =>
-    user === undefined
+  Effect.flatMap(currentCaller, (caller) =>
+    caller._tag === "Administrator"
       ? call
-      : Effect.andThen(outsideTransactions(check(user, needs)), untilLossOfRight(user, needs, call))
+      : Effect.andThen(outsideTransactions(check(caller, needs)), untilLossOfRight(caller, needs, call))
   )
 
-const untilLossOfRight = <A, E, R>(user: string, needs: ReadonlyArray<Need>, call: Effect.Effect<A, E, R>) =>
-  Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> =>
-    isGranted(fiber, needs) ? call : interruptedBy(lossOfRight(user, needs), call)
-  )
+const untilLossOfRight = <A, E, R>(
+  caller: Restricted,
+  needs: ReadonlyArray<Need>,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> =>
+  isGranted(caller, needs) ? call : interruptedBy(lossOfRight(caller, needs), call)
 
 /**
  * Runs a call if the user has the right for it, else fails with `Denied`. How it checks depends on where the data is:
@@ -127,17 +125,18 @@ const untilLossOfRight = <A, E, R>(user: string, needs: ReadonlyArray<Need>, cal
  *   Its result may come before that interruption, so a lease is checked once more.
  */
 export const permitted = <A, E>(
-  user: string,
+  caller: Caller,
   target: Target,
   call: Effect.Effect<A, E, any>
 ): Effect.Effect<A, E | StoreError, any> => {
+  if (caller._tag === "Administrator") return call
   const needs = needsOf(target)
   if (target.store?.key === Store.key)
-    return Tx.transactWith(Effect.andThen(check(user, needs), call), { label: target.name })
-  const checked = Effect.andThen(outsideTransactions(check(user, needs)), call)
+    return Tx.transactWith(Effect.andThen(check(caller, needs), call), { label: target.name })
+  const checked = Effect.andThen(outsideTransactions(check(caller, needs)), call)
   if (target.store !== undefined || !target.waits) return checked
-  const result = untilLossOfRight(user, needs, checked)
-  return target.isLease === true ? Effect.tap(result, check(user, needs)) : result
+  const result = untilLossOfRight(caller, needs, checked)
+  return target.isLease === true ? Effect.tap(result, check(caller, needs)) : result
 }
 
 /** Checks the right of the user, then runs a part of a call. */
@@ -168,20 +167,15 @@ const interruptedBy = <A, E, R>(
 
 /** The stream fails when the user loses the right. It has nothing that was written at that moment or later. */
 export const permittedStream = <A>(
-  user: string,
+  caller: Caller,
   target: Target,
   stream: Stream.Stream<A, StoreError, any>
 ): Stream.Stream<A, StoreError, any> => {
   const needs = needsOf(target)
-  const allowed = check(user, needs)
+  if (caller._tag === "Administrator" || isGranted(caller, needs)) return stream
+  const allowed = check(caller, needs)
   // An element may come before the interruption. A query has read the right with its result.
   const checked =
     target.kind === "function" ? stream : Stream.mapArrayEffect(stream, (elements) => Effect.as(allowed, elements))
-  return Stream.unwrap(
-    Effect.withFiber((fiber) =>
-      isGranted(fiber, needs)
-        ? Effect.succeed(stream)
-        : Effect.as(allowed, Stream.interruptWhen(checked, lossOfRight(user, needs)))
-    )
-  )
+  return Stream.unwrap(Effect.as(allowed, Stream.interruptWhen(checked, lossOfRight(caller, needs))))
 }

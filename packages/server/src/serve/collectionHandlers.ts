@@ -3,6 +3,7 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
@@ -11,10 +12,10 @@ import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { type AnyLogin, callerOf, contextOfCaller, LoggedIn } from "../auth/identity.ts"
+import type { AnyLogin } from "../auth/identity.ts"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
-import { User } from "../auth/Rights.ts"
+import { administrator, Caller, currentCaller, endUserOf } from "../auth/Caller.ts"
 import type { Call, Done, IdempotencyKey, Member, Operation, Requeuing, ServerCall } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import type { Locks } from "../collections/locks/handlerTypes.ts"
@@ -208,8 +209,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     isUpkeep
   }
   if (operation.mode === "feed") {
-    const permitPart: Permit = (run) =>
-      Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
+    const permitPart: Permit = (run) => Effect.flatMap(currentCaller, (caller) => permitted(caller, target, run))
     return guard.stream(label, target, (payload, request, permit) => {
       const { headers } = request
       const call = new MemberCall(member, others, undefined, permitPart, request)
@@ -226,7 +226,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
   const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
   const shown = redactErrors(label)
   const forCaller = (error: unknown) =>
-    Effect.flatMap(LoggedIn, (endUser) => (endUser === undefined ? Effect.fail(error) : Effect.flip(shown(error))))
+    Effect.flatMap(currentCaller, ({ _tag }) => (_tag !== "EndUser" ? Effect.fail(error) : Effect.flip(shown(error))))
   return guard.call(label, target, (payload, request, permit) => {
     const { headers, pipelined } = request
     const id = writes(mode) ? fromHeaders(headers) : undefined
@@ -250,12 +250,10 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
   })
 }
 
-/**
- * Serves the group of a record of collections from their stores. A user may use only what its rights allow.
- */
-export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>(
+/** The handlers of a record. Each connection must provide its `Caller`. */
+export const layerTypedHandlers = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
-  limits: ServerOptions = {}
+  limits: ServerOptions
 ): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
   const { group, members, served } = planOf(collections)
   const stores = new Map(served.flatMap(([, { store }]) => (store === undefined ? [] : [[store.key, store] as const])))
@@ -273,9 +271,24 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
     )
   })
   // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.
-  const layer = group.toLayer(Effect.map(handlers, Object.fromEntries) as never) as Layer.Layer<any, never, any>
-  // The context of a connection overrides that of the handlers.
-  return login === undefined
-    ? layer
-    : Layer.provide(layer, Layer.succeedContext(contextOfCaller(callerOf(login["~login"], undefined))))
+  return group.toLayer(Effect.map(handlers, Object.fromEntries) as never) as Layer.Layer<any, never, any>
+}
+
+/**
+ * Serves the group of a record of collections from their stores. A user may use only what its rights allow. On a
+ * transport without users, every client may use the whole record, unless you give the option `login`.
+ */
+export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>(
+  collections: C & Check<C>,
+  options: ServerOptions = {}
+): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
+  // The application may have built this Layer within `login.as`. The caller of a connection overrides this one.
+  const caller =
+    options.login === undefined
+      ? Effect.map(
+          Effect.serviceOption(Caller),
+          Option.getOrElse(() => administrator)
+        )
+      : Effect.succeed(endUserOf(options.login["~login"], undefined))
+  return Layer.provide(layerTypedHandlers<C>(collections, options), Layer.effect(Caller, caller))
 }

@@ -23,7 +23,8 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
 import { toData } from "@weft/tuplespace/internal/client"
 import { maxSessions } from "../../src/auth/ownCells.ts"
-import { rights, User } from "../../src/auth/Rights.ts"
+import { Caller, userNamed } from "../../src/auth/Caller.ts"
+import { rights } from "../../src/auth/Rights.ts"
 import * as Collections from "../../src/Collections.ts"
 import { sessionsIn } from "../../src/serve/locks/sessionHandlers.ts"
 import { toHeaders } from "../../src/protocol/callId.ts"
@@ -140,7 +141,11 @@ describe("a user of typed RPCs", () => {
         const { direct } = yield* served()
         const open = (name: string) =>
           direct(
-            Effect.provideService(sessionsIn(Store).open(name, 60_000) as Effect.Effect<unknown, unknown>, User, "ada")
+            Effect.provideService(
+              sessionsIn(Store).open(name, 60_000) as Effect.Effect<unknown, unknown>,
+              Caller,
+              userNamed("ada")
+            )
           )
         yield* direct(rights.set("ada", { read: ["*"], write: [] }))
         expect(yield* refusal(open("first"))).toContain("Denied")

@@ -8,6 +8,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import * as StoreError from "@weft/domain/StoreError"
+import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { ReachesRawStore } from "../../src/auth/rawStore.ts"
 import { withoutDefects } from "../../src/serve/errors/defects.ts"
 import { untilAnswered } from "../../src/client/retry.ts"
@@ -61,7 +62,8 @@ it("a server with too many calls of this client says so at once, and keeps its c
 
 it("a fault of the server is its response, because the others have it, too", async () => {
   const failing = withoutDefects("Store.read", Effect.die(new Error("no such function"))).pipe(
-    Effect.provideService(ReachesRawStore, true)
+    Effect.provideService(ReachesRawStore, true),
+    Effect.provideService(Caller, administrator)
   )
   const sent = Effect.catch(failing, (error) =>
     Effect.fail(Schema.decodeSync(overWire)(Schema.encodeSync(overWire)(error)))

@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DDoc, DMap, DQueue, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
+import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { deduplicate } from "../../src/serve/calls/idempotency.ts"
 import { protocol, serve } from "../support/connection.ts"
 
@@ -48,7 +49,9 @@ it("a retry gets the response of the first call", () =>
       yield* once(Effect.succeed(value), callOf(sequence))
       expect(yield* once(Effect.die("ran twice"), callOf(sequence))).toEqual(value)
     }
-  }).pipe(Effect.provide(Store.layerMemory), (self) => Effect.runPromise(self as Effect.Effect<void, unknown>)))
+  }).pipe(Effect.provide(Store.layerMemory), Effect.provideService(Caller, administrator), (self) =>
+    Effect.runPromise(self as Effect.Effect<void, unknown>)
+  ))
 
 it("a retry fails if a new Schema would drop a field of the first response", () =>
   Effect.gen(function* () {
@@ -56,4 +59,6 @@ it("a retry fails if a new Schema would drop a field of the first response", () 
     yield* once(Schema.Struct({ phone: Schema.String }))(Effect.succeed({ phone: "1" }), callOf(1))
     const retry = once(Schema.Struct({ mobile: Schema.optionalKey(Schema.String) }))(Effect.die("ran twice"), callOf(1))
     expect(yield* Effect.flip(retry)).toMatchObject({ reason: { _tag: "CommitUnknown" } })
-  }).pipe(Effect.provide(Store.layerMemory), (self) => Effect.runPromise(self as Effect.Effect<void, unknown>)))
+  }).pipe(Effect.provide(Store.layerMemory), Effect.provideService(Caller, administrator), (self) =>
+    Effect.runPromise(self as Effect.Effect<void, unknown>)
+  ))

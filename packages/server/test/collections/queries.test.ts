@@ -11,7 +11,8 @@ import { Backend, DMap, Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { nextOf } from "@weft/domain/testing/collections/liveLaws"
 import { until } from "@weft/domain/testing/until"
-import { rights, User } from "../../src/auth/Rights.ts"
+import { administrator, Caller, userNamed } from "../../src/auth/Caller.ts"
+import { rights } from "../../src/auth/Rights.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { protocol, proxy, serve } from "../support/connection.ts"
@@ -42,7 +43,11 @@ const collections = { scores, above, writing, broken }
 const remote = Collections.remote(collections)
 
 const serveAs = (user?: string) =>
-  Effect.provideService(serve(Collections.rpcs(collections), Collections.layerHandlers(collections)), User, user)
+  Effect.provideService(
+    serve(Collections.rpcs(collections), Collections.layerHandlers(collections)),
+    Caller,
+    user === undefined ? administrator : userNamed(user)
+  )
 
 const connect = (port: number, timeout = 60_000) =>
   Collections.layerRemote(collections, { retry: Schedule.spaced("5 millis"), timeout }).pipe(

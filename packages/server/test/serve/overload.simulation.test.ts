@@ -9,7 +9,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Sim from "@weft/domain/testing/Sim"
-import { User } from "../../src/auth/Rights.ts"
+import { administrator, Caller, userNamed } from "../../src/auth/Caller.ts"
 import { guards } from "../../src/serve/calls/middleware.ts"
 import { withLimits } from "../../src/serve/limits/withLimits.ts"
 import { type WorkLimits, Workload } from "../../src/serve/limits/Workload.ts"
@@ -89,7 +89,11 @@ describe("typed calls", () => {
     const connect = (user: string | undefined) => {
       const call = { client: new ServerClient(0), headers: Headers.empty }
       const send = (more: object) => (payload: unknown) =>
-        Effect.provideService(guard.call("orders.set", { ...target, ...more }, handler)(payload, call), User, user)
+        Effect.provideService(
+          guard.call("orders.set", { ...target, ...more }, handler)(payload, call),
+          Caller,
+          user === undefined ? administrator : userNamed(user)
+        )
       // The handler needs no services.
       return { write: send({}), renew: send({ isUpkeep: true }) } as Record<
         "write" | "renew",
@@ -214,7 +218,7 @@ describe("typed calls", () => {
           })
         )
         const send = (user: string) =>
-          Effect.provideService(blocking(user, { client, headers: Headers.empty }), User, user)
+          Effect.provideService(blocking(user, { client, headers: Headers.empty }), Caller, userNamed(user))
         const client = new ServerClient(0)
         // The handler needs no services.
         yield* all(101, (i) => send(i < 100 ? "flood" : "modest") as Effect.Effect<unknown, StoreError>)

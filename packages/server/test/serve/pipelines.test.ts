@@ -3,6 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Latch } from "effect"
 import { ServerClient } from "effect/rpc/Rpc"
 import { unavailable } from "@weft/domain/internal/errors"
+import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { Pipelines } from "../../src/serve/calls/Pipelines.ts"
 
 /**
@@ -18,9 +19,12 @@ const pipelineOf = (pipeline: string) => {
         const checked = pipelined.checkedInMemory(Effect.void)
         return Effect.andThen(ready, inTurn ? pipelined.afterEarlier(checked) : checked)
       })
-      .pipe(Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }), (call) =>
-        // The check in memory needs no service.
-        Effect.forkChild(call as Effect.Effect<string>, { startImmediately: true })
+      .pipe(
+        Effect.provideService(Caller, administrator),
+        Effect.match({ onSuccess: () => "ran", onFailure: () => "refused" }),
+        (call) =>
+          // The check in memory needs no other service.
+          Effect.forkChild(call as Effect.Effect<string>, { startImmediately: true })
       )
 }
 

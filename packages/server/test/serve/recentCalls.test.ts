@@ -6,8 +6,11 @@ import * as Fiber from "effect/Fiber"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
+import { administrator, Caller } from "../../src/auth/Caller.ts"
 import { deduplicationMillis } from "../../src/protocol/callId.ts"
 import { RecentCalls } from "../../src/serve/calls/RecentCalls.ts"
+
+const run = <A, E>(test: Effect.Effect<A, E>) => Effect.runPromise(Effect.provideService(test, Caller, administrator))
 
 const idOf = (series: string, sequence = 1) => ({ series, sequence })
 
@@ -25,7 +28,7 @@ it("of two copies that wait for the end of the first one, only one takes effect"
     yield* Deferred.succeed(end, undefined)
     yield* Fiber.await(first)
     yield* Effect.forEach(copies, Fiber.await)
-  }).pipe(Effect.runPromise)
+  }).pipe(run)
   expect(results).toBe(1)
 })
 
@@ -38,7 +41,7 @@ it("forgets calls that ended without a result, after the time in which they may 
     yield* Fiber.interrupt(waiting)
     yield* TestClock.adjust(deduplicationMillis + 1)
     for (let i = 0; i < 2_000; i++) yield* calls.once(idOf(String(i)), (done) => Effect.sync(() => done(i)))
-  }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
+  }).pipe(Effect.provide(TestClock.layer()), run)
   expect(calls.size).toBe(2_000)
 })
 
@@ -56,7 +59,7 @@ it("what a call took can be requeued again after a failure", async () => {
     yield* Effect.flip(requeue)
     yield* requeue
     yield* requeue
-  }).pipe(Effect.runPromise)
+  }).pipe(run)
   expect(attempts).toBe(2)
 })
 
@@ -68,4 +71,4 @@ it("refuses the copy of a call that it has forgotten", () =>
     yield* TestClock.adjust(deduplicationMillis + 1)
     for (let i = 0; i < 2_000; i++) yield* calls.once(idOf(String(i)), (done) => Effect.sync(() => done(i)))
     expect((yield* Effect.flip(copy))._tag).toBe("@weft/ClockSkew")
-  }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise))
+  }).pipe(Effect.provide(TestClock.layer()), run))

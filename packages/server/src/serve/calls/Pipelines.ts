@@ -26,7 +26,7 @@ import { unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { reserved } from "../../auth/needs.ts"
-import { User } from "../../auth/Rights.ts"
+import { callerOf, currentCaller } from "../../auth/Caller.ts"
 import { defaultMaxCalls } from "../../protocol/callLimits.ts"
 import type { Order } from "../../protocol/callOrder.ts"
 import { isClockSkew } from "../../protocol/protocolError.ts"
@@ -168,7 +168,7 @@ export class PipelinedCall {
 
   /** Refuses a late copy of a call, for data in memory. A copy whose outcome is known must not get as far as `work`. */
   checkedInMemory<A>(work: AnyEffect<A>): AnyEffect<A> {
-    return Effect.flatMap(User, (user) => {
+    return Effect.flatMap(currentCaller, ({ user }) => {
       const key = heldFor(user, this.#order.pipeline)
       const checked = Effect.suspend(() => this.#refusal(lastOfPipeline(key)) ?? work)
       return aloneInPipeline(key, this.#mayBeFollowed ? this.#order.number : 0, checked)
@@ -249,7 +249,7 @@ export class PipelinedCall {
     // A function that waits would wake at each later call.
     if (this.#hasLeft && this.#before === undefined) return Effect.void
     const entries = entriesOf(store)
-    const key = heldFor(fiber.getRef(User), pipeline)
+    const key = heldFor(callerOf(fiber).user, pipeline)
     return Effect.flatMap(entries.get(key), (entry): AnyEffect => {
       const [last = 0, renewMillis = 0] = Option.isSome(entry) ? entry.value.split(" ").map(Number) : []
       const before = mustSee(end)

@@ -13,7 +13,7 @@ import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import { monotonicMillis } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit } from "../../auth/permitted.ts"
-import { User } from "../../auth/Rights.ts"
+import { callerOf } from "../../auth/Caller.ts"
 import type { Done } from "../../collections/Kind.ts"
 import {
   type CallId,
@@ -46,7 +46,7 @@ const seriesPerSweep = 1024
 
 /** Keeps the series of users apart. Otherwise one could ask for the result of another, or make its calls do nothing. */
 const ownSeries = (fiber: Fiber.Fiber<unknown, unknown>, { series }: CallId): string =>
-  heldFor(fiber.getRef(User), series)
+  heldFor(callerOf(fiber).user, series)
 
 export class RecentCalls {
   readonly #last = new Map<string, LastCall>()

@@ -9,7 +9,7 @@ import type { ServerClient } from "effect/rpc/Rpc"
 import type { RequestId } from "effect/rpc/RpcMessage"
 import { type InTurn, IsYielding, OnWait } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import { User } from "../../auth/Rights.ts"
+import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { permitted, permittedStream, type Target } from "../../auth/permitted.ts"
 import { reportDenial } from "../../auth/withRefusals.ts"
@@ -47,8 +47,8 @@ const laneOf = (target: Target | undefined): LaneName => {
 }
 
 /** Whether a user's call only reads. It must not make writers wait then. */
-const isOfReader = (user: string | undefined, target: Target | undefined): boolean =>
-  user !== undefined && target?.isReading === true
+const isOfReader = (caller: Caller, target: Target | undefined): boolean =>
+  caller._tag !== "Administrator" && target?.isReading === true
 
 /** Lets the runs of live queries wait among the reads of a user. They don't count towards `maxCalls` a second time. */
 const turnsIn = (workload: Workload) => {
@@ -95,18 +95,19 @@ export const guards = (limits: WorkLimits): Guards => {
       const isRead = target?.isRepeatable === true
       const guarded = (payload: unknown, call: Call) => {
         const counted = Effect.withFiber((fiber) => {
-          const user = fiber.getRef(User)
-          const called = workload.call(workOf(name, lane, user, payload, call), (yieldTurn) => {
-            const begun = handler(payload, call, (run) =>
-              user === undefined || target === undefined ? run : permitted(user, target, run)
-            )
-            const handled = isOfReader(user, target) ? Effect.provideService(begun, IsYielding, true) : begun
+          const caller = callerOf(fiber)
+          const called = workload.call(workOf(name, lane, caller.user, payload, call), (yieldTurn) => {
+            const begun = handler(payload, call, (run) => (target === undefined ? run : permitted(caller, target, run)))
+            const handled = isOfReader(caller, target) ? Effect.provideService(begun, IsYielding, true) : begun
             // Only the application knows whether its function waits.
             return target?.kind === "function"
-              ? Effect.provideService(handled, OnWait, () => (yieldTurn(), call.pipelined?.leave(fiber)))
+              ? Effect.provideService(handled, OnWait, () => {
+                  yieldTurn()
+                  call.pipelined?.leave(fiber)
+                })
               : handled
           })
-          return user === undefined ? called : Effect.tapError(called, reportError)
+          return caller._tag === "Administrator" ? called : Effect.tapError(called, reportError)
         })
         return withoutDefects(name, answerWhenRead(counted, isRead))
       }
@@ -119,17 +120,15 @@ export const guards = (limits: WorkLimits): Guards => {
       }
     },
     stream: (name, target, handler) => (payload, call) => {
-      const opened = Effect.map(User, (user) => {
+      const opened = Effect.map(currentCaller, (caller) => {
         const parts = Stream.suspend(() =>
-          handler(payload, call, (run) =>
-            user === undefined || target === undefined ? run : permittedStream(user, target, run)
-          )
+          handler(payload, call, (run) => (target === undefined ? run : permittedStream(caller, target, run)))
         )
         const work = workload.stream(
-          workOf(name, "wait", user, payload, call),
-          user === undefined ? parts : Stream.tapError(parts, reportError)
+          workOf(name, "wait", caller.user, payload, call),
+          caller._tag === "Administrator" ? parts : Stream.tapError(parts, reportError)
         )
-        return isOfReader(user, target) ? Stream.provideService(work, IsYielding, true) : work
+        return isOfReader(caller, target) ? Stream.provideService(work, IsYielding, true) : work
       })
       return streamWithoutDefects(name, partsWhenRead(Stream.unwrap(opened)))
     }

@@ -8,7 +8,7 @@ import * as DMap from "@weft/domain/DMap"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { reserved } from "../../auth/needs.ts"
-import { User } from "../../auth/Rights.ts"
+import { callerOf } from "../../auth/Caller.ts"
 import { deduplicationMillis } from "../../protocol/callId.ts"
 import { digest } from "./secrets.ts"
 
@@ -59,7 +59,7 @@ export const lastCallsOf = (store: StoreKey<any>): Entries => {
 
 /** Returns the key of an entry of the calling user. */
 export const entryOf = (fiber: Fiber.Fiber<unknown, unknown>, secret: string): string =>
-  heldFor(fiber.getRef(User), digest(secret))
+  heldFor(callerOf(fiber).user, digest(secret))
 
 /**
  * Ends each part of a long text but the last one. A text never ends with it, because neither JSON nor base64url does. A

@@ -4,12 +4,13 @@
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { unavailable } from "@weft/domain/internal/errors"
 import { ReachesRawStore } from "../../auth/rawStore.ts"
-import { User } from "../../auth/Rights.ts"
+import { Caller } from "../../auth/Caller.ts"
 import { defectOf, ServerDefect } from "../../protocol/protocolError.ts"
 
 const reasonOf = (what: string, commit: CommitId | undefined) =>
@@ -27,8 +28,10 @@ const hidden = "it has a defect, which only administrators see"
 const report = (name: string, defect: unknown): Effect.Effect<string> =>
   Effect.andThen(
     Effect.logError(`${name} has a defect`, Cause.die(defect)),
-    Effect.map(Effect.all([User, ReachesRawStore]), ([user, reaches]) => {
-      const shown = user === undefined && reaches ? defect : hidden
+    Effect.map(Effect.all([Effect.serviceOption(Caller), ReachesRawStore]), ([caller, reaches]) => {
+      // A run that several readers share has no caller.
+      const isAdministrator = Option.exists(caller, ({ _tag }) => _tag === "Administrator")
+      const shown = isAdministrator && reaches ? defect : hidden
       return `The server has failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`
     })
   )

@@ -5,7 +5,7 @@ import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { requireRights } from "../../auth/permitted.ts"
-import { User } from "../../auth/Rights.ts"
+import { Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../../protocol/liveFrames.ts"
 import { protocolError } from "../../protocol/protocolError.ts"
@@ -59,7 +59,7 @@ const presentOf =
 
 export class LiveQueries {
   readonly #guard: Guards
-  /** That of the handlers' Layer. It has nothing of any reader. */
+  /** That of the handlers' Layer. It has nothing of any reader, and no caller. */
   readonly #context: Context.Context<never>
   readonly #served = new Map<string, { readonly query: ServedQuery; readonly store: string }>()
   readonly #readers = new Map<string, Reader>()
@@ -71,7 +71,7 @@ export class LiveQueries {
 
   constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
     this.#guard = guard
-    this.#context = context
+    this.#context = Context.omit(Caller)(context)
     this.#shown = hasEndUsers ? redactErrors("live queries") : Effect.succeed
     for (const [tag, { query, store }] of members)
       if (query !== undefined)
@@ -105,7 +105,7 @@ export class LiveQueries {
 
   /** Returns `false` if this server has no such reader. */
   change(change: Change): Effect.Effect<boolean> {
-    return Effect.map(User, (user) => {
+    return Effect.map(currentCaller, ({ user }) => {
       const reader = this.#readerOf(change.name, user)
       reader?.change(change)
       return reader !== undefined
@@ -119,7 +119,10 @@ export class LiveQueries {
   ): Effect.Effect<A, E, R> {
     const call = liveCallOf(headers[liveHeader])
     if (call === undefined) return handle(undefined)
-    return Effect.flatMap(User, (user) => this.#readerOf(call.name, user)?.calls.run(call, handle) ?? handle(undefined))
+    return Effect.flatMap(
+      currentCaller,
+      ({ user }) => this.#readerOf(call.name, user)?.calls.run(call, handle) ?? handle(undefined)
+    )
   }
 
   #readerOf(name: string, user: string | undefined): Reader | undefined {
@@ -130,7 +133,8 @@ export class LiveQueries {
   readonly #inCommonTurn: Setting["inCommonTurn"] = (label, query) => this.#guard.inTurn(label, query, severalUsers)
 
   #surroundingsOf(store: StoreKey<any>, call: Call, own: Context.Context<never>): Surroundings {
-    const user = Context.get(own, User)
+    const caller = callerOf({ context: own })
+    const { user } = caller
     const shares = mayShare(own, this.#context, store)
     const context = shares ? this.#context : own
     // With `audit`, each user has a `Store` of its own. One transaction can run the queries of only one.
@@ -145,7 +149,8 @@ export class LiveQueries {
       backlogs: this.#backlogs,
       present: (...given) => Effect.catch(present(...given), (error) => Effect.flip(this.#shown(error))),
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
-      checkOf: ({ name }) => (user === undefined ? undefined : requireRights([{ kind: "function", name }])),
+      checkOf: ({ name }) =>
+        caller._tag === "Administrator" ? undefined : requireRights([{ kind: "function", name }]),
       admit: ({ payload, tag }, follow) => {
         const served = this.#served.get(tag)
         const admitted =

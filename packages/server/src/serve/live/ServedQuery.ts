@@ -8,7 +8,7 @@ import { JsonCodec, readOnly } from "@weft/domain/internal"
 import { isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { currentCaller, noticingIdentity } from "../../auth/identity.ts"
+import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
 import type { QueryBody } from "../../collections/Kind.ts"
 import { errorMark, valueMark } from "../../protocol/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
@@ -67,7 +67,7 @@ export class ServedQuery {
       onFailure: (error) => protocolError(this.label, error),
       onSuccess: (input) => {
         const body = this.#query.body(input)
-        const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(currentCaller, body) : body, this.name))
+        const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(visibleCaller, body) : body, this.name))
         return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
           const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
           return StoreError.is(error) && isStoreFailure(error) ? Effect.fail(error) : Effect.succeed(outcome)

@@ -20,7 +20,7 @@ import {
 } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isOutage } from "@weft/domain/internal/errors"
-import { withoutIdentity } from "../../auth/identity.ts"
+import { withoutIdentity } from "../../auth/visibleCaller.ts"
 import { errorMark, maxHoldMillis } from "../../protocol/liveFrames.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"

@@ -17,7 +17,7 @@ import { mayHold } from "../../auth/heldNeeds.ts"
 import { noRights } from "../../auth/needs.ts"
 import { maxSessions, tooManySessions } from "../../auth/ownCells.ts"
 import { requireAnyRight, rightsOf } from "../../auth/permitted.ts"
-import { User } from "../../auth/Rights.ts"
+import { callerOf, currentCaller } from "../../auth/Caller.ts"
 import type { Sessions } from "../../collections/locks/handlerTypes.ts"
 import * as Header from "../../protocol/sessionHeaders.ts"
 import { digest } from "../calls/secrets.ts"
@@ -36,12 +36,13 @@ const actionsPerRead = 1024
 export const sessionId = (user: string | undefined, name: string): string => heldFor(user, digest(name))
 
 const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreError, any>) =>
-  Effect.flatMap(User, (user) => use(sessionId(user, name)))
+  Effect.flatMap(currentCaller, ({ user }) => use(sessionId(user, name)))
 
 /** Every process reads all sessions to find the dead ones, so a user must not open any number of them. */
 const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void, StoreError, any> =>
-  Effect.flatMap(User, (user) => {
-    if (user === undefined) return Effect.void
+  Effect.flatMap(currentCaller, (caller) => {
+    if (caller._tag === "Administrator") return Effect.void
+    const { user } = caller
     const start = prefixes.exists + encodeStringPrefix(heldFor(user, ""))
     return Operation.make(store, "session.count", (tx) => {
       const open = tx.peek({ start, end: prefixEnd(start), limit: maxSessions })
@@ -54,14 +55,14 @@ const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void,
  * server has it, only for its own store, and a request in flight can overtake it.
  */
 const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: string) {
-  const user = yield* User
-  if (user === undefined) return
+  const caller = yield* currentCaller
+  if (caller._tag === "Administrator") return
   const prefix = cleanupPrefix(id)
   for (let start = prefix; ;) {
     const range = { start, end: prefixEnd(prefix), limit: actionsPerRead }
     const page = yield* Operation.make(store, "session.actions", (tx) => tx.peek(range))
     // Reads them second, so they are not older than what the session holds.
-    const rights = Option.getOrElse(yield* rightsOf(user), () => noRights)
+    const rights = Option.getOrElse(yield* rightsOf(caller), () => noRights)
     if (!page.every(({ value }) => mayHold(rights, value))) return yield* ClientSessions.close(store, id)
     if (page.length < actionsPerRead) return
     start = successor(page.at(-1)!.key)
@@ -98,7 +99,7 @@ const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Con
   const name = Option.getOrUndefined(decodeSession(text))
   const store = name && stores.get(name.store)
   if (name === undefined || store === undefined) return malformed(Header.sessionHeader)
-  return Effect.map(User, (user) => ClientSessions.contextOf(store, sessionId(user, name.session)))
+  return Effect.map(currentCaller, ({ user }) => ClientSessions.contextOf(store, sessionId(user, name.session)))
 }
 
 /** Lets every transaction of a call read the records of its locks, as under a lock of this process. */
@@ -109,7 +110,7 @@ const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<
     let lost: number | undefined
     const fences = names.map(({ kind, session, stamp, store }, index): Fence => ({
       engine: Context.getUnsafe(fiber.context, stores.get(store)!).engine,
-      recordKey: ClientLocks.recordKey(sessionId(fiber.getRef(User), session), kind, stamp),
+      recordKey: ClientLocks.recordKey(sessionId(callerOf(fiber).user, session), kind, stamp),
       isReleased: () => false,
       markLost: () => void (lost = index)
     }))

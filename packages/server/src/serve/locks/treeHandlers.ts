@@ -11,7 +11,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import { covers, missingRight, type Need, stepsOf } from "../../auth/needs.ts"
 import { rightsOf, whileAllowed } from "../../auth/permitted.ts"
-import { User } from "../../auth/Rights.ts"
+import { currentCaller } from "../../auth/Caller.ts"
 import type { Claims, Served, TreeHandlers } from "../../collections/locks/handlerTypes.ts"
 import { grantOf } from "./requestHandlers.ts"
 
@@ -61,12 +61,12 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
 
   /** Returns whether the calling user may see a path. Fails if it may see none. */
   const visibility = Effect.gen(function* () {
-    const user = yield* User
-    if (user === undefined) return () => true
-    const rights = Option.getOrUndefined(yield* rightsOf(user))
+    const caller = yield* currentCaller
+    if (caller._tag === "Administrator") return () => true
+    const rights = Option.getOrUndefined(yield* rightsOf(caller))
     const mayLock = (path: ReadonlyArray<Part>) => rights !== undefined && covers(rights, needOf(path))
     if (rights?.locks?.some(({ path }) => mayLock(stepsOf(path)))) return mayLock
-    return yield* denied(missingRight(user, needOf([])))
+    return yield* denied(missingRight(caller.user, needOf([])))
   })
 
   return {

@@ -14,7 +14,7 @@ import * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
 import type { Unauthenticated } from "@weft/raft/internal"
 import type { Identity } from "../../auth/Authenticator.ts"
-import { type Caller, contextOfCaller } from "../../auth/identity.ts"
+import { Caller } from "../../auth/Caller.ts"
 import { batchWrites } from "../../protocol/batchWrites.ts"
 import { greet, type ServerState, refuse } from "../../protocol/handshake.ts"
 import type { Claims } from "../../protocol/introduction.ts"
@@ -75,16 +75,16 @@ const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
 }
 
 /** Returns what the server tells a client of its login. */
-const loginOf = ({ endUser }: Caller, maxRequestBytes: number, nowMillis: number): Pick<ServerState, "login"> => {
-  if (endUser === undefined) return {}
-  const { expiresAtMillis: atMillis = Number.POSITIVE_INFINITY, user = "" } = endUser.identity ?? {}
+const loginOf = (caller: Caller, maxRequestBytes: number, nowMillis: number): Pick<ServerState, "login"> => {
+  if (caller._tag !== "EndUser") return {}
+  const { expiresAtMillis: atMillis = Number.POSITIVE_INFINITY, user = "" } = caller.identity ?? {}
   const expiry = { atMillis, inMillis: atMillis - nowMillis }
   return { login: { user, maxRequestBytes, ...(Number.isFinite(atMillis) && { expiry }) } }
 }
 
 /** Closes a connection when its login expires. Its calls and streams end with it. */
-const untilExpiry = <A, E, R>({ endUser }: Caller, socket: net.Socket, served: Effect.Effect<A, E, R>) => {
-  const expiresAtMillis = endUser?.identity?.expiresAtMillis
+const untilExpiry = <A, E, R>(caller: Caller, socket: net.Socket, served: Effect.Effect<A, E, R>) => {
+  const expiresAtMillis = caller._tag === "EndUser" ? caller.identity?.expiresAtMillis : undefined
   if (expiresAtMillis === undefined) return served
   const expired = Effect.flatMap(Clock.currentTimeMillis, (now) => Effect.sleep(expiresAtMillis - now))
   // It also interrupts the work, which would go on with calls that have arrived already.
@@ -102,8 +102,8 @@ const admitter = (options: Options) => {
     greet(
       stream,
       (knowsToken, claims) =>
-        Effect.tap(identify(socket, knowsToken, claims), ({ endUser, user }) => {
-          if (endUser !== undefined) Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
+        Effect.tap(identify(socket, knowsToken, claims), ({ _tag, user }) => {
+          if (_tag === "EndUser") Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
           return enter(socket, user, context)
         }),
       (caller) => ({
@@ -149,7 +149,7 @@ export const admitClients = (
               // Clients may leave at any time, or be killed.
               onSuccess: (caller) => {
                 const pace = measuredPace(Context.get(context, Clock.Clock))
-                const services = Context.add(Context.merge(contextOf(caller), contextOfCaller(caller)), ChunkPace, pace)
+                const services = contextOf(caller).pipe(Context.add(Caller, caller), Context.add(ChunkPace, pace))
                 const untilRead = untilReadOf(stream)
                 return handler(
                   readingAfter(

@@ -19,6 +19,7 @@ import {
 } from "./connectionLimits.ts"
 import { keepAlive } from "./keepAlive.ts"
 import type { Identity } from "../../auth/Authenticator.ts"
+import { administrator, userNamed } from "../../auth/Caller.ts"
 import type { AnyLogin } from "../../auth/identity.ts"
 import { logInBy } from "../../auth/logIn.ts"
 import { ReachesRawStore, reachesRawStore } from "../../auth/rawStore.ts"
@@ -112,10 +113,12 @@ export const listen = Effect.fnUntraced(function* (
         if (refusal !== undefined) return Effect.fail(refusal)
         if (logIn !== undefined && upgraded !== undefined && knowsToken === undefined)
           return logIn(upgraded.request, claims)
-        return Effect.map(authenticator.identify(socket, knowsToken), (user) => ({ user }))
+        return Effect.map(authenticator.identify(socket, knowsToken), (user) =>
+          user === undefined ? administrator : userNamed(user)
+        )
       }),
-    contextOf: ({ endUser, user }) =>
-      Context.add(contextOf(user), ReachesRawStore, endUser === undefined && reachesRawStore(options, user))
+    contextOf: ({ _tag, user }) =>
+      Context.add(contextOf(user), ReachesRawStore, _tag !== "EndUser" && reachesRawStore(options, user))
   })
 })
 

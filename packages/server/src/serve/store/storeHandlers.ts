@@ -2,7 +2,7 @@
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Layer from "effect/Layer"
+import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { Headers } from "effect/http/Headers"
 import type * as Rpc from "effect/rpc/Rpc"
@@ -28,32 +28,33 @@ import * as HeldResponses from "./HeldResponses.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
 
-/** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
-export const ConnectionStore = Context.Reference<Backend["Service"] | undefined>("@weft/server/ConnectionStore", {
-  defaultValue: () => undefined
-})
+/** The store as the client of this connection may use it. There is no default, because that would have all rights. */
+export class ConnectionStore extends Context.Service<ConnectionStore, Backend["Service"]>()(
+  "@weft/server/ConnectionStore"
+) {}
 
-/** Serves the store of the context. */
-export const layerHandlers: Layer.Layer<
-  Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>,
-  never,
-  Backend
-> = StoreRpcs.toLayer(
+/** Dies if the connection has not provided it. */
+const ownStore = Effect.withFiber(({ context }) => Effect.succeed(Context.getUnsafe(context, ConnectionStore)))
+
+type Handlers = Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>, never, Backend>
+
+/** The handlers of a store. Each connection must provide its `ConnectionStore`. */
+export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
   Effect.map(Effect.all([Backend, HeldResponses.make]), ([shared, held]) => {
     const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
       if (!isWellFormed) return Effect.fail(malformed)
       const error = otherStoreError(headers, shared.capabilities)
-      return error === undefined ? Effect.map(ConnectionStore, (own) => own ?? shared) : Effect.fail(error)
+      return error === undefined ? ownStore : Effect.fail(error)
     }
     return StoreRpcs.of({
       "Store.open": ({ oldest, protocol: newest }) =>
         Effect.map(
           Effect.all([
             Effect.mapError(agree({ oldest: oldest ?? newest, newest }), storeError),
-            ConnectionStore,
+            ownStore,
             timeOf(shared)
           ]),
-          ([protocol, own, nowMillis]) => ({ ...(own ?? shared).capabilities, protocol, nowMillis })
+          ([protocol, own, nowMillis]) => ({ ...own.capabilities, protocol, nowMillis })
         ),
       "Store.read": ({ request, cache }, call) =>
         withoutDefects(
@@ -102,6 +103,13 @@ export const layerHandlers: Layer.Layer<
         streamWithoutDefects("Store.changes", encodedChanges(storeFor(call, isChanges(request)), request))
     })
   })
+)
+
+// Without `fresh`, a `StoreServer` in the same program could share these handlers, and their store with all rights.
+/** Serves the whole store of the context to every client. */
+export const layerHandlers: Handlers = Layer.provide(
+  Layer.fresh(layerStoreHandlers),
+  Layer.effect(ConnectionStore, Backend)
 )
 
 const encodedChanges = (store: Effect.Effect<Backend["Service"], StoreError>, request: ChangesRequest) => {

@@ -1,0 +1,68 @@
+/**
+ * For whom a server runs a call. Each connection provides its caller. There is no default: a fiber that has lost its
+ * context dies at the first check of a right, instead of passing it.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import { invariant } from "@weft/domain/core/invariant"
+import type { Identity, Implementation } from "./identity.ts"
+import { covers, nameOfEndUser, type Need, nobody, type Rights } from "./needs.ts"
+
+/** Needs no right. It has the administrator's token or certificate, or the server has no users. */
+interface Administrator {
+  readonly _tag: "Administrator"
+  readonly user: undefined
+}
+
+/** Has the token or the certificate of a user. Its rights are in the store. */
+interface User {
+  readonly _tag: "User"
+  readonly user: string
+}
+
+/** Has come by the application's login. */
+interface EndUser {
+  readonly _tag: "EndUser"
+  readonly user: string
+  readonly login: Implementation<unknown>
+  /** `undefined` for nobody: a caller who has not logged in. */
+  readonly identity: Identity | undefined
+  /** What the login gives it. Its entry in the store may add more. */
+  readonly rights: Rights
+}
+
+/** `user` is the name under which the caller has its limits, sessions and stored calls. */
+export type Caller = Administrator | User | EndUser
+
+/** A caller whose rights the server checks. */
+export type Restricted = User | EndUser
+
+export const Caller = Context.Service<Caller>("@weft/server/Caller")
+
+export const administrator: Caller = { _tag: "Administrator", user: undefined }
+
+export const userNamed = (user: string): Caller => ({ _tag: "User", user })
+
+/** End users may choose their own names. Without a prefix, they could get the rights and the sessions of a user. */
+export const endUserOf = (login: Implementation<unknown>, identity: Identity | undefined): Caller => ({
+  _tag: "EndUser",
+  user: identity === undefined ? nobody : nameOfEndUser(identity.user),
+  login,
+  identity,
+  rights: login.rightsOf(identity)
+})
+
+/** Throws if the fiber, or whatever has this context, has no caller. */
+export const callerOf = ({ context }: Pick<Fiber.Fiber<unknown, unknown>, "context">): Caller => {
+  const caller = Context.getOrUndefined(context, Caller)
+  invariant(caller !== undefined, "each call of a server has a caller")
+  return caller
+}
+
+/** Dies if there is no caller. */
+export const currentCaller: Effect.Effect<Caller> = Effect.withFiber((fiber) => Effect.succeed(callerOf(fiber)))
+
+/** Whether the caller's login covers all needs. Such rights last as long as the connection, so nothing watches them. */
+export const isGranted = (caller: Restricted, needs: ReadonlyArray<Need>): boolean =>
+  caller._tag === "EndUser" && needs.every((need) => covers(caller.rights, need))

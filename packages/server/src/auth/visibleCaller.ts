@@ -1,0 +1,37 @@
+/** How the functions and queries of an application learn of their caller. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { unauthenticated } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Caller } from "./Caller.ts"
+
+/** The application calls its own function, without a server. This is no `Caller`, so no check of a right accepts it. */
+const local = { _tag: "Local", user: undefined } as const
+
+const OnIdentityRead = Context.Reference<Effect.Effect<void>>("@weft/server/OnIdentityRead", {
+  defaultValue: () => Effect.void
+})
+
+/**
+ * The only way by which the application's code learns of its caller. A result that depends on the caller must reach no
+ * other one, so this first tells a run that several callers share.
+ */
+export const visibleCaller: Effect.Effect<Caller | typeof local> = Effect.withFiber((fiber) =>
+  Effect.as(fiber.getRef(OnIdentityRead), Context.getOrUndefined(fiber.context, Caller) ?? local)
+)
+
+/** Calls `onRead` if an effect asks for its caller. */
+export const noticingIdentity = <A, E, R>(self: Effect.Effect<A, E, R>, onRead: () => void): Effect.Effect<A, E, R> =>
+  Effect.provideService(self, OnIdentityRead, Effect.sync(onRead))
+
+/** Returns the services of a run that several callers share. `abort` runs if the application asks for its caller. */
+export const withoutIdentity = (abort: Effect.Effect<never>): Context.Context<never> =>
+  Context.make(OnIdentityRead, abort)
+
+export const noUser: Effect.Effect<never, StoreError> = Effect.suspend(() =>
+  Effect.fail(
+    unauthenticated(
+      "This call needs a user, and its caller is not logged in. Nothing was changed. Log in, and connect again"
+    )
+  )
+)
