@@ -1,6 +1,6 @@
 /**
  * Decides when a call may be sent. It waits here while there is no connection, while the send window is full, and while
- * an earlier call of its pipeline (`protocol/callOrder.ts`) is not on its way. So a client knows which calls it has never
+ * an earlier call of its pipeline (`protocol/callOrder.ts`) is not sent. So a client knows which calls it has never
  * sent, and calls that are retried arrive in their first order.
  */
 import * as Effect from "effect/Effect"
@@ -12,7 +12,7 @@ import { SendWindow } from "./SendWindow.ts"
 interface Pipeline {
   readonly name: string
   last: QueuedCall | undefined
-  /** Whether a call has ended without an outcome. No later success rules its copies out: it may be a stored result. */
+  /** Whether a call has ended without an outcome. This stays set, because a later success may be a stored result. */
   followsUnknown: boolean
 }
 
@@ -32,18 +32,17 @@ export interface QueuedCall {
 }
 
 /** Returns the last call before this one that is still in the pipeline. */
-const previousOf = (queued: QueuedCall): QueuedCall | undefined => {
-  while (queued.previous !== undefined && queued.previous.pipeline === undefined)
-    queued.previous = queued.previous.previous
-  return queued.previous
+const previousOf = (call: QueuedCall): QueuedCall | undefined => {
+  while (call.previous !== undefined && call.previous.pipeline === undefined) call.previous = call.previous.previous
+  return call.previous
 }
 
 /**
- * A server answers a call only when the earlier ones that it had at its arrival have ended, or wait. So one that is still
+ * A server answers a call only when the earlier calls that it had then have ended, or wait. So a call that is still
  * open after that success waits, and has left the pipeline. This says nothing of a copy that was sent later.
  */
-const hasPassed = (queued: QueuedCall, earlier: QueuedCall | undefined): boolean =>
-  earlier?.state === "sent" && earlier.sentUpTo < queued.sentUpTo
+const hasPassed = (call: QueuedCall, earlier: QueuedCall | undefined): boolean =>
+  earlier?.state === "sent" && earlier.sentUpTo < call.sentUpTo
 
 export interface Options {
   readonly isConnected: () => boolean
@@ -76,7 +75,7 @@ export class SendQueue {
     if (pipelineKey !== undefined && pipeline === undefined)
       this.#pipelines.set(pipelineKey, (pipeline = { name: randomName(), last: undefined, followsUnknown: false }))
     const number = ++this.#count
-    const queued: QueuedCall = {
+    const call: QueuedCall = {
       number,
       bytes,
       pipeline,
@@ -85,78 +84,78 @@ export class SendQueue {
       state: "idle",
       resume: undefined
     }
-    if (pipeline !== undefined) pipeline.last = queued
-    return queued
+    if (pipeline !== undefined) pipeline.last = call
+    return call
   }
 
   /** Returns whether a call may be sent at once. If not, wait for its `turn`. */
-  mayStart(queued: QueuedCall): boolean {
+  mayStart(call: QueuedCall): boolean {
     if (this.#failure !== undefined || !this.#options.isConnected()) return false
-    const isFirst = this.#unsent.size === 0 || (this.#unsent.size === 1 && this.#unsent.has(queued))
-    return (queued.bytes === 0 && queued.pipeline === undefined) || (isFirst && this.#window.hasRoom())
+    const isFirst = this.#unsent.size === 0 || (this.#unsent.size === 1 && this.#unsent.has(call))
+    return (call.bytes === 0 && call.pipeline === undefined) || (isFirst && this.#window.hasRoom())
   }
 
   /**
-   * Call this as soon as it is known that a call needs a `turn`. Later calls of its pipeline then wait for it. Returns whether
-   * its last copy was sent.
+   * Makes the later calls of a pipeline wait for this one. Call it as soon as a call is known to need a `turn`. Returns
+   * whether its last copy was sent.
    */
-  hold(queued: QueuedCall): boolean {
-    const wasSent = queued.state === "sent"
-    queued.state = "idle"
-    this.#unsent.add(queued)
+  hold(call: QueuedCall): boolean {
+    const wasSent = call.state === "sent"
+    call.state = "idle"
+    this.#unsent.add(call)
     return wasSent
   }
 
   /** Waits until a call may be sent. Fails if an attempt to connect has failed. */
-  turn(queued: QueuedCall): Effect.Effect<void, RpcClientError> {
+  turn(call: QueuedCall): Effect.Effect<void, RpcClientError> {
     return Effect.callback((resume) => {
       if (this.#failure !== undefined) return resume(Effect.fail(this.#failure))
-      if (this.mayStart(queued)) return resume(Effect.void)
-      this.#unsent.add(queued)
-      queued.state = "queued"
-      queued.resume = resume
+      if (this.mayStart(call)) return resume(Effect.void)
+      this.#unsent.add(call)
+      call.state = "queued"
+      call.resume = resume
       this.wake()
     })
   }
 
   /** Counts a copy that is about to be sent. Returns the text of its `orderHeader`, if it is in a pipeline. */
-  start(queued: QueuedCall): string | undefined {
-    const { bytes, pipeline, number } = queued
-    if (bytes > 0) queued.sentUpTo = this.#window.add(bytes)
-    if (pipeline === undefined) return void this.#markSent(queued)
-    const previous = previousOf(queued)?.number ?? 0
+  start(call: QueuedCall): string | undefined {
+    const { bytes, pipeline, number } = call
+    if (bytes > 0) call.sentUpTo = this.#window.add(bytes)
+    if (pipeline === undefined) return void this.#markSent(call)
+    const previous = previousOf(call)?.number ?? 0
     const header = orderToText({ pipeline: pipeline.name, number, previous, followsUnknown: pipeline.followsUnknown })
-    queued.state = "starting"
-    this.#unsent.add(queued)
-    this.#starting.set(header, queued)
+    call.state = "starting"
+    this.#unsent.add(call)
+    this.#starting.set(header, call)
     return header
   }
 
   /** Called when a call with this header goes to the transport. Its fiber may have paused since `start`. */
   written(header: string): void {
-    const queued = this.#starting.get(header)
+    const call = this.#starting.get(header)
     this.#starting.delete(header)
-    if (queued?.state === "starting") this.#markSent(queued)
+    if (call?.state === "starting") this.#markSent(call)
   }
 
-  #markSent(queued: QueuedCall): void {
-    queued.state = "sent"
-    this.#unsent.delete(queued)
+  #markSent(call: QueuedCall): void {
+    call.state = "sent"
+    this.#unsent.delete(call)
     if (this.#unsent.size > 0 || this.#window.needsProbe) this.wake()
   }
 
-  remove(queued: QueuedCall, outcome: "succeeded" | "failed" | "unknown"): void {
-    const { pipeline } = queued
-    if (queued.state === "sent" && outcome !== "unknown") this.#window.arrived(queued.sentUpTo)
-    if (this.#unsent.size > 0 && this.#unsent.delete(queued)) this.wake()
-    if (queued.state === "starting")
-      for (const [header, starting] of this.#starting) if (starting === queued) this.#starting.delete(header)
-    queued.state = "idle"
-    queued.pipeline = undefined
+  remove(call: QueuedCall, outcome: "succeeded" | "failed" | "unknown"): void {
+    const { pipeline } = call
+    if (call.state === "sent" && outcome !== "unknown") this.#window.arrived(call.sentUpTo)
+    if (this.#unsent.size > 0 && this.#unsent.delete(call)) this.wake()
+    if (call.state === "starting")
+      for (const [header, starting] of this.#starting) if (starting === call) this.#starting.delete(header)
+    call.state = "idle"
+    call.pipeline = undefined
     if (pipeline === undefined) return
-    if (outcome === "unknown" && queued.sentUpTo > 0) pipeline.followsUnknown = true
+    if (outcome === "unknown" && call.sentUpTo > 0) pipeline.followsUnknown = true
     // For other outcomes, `previousOf` still lets go of the calls that have ended.
-    while (hasPassed(queued, previousOf(queued)) && outcome === "succeeded") queued.previous!.pipeline = undefined
+    while (hasPassed(call, previousOf(call)) && outcome === "succeeded") call.previous!.pipeline = undefined
   }
 
   readonly connected = (): void => {
@@ -176,7 +175,7 @@ export class SendQueue {
 
   #fail(failure: RpcClientError): void {
     this.#failure = failure
-    for (const queued of this.#unsent) if (queued.state === "queued") queued.resume!(Effect.fail(failure))
+    for (const call of this.#unsent) if (call.state === "queued") call.resume!(Effect.fail(failure))
   }
 
   /** Looks soon for calls that may go. */
@@ -191,11 +190,11 @@ export class SendQueue {
 
   #release(): void {
     const heldPipelines = new Set<Pipeline | undefined>()
-    for (const queued of [...this.#unsent].sort((a, b) => a.number - b.number)) {
-      const { bytes, pipeline } = queued
-      if (queued.state === "queued" && !heldPipelines.has(pipeline) && (bytes === 0 || this.#window.hasRoom()))
-        queued.resume!(Effect.void)
-      if (pipeline !== undefined && this.#unsent.has(queued)) heldPipelines.add(pipeline)
+    for (const call of [...this.#unsent].sort((a, b) => a.number - b.number)) {
+      const { bytes, pipeline } = call
+      if (call.state === "queued" && !heldPipelines.has(pipeline) && (bytes === 0 || this.#window.hasRoom()))
+        call.resume!(Effect.void)
+      if (pipeline !== undefined && this.#unsent.has(call)) heldPipelines.add(pipeline)
     }
     if (this.#window.needsProbe) this.#options.probe(this.#window)
   }

@@ -1,7 +1,7 @@
 /**
  * How a client tells a server the order of its writes. The writes of one client to one collection, or its calls of one
- * function, form a pipeline. The client sends them in order (`client/SendQueue.ts`), and the server commits them in that order
- * (`serve/calls/Pipelines.ts`).
+ * function, form a pipeline. The client sends them in order (`client/SendQueue.ts`), and the server commits them in
+ * that order (`serve/calls/PipelinedCall.ts`).
  */
 
 export const orderHeader = "weft-order"

@@ -1,9 +1,12 @@
 /** The order of a pipeline when a call fails, and its client sends it again while later calls still run. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Latch } from "effect"
+import { Cause, Effect, Fiber, identity, Latch } from "effect"
 import { ServerClient } from "effect/rpc/Rpc"
-import { unavailable } from "@weft/domain/internal/errors"
+import { TestClock } from "effect/testing"
+import { DCounter, Store } from "@weft/domain"
+import { hasCode, unavailable } from "@weft/domain/internal/errors"
 import { administrator, Caller } from "../../src/auth/Caller.ts"
+import { inOrder, type PipelinedCall } from "../../src/serve/calls/PipelinedCall.ts"
 import { Pipelines } from "../../src/serve/calls/Pipelines.ts"
 
 /**
@@ -100,4 +103,39 @@ it.effect("a connection that never sends its failed calls again holds a bounded 
     for (let i = 1; i <= 40_000; i++) yield* Fiber.join(yield* call(2 * i, outage))
     assert.strictEqual(yield* Fiber.join(yield* call(3, Effect.void)), "ran")
   })
+)
+
+const runs = DCounter.make("runs")
+
+const counted = (call: PipelinedCall) =>
+  inOrder(call, { store: Store, takes: false, isFunction: false }, runs.add(1), identity)
+
+/** Runs a call on a server of its own, so only the store knows of the other calls. */
+const onNewServer = <A>(number: number, run: (call: PipelinedCall) => Effect.Effect<A, unknown, any>) =>
+  new Pipelines().call(new ServerClient(1), { pipeline: "a", number, previous: 0, followsUnknown: true }, run)
+
+const withServices = (test: Effect.Effect<void, unknown, any>) =>
+  // The calls need no other services.
+  test.pipe(Effect.provideService(Caller, administrator), Effect.provide(Store.layerMemory)) as Effect.Effect<
+    void,
+    unknown
+  >
+
+it.effect("a pipeline that is in use for hours still refuses each late copy", () =>
+  Effect.gen(function* () {
+    for (let number = 2; number <= 20; number += 2) {
+      yield* onNewServer(number, counted)
+      yield* TestClock.adjust("35 minutes")
+      assert.isTrue(hasCode(yield* Effect.flip(onNewServer(number - 1, counted)), "Overtaken"))
+    }
+    assert.strictEqual(yield* runs.get, 10)
+  }).pipe(withServices)
+)
+
+it.effect("work that outlives its call dies, and commits nothing", () =>
+  Effect.gen(function* () {
+    const ended = yield* onNewServer(1, Effect.succeed)
+    assert.include(Cause.pretty(yield* Effect.flip(Effect.sandbox(counted(ended)))), "broken an invariant")
+    assert.strictEqual(yield* runs.get, 0)
+  }).pipe(withServices)
 )

@@ -1,5 +1,5 @@
 /**
- * Keeps the number of the last call of each pipeline (`Pipelines.ts`) in the server's memory. This is enough for local
+ * Keeps the number of the last call of each pipeline in the server's memory. This is enough for local
  * tuple spaces, which are in the same memory. A call there waits for no round trip, so the calls of a pipeline run one
  * after the other, on whichever connection they have come.
  */

@@ -27,7 +27,7 @@ import type { IdempotencyKey, Requeuing } from "../../collections/Kind.ts"
 import { type CallId, late, maxAgeMillis, maxLeadMillis, clockSkew } from "../../protocol/callId.ts"
 import { reportingDefects } from "../errors/defects.ts"
 import { finalErrorOf, type Outcome, outcomeCodec } from "./outcomes.ts"
-import type { PipelinedCall } from "./Pipelines.ts"
+import type { PipelinedCall } from "./PipelinedCall.ts"
 import { fingerprint } from "./secrets.ts"
 import { entryOf, left, storedCalls } from "./storedCalls.ts"
 

@@ -14,7 +14,8 @@ import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import { permitted, permittedStream, type Target } from "../../auth/permitted.ts"
 import { reportDenial } from "../../auth/withRefusals.ts"
 import { orderHeader, orderOf } from "../../protocol/callOrder.ts"
-import { Pipelines, type PipelinedCall } from "./Pipelines.ts"
+import type { PipelinedCall } from "./PipelinedCall.ts"
+import { Pipelines } from "./Pipelines.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
 import { payloadBytes } from "../../protocol/payloadBytes.ts"
@@ -30,8 +31,8 @@ export interface Call {
 }
 
 /**
- * `target` is `undefined` if a call needs no right. `isRepeatable`: the call only reads. The handler must pass what it does to `permit`, which checks the right
- * first. A call that is retried needs no right for the result that it has already.
+ * `target` is `undefined` if a call needs no right. `isRepeatable`: the call only reads. The handler must pass what it
+ * does to `permit`, which checks the right first. A retried call needs no right for the result that it has already.
  */
 type Guard<S> = (
   name: string,
@@ -103,7 +104,7 @@ export const guards = (limits: WorkLimits): Guards => {
             return target?.kind === "function"
               ? Effect.provideService(handled, OnWait, () => {
                   yieldTurn()
-                  call.pipelined?.leave(fiber)
+                  call.pipelined?.noteWait(fiber)
                 })
               : handled
           })
