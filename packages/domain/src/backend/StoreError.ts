@@ -89,8 +89,10 @@ export class Denied extends Schema.TaggedError<Denied>()("Denied", {
   /**
    * - `Certificate`: one side of a connection to a server does not trust the other's certificate.
    * - `SessionEnded`: the session under which a client has sent the call is over.
+   * - `MissingRight`: the caller of a remote handle lacks a right.
+   * - `NotOffered`: the call needs more than the record that its server offers.
    */
-  code: Schema.optionalKey(Schema.Literals(["Certificate", "SessionEnded"])),
+  code: Schema.optionalKey(Schema.Literals(["Certificate", "SessionEnded", "MissingRight", "NotOffered"])),
   key: Schema.optionalKey(Schema.String)
 }) {
   get isRetryable(): boolean {

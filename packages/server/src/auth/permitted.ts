@@ -54,7 +54,7 @@ export const rightsOf = (caller: Restricted): Effect.Effect<Option.Option<Rights
 
 /** A visitor without a login may have the right once logged in. */
 const refusalOf = (user: string, message: string): StoreError =>
-  user === nobody ? unauthenticated(message) : denied(message)
+  user === nobody ? unauthenticated(message) : denied(message, { code: "MissingRight" })
 
 const check = (caller: Restricted, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   isGranted(caller, needs)

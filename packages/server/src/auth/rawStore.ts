@@ -23,7 +23,8 @@ export const reachesRawStore = (
 
 export const notOffered = (what: string): StoreError =>
   denied(
-    `This server offers only its record of collections, and not ${what}. Nothing was read or written. Use an administrator's token, or start the server with the option \`rawStore\` (--raw-store)`
+    `This server offers only its record of collections, and not ${what}. Nothing was read or written. Use an administrator's token, or start the server with the option \`rawStore\` (--raw-store)`,
+    { code: "NotOffered" }
   )
 
 /** Guards a whole group of RPCs, so a call that joins the group later is refused, too. */

@@ -33,7 +33,7 @@ import * as idempotency from "./calls/idempotency.ts"
 import { inOrder, type PipelinedCall } from "./calls/PipelinedCall.ts"
 import { type Call as Request, guards, type Guards } from "./calls/middleware.ts"
 import { atStore } from "./storeRefusal.ts"
-import { redactErrors } from "./errors/redactErrors.ts"
+import { failForCaller, isAboutCollection } from "./errors/redactErrors.ts"
 import { withPositions } from "./store/withPositions.ts"
 import { RecentCalls } from "./calls/RecentCalls.ts"
 import type { WorkLimits } from "./limits/Workload.ts"
@@ -208,6 +208,9 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     isRepeatable: mode === "read" && isUpkeep !== true && right === "read",
     isUpkeep
   }
+  const failInFunction = failForCaller(label)
+  // Whoever has the right to a collection may know its keys and its Schema.
+  const fail = <E>(error: E) => (isAboutCollection(error) ? Effect.fail(error) : failInFunction(error))
   if (operation.mode === "feed") {
     const permitPart: Permit = (run) => Effect.flatMap(currentCaller, (caller) => permitted(caller, target, run))
     return guard.stream(label, target, (payload, request, permit) => {
@@ -217,16 +220,14 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
         label,
         Stream.suspend(() => operation.run(payload, call))
       )
-      const opened = streamUnderHeaders(stores, headers, right === "own" ? parts : permit(parts))
+      const discreet = Stream.catch(right === "own" ? parts : permit(parts), (error) => Stream.fromEffect(fail(error)))
+      const opened = streamUnderHeaders(stores, headers, discreet)
       return Stream.unwrap(atStore(member.store, headers, false, Effect.succeed(opened)))
     })
   }
   const conform = conforming(member, operation)
   const around = wrapperOf(label, member, store, operation)
   const ordered = { store, takes: mode === "take", isFunction: member.need === "function" }
-  const shown = redactErrors(label)
-  const forCaller = (error: unknown) =>
-    Effect.flatMap(currentCaller, ({ _tag }) => (_tag !== "EndUser" ? Effect.fail(error) : Effect.flip(shown(error))))
   return guard.call(label, target, (payload, request, permit) => {
     const { headers, pipelined } = request
     const id = writes(mode) ? fromHeaders(headers) : undefined
@@ -244,7 +245,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
         around(checked, call)
       )
     )
-    const discreet = ordered.isFunction && refusal === undefined ? Effect.catch(handled, forCaller) : handled
+    const discreet = Effect.catch(handled, ordered.isFunction && refusal === undefined ? failInFunction : fail)
     const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })

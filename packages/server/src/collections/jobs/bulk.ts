@@ -17,7 +17,11 @@ const requireFlow = (server: ServerCall) => (queues: ReadonlyArray<string>) =>
   Effect.flatMap(server.offersQueue, (offers) =>
     queues.every(offers)
       ? server.requireWrite(queues)
-      : Effect.fail(denied("The flow has jobs in a queue that this server does not offer. Nothing was changed"))
+      : Effect.fail(
+          denied("The flow has jobs in a queue that this server does not offer. Nothing was changed", {
+            code: "NotOffered"
+          })
+        )
   )
 
 export const bulkTable = (h: { readonly forClients: Pick<JobsForClients<unknown, unknown>, "bulkStep"> }) => ({

@@ -1,25 +1,31 @@
 /**
- * A function or a query runs with the server's rights. So its `StoreError` may quote the keys and values of other users,
- * such as the entry that has a unique key already, or the paths and the hosts of the store. An end user gets only the reason, and the server's log the message.
+ * Keeps the text of a `StoreError` from end users. It may name the hosts, paths and roles of the store. A function or a
+ * query runs with the server's rights, so its error may also quote the keys and values of other users. An end user gets
+ * only the reason, and the server's log the message. A text passes only if its tag or code shows that it is harmless.
  */
 import * as Effect from "effect/Effect"
 import {
   commitUnknown,
   corrupt,
+  denied,
   invalidInput,
   limitExceeded,
   notUnique,
+  overloaded,
   schemaMismatch,
   unavailable,
-  undecodable
+  undecodable,
+  unsupportedEffect
 } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import { currentCaller } from "../../auth/Caller.ts"
 import { refusals } from "../../auth/refusals.ts"
 
 /** Returns `undefined` for a reason that is only about the caller. */
 const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
   const outcome = reason._tag === "CommitUnknown" ? "It has taken effect once or not at all" : "Nothing was changed"
-  const message = `${label} has failed. ${outcome}. The details may be about other users, so only the log of the server has them`
+  const limit = "limit" in reason ? ` (${reason.limit} is ${reason.max})` : ""
+  const message = `${label} has failed${limit}. ${outcome}. The details may be about the store or other users, so only the log of the server has them`
   switch (reason._tag) {
     case "NotUnique":
       return notUnique(message, { index: reason.index, key: "" })
@@ -41,15 +47,25 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
     case "CommitUnknown":
       return commitUnknown(message, { client: reason.client, sequence: reason.sequence })
     case "Denied":
-    case "Unauthenticated":
+      // The store may have refused the server itself.
+      return reason.code === "MissingRight" || reason.code === "NotOffered" || reason.code === "SessionEnded"
+        ? undefined
+        : denied(message)
     case "Overloaded":
+      return overloaded(message, { limit: reason.limit, max: reason.max })
     case "UnsupportedEffect":
+      return unsupportedEffect(message)
+    case "Unauthenticated":
       return undefined
   }
 }
 
-/** Returns the error that an end user gets for a failure of a function or a query. */
-export type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
+/** Whether an error is about the entries or the Schema of a collection. No store has these reasons. */
+export const isAboutCollection = (error: unknown): boolean =>
+  StoreError.is(error) && ["NotUnique", "Undecodable", "SchemaMismatch"].includes(error.reason._tag)
+
+/** Returns the error that an end user gets for a failure. */
+type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
 
 /** Users can cause such errors at any speed, so the result logs only some of each reason. */
 export const redactErrors = (label: string): RedactErrors => {
@@ -61,4 +77,11 @@ export const redactErrors = (label: string): RedactErrors => {
     const { _tag, message } = error.reason
     return Effect.as(refused({ what: "call", reason: _tag, who: label, message }), shown)
   }
+}
+
+/** Returns a function that fails with an error, as the current caller may see it. */
+export const failForCaller = (label: string) => {
+  const redact = redactErrors(label)
+  return <E>(error: E): Effect.Effect<never, E | StoreError> =>
+    Effect.flatMap(currentCaller, ({ _tag }) => (_tag === "EndUser" ? Effect.flip(redact(error)) : Effect.fail(error)))
 }

@@ -12,7 +12,7 @@ import { protocolError } from "../../protocol/protocolError.ts"
 import { pusher } from "../../protocol/pushes.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
 import { Upgraded } from "../net/Upgraded.ts"
-import { type RedactErrors, redactErrors } from "../errors/redactErrors.ts"
+import { failForCaller } from "../errors/redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
 import { Backlogs } from "./Backlogs.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
@@ -66,13 +66,13 @@ export class LiveQueries {
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
   readonly #backlogs = new Backlogs()
-  readonly #shown: RedactErrors
+  /** The read of a right can fail in the store. That error travels in a frame, and not as the end of the stream. */
+  readonly #failForCaller = failForCaller("live queries")
   #opened = 0
 
   constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
     this.#guard = guard
     this.#context = Context.omit(Caller)(context)
-    this.#shown = hasEndUsers ? redactErrors("live queries") : Effect.succeed
     for (const [tag, { query, store }] of members)
       if (query !== undefined)
         this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })
@@ -147,10 +147,12 @@ export class LiveQueries {
       user,
       inTurn,
       backlogs: this.#backlogs,
-      present: (...given) => Effect.catch(present(...given), (error) => Effect.flip(this.#shown(error))),
+      present,
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
       checkOf: ({ name }) =>
-        caller._tag === "Administrator" ? undefined : requireRights([{ kind: "function", name }]),
+        caller._tag === "Administrator"
+          ? undefined
+          : Effect.catch(requireRights([{ kind: "function", name }]), this.#failForCaller),
       admit: ({ payload, tag }, follow) => {
         const served = this.#served.get(tag)
         const admitted =
@@ -183,7 +185,10 @@ export class LiveQueries {
     const { label, name } = served
     const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
     const followed = Effect.flatMap(served.bodyOf(payload), (body) => follow(served, body))
-    const guarded = this.#guard.call(label, target, (_, __, permit) => permit(followed))
+    // A wrong payload is about the caller, so its error passes the redaction as a result.
+    const guarded = this.#guard.call(label, target, (_, __, permit) =>
+      permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
+    )
     return guarded(payload, call) as Effect.Effect<never, StoreError, any> // as `followed`
   }
 }

@@ -66,7 +66,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
     const rights = Option.getOrUndefined(yield* rightsOf(caller))
     const mayLock = (path: ReadonlyArray<Part>) => rights !== undefined && covers(rights, needOf(path))
     if (rights?.locks?.some(({ path }) => mayLock(stepsOf(path)))) return mayLock
-    return yield* denied(missingRight(caller.user, needOf([])))
+    return yield* denied(missingRight(caller.user, needOf([])), { code: "MissingRight" })
   })
 
   return {

@@ -1,0 +1,147 @@
+/** The errors of a store name its hosts, paths and roles. Those are for administrators, and not for end users. */
+import { inspect } from "node:util"
+import { Effect, Layer, Redacted, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import { Store } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
+import * as Errors from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as Login from "../../src/Login.ts"
+import { rights } from "../../src/Rights.ts"
+import { redactErrors } from "../../src/serve/errors/redactErrors.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { desk, layerOf, serveRecord } from "../support/clients.ts"
+import { reasonOf } from "../support/endUsers.ts"
+import { run } from "../support/served.ts"
+
+const secret = "role app at db.example"
+
+const queryOf = (name: string) =>
+  ServerQuery.make(name, { payload: {}, success: Schema.Int, run: () => desk.total.get })
+
+const app = {
+  ...desk,
+  add: ServerFunction.make("add", { payload: {}, success: Schema.Void, run: () => desk.total.add(1) }),
+  open: queryOf("open"),
+  closed: queryOf("closed")
+}
+const remote = Collections.remote(app)
+
+const login = Login.make({
+  authenticate: () => Effect.succeed({ user: "ada", expiresAtMillis: Number.POSITIVE_INFINITY }),
+  rights: {
+    default: {
+      functions: ["add", "open"],
+      write: ["notes", "total", "inbox", "reports", "tasks"],
+      locks: [{ tree: "locks", path: "/" }],
+      coordination: ["ready"]
+    }
+  }
+})
+
+/** Starts a server whose store fails once there is a fault. */
+const served = Effect.gen(function* () {
+  const memory = MemoryBackend.make()
+  const faults: { ofAll?: StoreError; ofRights?: StoreError } = {}
+  const failing: Backend["Service"] = {
+    capabilities: { ...memory.capabilities, reach: "network" },
+    outcome: (id) => memory.outcome(id),
+    read: (request) => {
+      const fault = request.keys.some((key) => key.includes(rights.name))
+        ? (faults.ofRights ?? faults.ofAll)
+        : faults.ofAll
+      return fault ? Effect.fail(fault) : memory.read(request)
+    },
+    commit: (requests) => (faults.ofAll ? Effect.fail(faults.ofAll) : memory.commit(requests)),
+    changes: (request) => (faults.ofAll ? Stream.fail(faults.ofAll) : memory.changes(request))
+  }
+  const token = Redacted.make("administrator")
+  const { port } = yield* serveRecord(app, failing, { login, token, rawStore: false })
+  const url = `ws://127.0.0.1:${port}`
+  return {
+    faults,
+    locally: Effect.provideContext(yield* Layer.build(Store.layer(layerOf(memory)))),
+    asEndUser: Effect.provideContext(yield* Layer.build(Client.layer(app, url))),
+    asAdministrator: Effect.provide(Client.layer(app, url, { token }))
+  }
+})
+
+const calls: Readonly<Record<string, Effect.Effect<unknown, unknown, Collections.Remote>>> = {
+  read: remote.notes.get(1),
+  write: remote.notes.set(1, ""),
+  take: remote.inbox.take,
+  job: remote.reports.add(1),
+  tuple: remote.tasks.out(["a"]),
+  wait: remote.ready.await,
+  locks: remote.locks.status,
+  stream: Stream.runDrain(remote.notes.changes()),
+  function: remote.add({}),
+  query: remote.open({}),
+  "live query": Stream.runDrain(remote.open.live({})),
+  "read of the right": remote.note.get
+}
+
+const expectHidden = (error: unknown, name?: string) => {
+  const text = inspect(error, { depth: null })
+  expect(text, name).not.toContain(secret)
+  expect(text, name).toContain("only the log of the server")
+}
+
+it.each([
+  Errors.denied(secret, { key: secret }),
+  Errors.invalidInput(secret, { cause: new Error(secret) }),
+  Errors.corrupt(secret)
+])("no text of the store reaches an end user: $reason._tag", (error) =>
+  run(
+    Effect.gen(function* () {
+      const { asAdministrator, asEndUser, faults } = yield* served
+      faults.ofAll = error
+      for (const [name, call] of Object.entries(calls)) expectHidden(yield* asEndUser(reasonOf(call)), name)
+      expect((yield* asAdministrator(reasonOf(remote.notes.get(1)))).message).toContain(secret)
+    })
+  )
+)
+
+// Servers and clients retry after most of these, so a call would get them only much later.
+it.each([
+  Errors.denied(secret, { code: "Certificate" }),
+  Errors.unavailable(secret, { cause: new Error(secret) }),
+  Errors.closed(secret),
+  Errors.overloaded(secret, { limit: "maxQueuedCommits", max: 1 }),
+  Errors.limitExceeded(secret, { limit: "maxRowBytes", max: 1, actual: 2 })
+])("the other reasons of a store lose their text, too: $reason._tag", (error) =>
+  run(Effect.map(redactErrors("call")(error), (shown) => expectHidden(shown.reason)))
+)
+
+it("a live query hides why its right can't be read, at its start and later", () =>
+  run(
+    Effect.gen(function* () {
+      const { asEndUser, faults, locally } = yield* served
+      yield* locally(rights.set("login:ada", { functions: ["closed"] }))
+      const results = yield* asEndUser(Stream.toPull(remote.closed.live({})))
+      yield* results
+      faults.ofRights = Errors.denied(secret)
+      yield* locally(desk.total.add(1))
+      expectHidden(yield* reasonOf(results))
+      expectHidden(yield* asEndUser(reasonOf(Stream.runDrain(remote.closed.live({})))))
+    })
+  ))
+
+it("an end user learns which right it lacks", () =>
+  run(
+    Effect.gen(function* () {
+      const { asEndUser } = yield* served
+      const refused: ReadonlyArray<(typeof calls)[string]> = [
+        remote.note.get,
+        Stream.runDrain(remote.note.changes()),
+        remote.closed({}),
+        Stream.runDrain(remote.closed.live({}))
+      ]
+      const expected = { code: "MissingRight", message: expect.stringContaining(`"login:ada" may not`) }
+      for (const call of refused) expect(yield* asEndUser(reasonOf(call))).toMatchObject(expected)
+    })
+  ))
