@@ -61,7 +61,8 @@ export class ClientSession extends SessionEnd {
   readonly #opened = Deferred.makeUnsafe<void, StoreError>()
 
   constructor(connection: Connection, store: string) {
-    super(randomName())
+    // The name is a secret, but others see its beginning as the owner of a lock. The rest must be long enough by itself.
+    super(randomName() + randomName())
     this.connection = connection
     this.name = { store, session: this.id }
   }
