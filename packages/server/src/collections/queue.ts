@@ -13,6 +13,7 @@ import * as Struct from "effect/Struct"
 import type { DPriorityQueue, PriorityOptions } from "@weft/domain/DPriorityQueue"
 import type { Delivery, DQueue } from "@weft/domain/DQueue"
 import type { QueueForClients } from "@weft/domain/internal"
+import { isTooLarge } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { RequestId } from "./locks/fields.ts"
@@ -107,8 +108,24 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
   )
+  /** The server stores the items with the outcome of their take, so fewer fit into a commit than in a local take. */
+  const orFewer = <B>(
+    min: number,
+    max: number,
+    take: (max: number) => Effect.Effect<B, StoreError, Remote>
+  ): Effect.Effect<B, StoreError, Remote> => {
+    const least = Math.max(min, 1)
+    if (max <= least) return take(max)
+    const halfOf = (size: number) => Math.max(least, Math.floor(Math.min(max, size) / 2))
+    return Effect.catchIf(take(max), isTooLarge, () =>
+      Effect.flatMap(send("size", {}), (size) => orFewer(min, halfOf(size), take))
+    )
+  }
   const takeBetween = (min: number, max: number) =>
-    untilDone(send("takeBetween", { min, max }), send("takeBetweenReady", { min, max }))
+    untilDone(
+      orFewer(min, max, (max) => send("takeBetween", { min, max })),
+      send("takeBetweenReady", { min, max })
+    )
   const take = Effect.map(takeBetween(1, 1), (taken) => taken[0]!)
   return {
     name,
@@ -127,7 +144,7 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     takeN: (count) => takeBetween(count, count),
     takeBetween,
     poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
-    pollUpTo: (max) => send("pollUpTo", { max }),
+    pollUpTo: (max) => orFewer(0, max, (max) => send("pollUpTo", { max })),
     peek: send("peek", {}),
     values: (page) => send("values", { limit: page?.limit }),
     size: send("size", {}),
