@@ -119,10 +119,14 @@ const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
 
 /** The answer for a commit that was sent, and whose outcome has not arrived. `exit` says why. */
 export const unknownOutcome = (
-  { clientId }: StoreClient,
+  engine: StoreClient,
   { sequence }: PendingCommit,
   exit: Exit.Exit<unknown, unknown>
 ): Resolution => {
+  if (sequence < 0 && engine.isClosed) return { _tag: "Failed", error: engine.closedError() }
   const cause = Exit.isFailure(exit) ? { cause: Cause.squash(exit.cause) } : {}
-  return { _tag: "Failed", error: sequence < 0 ? unconfirmedReads(cause) : unknownCommit(clientId, sequence, cause) }
+  return {
+    _tag: "Failed",
+    error: sequence < 0 ? unconfirmedReads(cause) : unknownCommit(engine.clientId, sequence, cause)
+  }
 }
