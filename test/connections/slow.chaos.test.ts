@@ -3,6 +3,7 @@ import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer } from "effect"
 import * as Backends from "@weft/backends/Backends"
 import { Backend } from "@weft/domain"
+import * as Sessions from "@weft/domain/Sessions"
 import * as Postgres from "../../packages/backends/test/postgres/operations/support.ts"
 import * as Redis from "../../packages/backends/test/redis/support.ts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
@@ -72,7 +73,19 @@ const largeCalls = Effect.fnUntraced(function* (server: Server) {
 
 const largeName = "a large commit or response keeps its connection on a slow link, but not on a silent one"
 
+const shortLeaseName = "a short lease makes the checks of a silent connection more frequent"
+
+/** The warning counts checks, and each takes a fortieth of the lease. So on any machine, it names a multiple of that. */
+const underShortLease = Effect.fnUntraced(function* (server: Server) {
+  const opened = yield* Effect.provideService(openThrough(server), Sessions.Lease, 40 * 97)
+  for (const wire of opened.wires) wire.isSilent = true
+  yield* commitsOnce(opened, Effect.void)
+  assert.strictEqual(Number(/within (\d+) ms/.exec(opened.network.warnings[0]!)![1]) % 97, 0)
+})
+
 const onRedis = () => {
+  it.live(shortLeaseName, () => Effect.flatMap(Redis.serverOf(), underShortLease))
+
   it.live(largeName, () => Effect.flatMap(Redis.serverOf(), largeCalls))
 
   it.live.each(["does nothing", "holds back writes"])("a server that %s for a while keeps its connection", (how) =>
@@ -102,6 +115,8 @@ const onPostgres = (isPooled: boolean) => () => {
     const entry: Server = isPooled ? yield* Postgres.scoped(() => startPgBouncer(server)) : server
     return { server, entry }
   })
+
+  it.live(shortLeaseName, () => Effect.flatMap(start, ({ entry }) => underShortLease(entry)))
 
   it.live(largeName, () => Effect.flatMap(start, ({ entry }) => largeCalls(entry)))
 

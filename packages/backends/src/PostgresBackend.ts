@@ -42,7 +42,7 @@ import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
-import { defaultReplyMillis } from "./internal/shared/Watchdog.ts"
+import { currentLeaseMillis, defaultReplyMillis } from "./internal/shared/Watchdog.ts"
 
 /** Give either `url` or `client`. */
 export interface Options {
@@ -80,8 +80,8 @@ export interface Options {
   /** How often a process that waits and can't listen asks for commits of others, in milliseconds. Default: 100. */
   readonly pollMillis?: number | undefined
   /**
-   * Longest wait for a slow server before a call is sent again, in milliseconds. A silent connection is replaced after a
-   * fifth of it, so keep it at most as long as your leases. Default: 10,000.
+   * Longest wait for a slow server before a call is sent again, in milliseconds. A silent connection is replaced
+   * sooner, within about 2 seconds. Default: 10,000.
    */
   readonly replyMillis?: number | undefined
   /**
@@ -179,7 +179,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const limits = { ...asked, keyBytes: Math.min(asked.keyBytes, maxKeyBytes) }
   const place = `schema "${schema}" of ${options.url === undefined ? "the given client" : withoutPassword(options.url)}`
   const common = Struct.omit(options, ["namespace", "temporary", "limits", "recentBytes", "restartEpochs"])
-  const { notifier, server } = yield* schemas.use([common], openSchema(common, place))
+  const { notifier, server } = yield* schemas.use([common, yield* currentLeaseMillis], openSchema(common, place))
   const label = `namespace "${namespace}" in ${place}`
   if (!(yield* MayCreate) && !(yield* hasStore(server, schema, namespace, label))) return yield* noStore(label)
   if (temporary) yield* Effect.addFinalizer(() => dropStore(server, schema, namespace, label))

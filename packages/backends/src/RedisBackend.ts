@@ -38,12 +38,12 @@ import { toStoreError, failureOf, isTransient } from "./internal/redis/redisErro
 import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
 import { discover } from "./internal/redis/topology.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
-import { defaultReplyMillis, makeWarn } from "./internal/shared/Watchdog.ts"
+import { currentLeaseMillis, defaultReplyMillis, makeWarn } from "./internal/shared/Watchdog.ts"
 
 export interface Options extends Location {
   /**
-   * Longest wait for a slow server before a call is sent again, in milliseconds. A silent connection is replaced after a
-   * fifth of it, so keep it at most as long as your leases. Default: 10,000.
+   * Longest wait for a slow server before a call is sent again, in milliseconds. A silent connection is replaced
+   * sooner, within about 2 seconds. Default: 10,000.
    */
   readonly replyMillis?: number | undefined
   /**
@@ -166,7 +166,11 @@ const topologies = new SharedResources<Topology, Cause.UnknownError>()
 
 const openConnection = Effect.fnUntraced(function* (options: Options) {
   const { database, keys, storeLabel, target } = yield* locate(options)
-  const settings = { ...target, replyMillis: options.replyMillis ?? defaultReplyMillis }
+  const settings = {
+    ...target,
+    replyMillis: options.replyMillis ?? defaultReplyMillis,
+    leaseMillis: yield* currentLeaseMillis
+  }
   const warn = yield* makeWarn
   const discovered = Effect.acquireRelease(
     retryWhileUnreachable(() => discover({ ...settings, warn })),

@@ -111,7 +111,9 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     asked?: CacheRequest
   ) {
     const topology = yield* Effect.acquireRelease(
-      Effect.promise(() => discover({ urls: [shared().url], replyMillis: 30_000, warn: () => {} })),
+      Effect.promise(() =>
+        discover({ urls: [shared().url], replyMillis: 30_000, leaseMillis: 10_000, warn: () => {} })
+      ),
       ({ close }) => Effect.sync(close)
     )
     const connection = yield* Effect.promise(() => connect(topology, keysOf(namespace)))

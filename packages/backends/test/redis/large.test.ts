@@ -27,7 +27,9 @@ onRedis("a commit that is too large", ({ fresh }) => {
         for (const key of ["a", "b", "c"]) yield* client.set(key, "x".repeat(400))
         const version = yield* client.version
         const topology = yield* Effect.acquireRelease(
-          Effect.promise(() => discover({ urls: [options.url], replyMillis: 3000, warn: () => {} })),
+          Effect.promise(() =>
+            discover({ urls: [options.url], replyMillis: 3000, leaseMillis: 10_000, warn: () => {} })
+          ),
           ({ close }) => Effect.sync(close)
         )
         const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace!)))

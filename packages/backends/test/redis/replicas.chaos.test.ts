@@ -118,7 +118,7 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
       Effect.gen(function* () {
         const warnings = (url: string) =>
           Effect.promise(async () => {
-            const topology = await discover({ urls: [url], replyMillis: 3000, warn: () => {} })
+            const topology = await discover({ urls: [url], replyMillis: 3000, leaseMillis: 10_000, warn: () => {} })
             const { warnings } = await (await topology.routeTo("a")).primary().health.start()
             topology.close()
             return warnings.join(" ")

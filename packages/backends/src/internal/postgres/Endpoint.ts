@@ -6,7 +6,7 @@ import type { SqlError } from "effect/sql/SqlError"
 import { typeId } from "@weft/domain/core/typeId"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { makeWarn, type Watch, Watchdog } from "../shared/Watchdog.ts"
+import { currentLeaseMillis, makeWarn, type Watch, Watchdog } from "../shared/Watchdog.ts"
 import { maxRowBytes, wantsOtherTls } from "./postgresError.ts"
 import { newTag, openProbe } from "./probe.ts"
 import { openSocket, type Socket } from "./socket.ts"
@@ -141,7 +141,11 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     if (abandoned.push(tag) > maxAbandoned) abandoned.shift()
   }
   const probe = () => openProbe(inEitherWay(ways, pg.make), abandoned, run)
-  const watchdog = new Watchdog(label, probe, { replyMillis, warn: yield* makeWarn })
+  const watchdog = new Watchdog(label, probe, {
+    replyMillis,
+    leaseMillis: yield* currentLeaseMillis,
+    warn: yield* makeWarn
+  })
   yield* Effect.addFinalizer(() => Effect.sync(() => watchdog.close()))
   const shared: Shared = { watchdog, abandon, onSilence: new Set() }
 

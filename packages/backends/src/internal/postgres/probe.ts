@@ -18,10 +18,11 @@ const asLoginRoleSql = "select set_config('role', 'none', true)"
 /**
  * The server may never learn that this process has closed a connection. Its session would keep the lock of the store, if
  * it has only a part of the call, or can't send its response. A commit that waits for its standby is not ended, because
- * it would become visible. Nor is an idle session of a pooler, which serves others.
+ * it would become visible. Nor is one that waits for a lock, which may wait for its standby a moment later. Nor is an
+ * idle session of a pooler, which serves others.
  */
 const endAbandonedSql = `select pg_terminate_backend(pid)::text from pg_stat_activity
-where usename = session_user and query ^@ any ($1::text[]) and wait_event_type in ('Client', 'Lock')
+where usename = session_user and query ^@ any ($1::text[]) and wait_event_type = 'Client'
   and (xact_start is not null or pg_backend_pid()::text = $2)`
 
 /** A server that tracks no statements can't tell, so the connection stays until `replyMillis`. */

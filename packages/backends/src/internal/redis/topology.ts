@@ -127,6 +127,7 @@ const ofSentinels = async (redis: typeof Redis, name: string, options: Options):
     name,
     urls: options.urls.map((url) => sentinelUrl(url, options)),
     replyMillis: options.replyMillis,
+    leaseMillis: options.leaseMillis,
     warn: options.warn,
     sentinelClient: (url, channels, onEvent) => Clients.sentinelClient(redis, url, options, channels, onEvent),
     // The user, the password and the database in the address are those of the primary.

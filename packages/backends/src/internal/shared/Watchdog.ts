@@ -11,17 +11,36 @@
  * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. The code counts checks
  * instead of measuring time, because the event loop of this process may have been blocked.
  */
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import { checksPerSilence, type Timeouts, timeoutsOf, timeoutsOfLease } from "@weft/domain/core/sessions/Timeouts"
+import { Lease } from "@weft/domain/internal/SessionEnd"
 import { type Probe, Prober } from "./Prober.ts"
 
 export const defaultReplyMillis = timeoutsOf().leaseMillis
 
 export interface Options {
-  /** Longest wait without progress, in milliseconds. The other times are those of a lease of this length. */
+  /** Longest wait without progress, in milliseconds. */
   readonly replyMillis: number
+  /** The other times are parts of this, or of `replyMillis` if that is shorter. */
+  readonly leaseMillis: number
   readonly warn: (message: string) => void
 }
+
+/** With a shorter lease, one lost packet would count as silence: TCP sends it again only after 200 ms. */
+const minLeaseMillis = 2_000
+
+/** The `leaseMillis` for a store that opens now. A longer lease than the default is no reason to let calls wait longer. */
+export const currentLeaseMillis: Effect.Effect<number> = Effect.map(Lease, (lease) => {
+  const { leaseMillis } = timeoutsOf()
+  // The first session reports an invalid lease.
+  const given = Option.match(Duration.fromInput(lease ?? leaseMillis), {
+    onNone: () => leaseMillis,
+    onSome: Duration.toMillis
+  })
+  return Math.max(minLeaseMillis, Math.min(given, leaseMillis))
+})
 
 /** Returns a `warn` that logs with the caller's services. */
 export const makeWarn: Effect.Effect<Options["warn"]> = Effect.map(
@@ -56,7 +75,7 @@ export class Watchdog {
   constructor(label: string, openProbe: () => Probe, options: Options) {
     this.label = label
     this.options = options
-    this.timeouts = timeoutsOfLease(options.replyMillis)
+    this.timeouts = timeoutsOfLease(Math.min(options.leaseMillis, options.replyMillis))
     this.prober = new Prober(openProbe, this.timeouts)
   }
 
