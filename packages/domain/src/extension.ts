@@ -17,7 +17,7 @@ export { Codec } from "./schema/Codec.ts"
 
 // Work that must stay within the limits of a store, or within a capacity.
 export { limitsOf } from "./transaction/run/refusals.ts"
-export { inSmallSteps } from "./transaction/scan.ts"
+export { inSmallSteps } from "./transaction/StepLimit.ts"
 export { ShardedCapacity } from "./collections/base/ShardedCapacity.ts"
 
 // Takes of many fibers in one commit, and cleanup that must happen although its caller is interrupted.

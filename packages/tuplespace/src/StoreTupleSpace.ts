@@ -360,7 +360,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
 
   get takeDeadLetters(): Effect.Effect<ReadonlyArray<T>, StoreError, Id> {
     return inSmallSteps(maxDeadLetters, (limit) =>
-      this.base.operation("takeDeadLetters", (tx) => this.cells.takeDead(tx, limit()))
+      this.base.operation("takeDeadLetters", (tx) => this.cells.takeDead(tx, limit))
     )
   }
 

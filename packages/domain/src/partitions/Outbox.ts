@@ -17,13 +17,13 @@ import type { StoreError } from "../backend/StoreError.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import type { DJobs } from "../jobs/DJobs.ts"
 import * as DMap from "../collections/map/DMap.ts"
-import { inSmallerBatches } from "../jobs/worker/inSmallerBatches.ts"
-import { maxRecordBytes } from "../jobs/stored/JobCells.ts"
+import { maxRecordBytes, maxTimedJobs } from "../jobs/stored/JobCells.ts"
 import { Value } from "../core/values/Value.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { checkRoomToGrow } from "../transaction/run/refusals.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
+import { inSmallSteps } from "../transaction/StepLimit.ts"
 
 /** A partition and its store. */
 export interface End {
@@ -69,7 +69,7 @@ export class Outbox<A> {
 
   /** Relays jobs until the outbox of `source` has none for `target`. */
   relay(source: End, target: End): Effect.Effect<void, StoreError, any> {
-    const batch = inSmallerBatches((limit) => this.#relayBatch(source, target, limit))
+    const batch = inSmallSteps(maxTimedJobs, (limit) => this.#relayBatch(source, target, limit))
     return Effect.asVoid(Effect.repeat(batch, { while: (isMore) => isMore }))
   }
 

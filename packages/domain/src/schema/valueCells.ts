@@ -11,9 +11,10 @@ import { encodePart } from "../core/keys/KeyCodec.ts"
 import { schemaNumberOf } from "../core/values/ValueCodec.ts"
 import type { Item } from "../transaction/run/TxView.ts"
 import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
-import { inSmallSteps, type KeySpan } from "../transaction/scan.ts"
+import { type KeySpan } from "../transaction/scan.ts"
 import { generationKey } from "./generation.ts"
 import { keysBelow, type SchemaRecord } from "./SchemaRecords.ts"
+import { inSmallSteps } from "../transaction/StepLimit.ts"
 
 /** Most cells of one read. */
 const pageCells = 1024
@@ -50,9 +51,9 @@ export const readPage = (
 ): Effect.Effect<{ readonly entries: ReadonlyArray<Entry>; readonly next: Key | undefined }, StoreError, any> =>
   inSmallSteps(pageCells, (limit) =>
     Effect.flatMap(storeIn(store), ({ engine }) =>
-      Effect.map(engine.backend.read({ keys: [], ranges: [{ start, end, limit: limit() }] }), ({ ranges }) => {
+      Effect.map(engine.backend.read({ keys: [], ranges: [{ start, end, limit }] }), ({ ranges }) => {
         const entries = ranges[0]!
-        return { entries, next: entries.length < limit() ? undefined : successor(entries.at(-1)!.key) }
+        return { entries, next: entries.length < limit ? undefined : successor(entries.at(-1)!.key) }
       })
     )
   )

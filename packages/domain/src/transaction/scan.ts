@@ -11,7 +11,7 @@ import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend, ReadReply } from "../backend/Backend.ts"
-import { isTooLarge, unavailable } from "../backend/errors.ts"
+import { unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { restoreNotComplete } from "./restoreMarker.ts"
 import type { Cell, Change, Entry, KeyChange } from "../core/commits/Commit.ts"
@@ -20,33 +20,10 @@ import { type Key, successor } from "../core/keys/Key.ts"
 import { restoreMarker } from "../core/SystemKeys.ts"
 import { limitsOf } from "./run/refusals.ts"
 import type { Item, TxView } from "./run/TxView.ts"
+import { StepLimit } from "./StepLimit.ts"
 
 /** Most entries of a page. */
 const pageItems = 1024
-
-/**
- * Whether a response or a transaction was too large for the store. Read or write less at once then. Values can be
- * large, and each item of a map can have many index cells.
- */
-/**
- * Makes a step that handles up to `limit()` items, at first `most`. If the store refuses the step as too large, it runs
- * again with a quarter of the items. Later runs of the same effect keep the lower limit.
- */
-export const inSmallSteps = <A>(
-  most: number,
-  step: (limit: () => number) => Effect.Effect<A, StoreError, any>
-): Effect.Effect<A, StoreError, any> => {
-  let limit = most
-  const run: Effect.Effect<A, StoreError, any> = Effect.catchIf(
-    step(() => limit),
-    (error) => isTooLarge(error) && limit > 1,
-    () => {
-      limit = Math.ceil(limit / 4)
-      return run
-    }
-  )
-  return run
-}
 
 /**
  * Returns how many items to read next, after a full page had too few items that are of use. There may be very many
@@ -82,29 +59,26 @@ interface ScanPosition {
   readonly from: Key
 }
 
+interface PageReply extends ReadReply {
+  /** `undefined` after the last page. */
+  readonly next: ScanPosition | undefined
+}
+
 /** Reads ranges page by page. A read that is not `at` a version fails while the store is being restored. */
 const pagesOf = (backend: Backend["Service"], ranges: ReadonlyArray<KeySpan>) => {
-  let limit = pageItems
-  const read = (position: ScanPosition, at?: Version): Effect.Effect<ReadReply, StoreError> => {
-    const { from, range } = position
-    const keys = at === undefined ? [restoreMarker] : []
-    return backend.read({ keys, ranges: [{ start: from, end: ranges[range]!.end, limit }], at }).pipe(
-      Effect.filterOrFail(({ cells }) => cells[0] === undefined, restoreNotComplete),
-      Effect.catchIf(
-        (error) => isTooLarge(error) && limit > 1,
-        () => {
-          limit = Math.ceil(limit / 4)
-          return read(position, at)
-        }
+  const steps = new StepLimit(pageItems)
+  return ({ from, range }: ScanPosition, at?: Version): Effect.Effect<PageReply, StoreError> =>
+    steps.run((limit) => {
+      const keys = at === undefined ? [restoreMarker] : []
+      const after = (entries: ReadonlyArray<Entry>): ScanPosition | undefined => {
+        if (entries.length >= limit) return { range, from: successor(entries.at(-1)!.key) }
+        return range + 1 < ranges.length ? { range: range + 1, from: ranges[range + 1]!.start } : undefined
+      }
+      return backend.read({ keys, ranges: [{ start: from, end: ranges[range]!.end, limit }], at }).pipe(
+        Effect.filterOrFail(({ cells }) => cells[0] === undefined, restoreNotComplete),
+        Effect.map((reply) => ({ ...reply, next: after(reply.ranges[0]!) }))
       )
-    )
-  }
-  const afterPage = (reply: ReadReply, { range }: ScanPosition): ScanPosition | undefined => {
-    const entries = reply.ranges[0]!
-    if (entries.length >= limit) return { range, from: successor(entries.at(-1)!.key) }
-    return range + 1 < ranges.length ? { range: range + 1, from: ranges[range + 1]!.start } : undefined
-  }
-  return { read, afterPage }
+    })
 }
 
 /** The content of a range at `version`: its `rows`, except for the keys in `changed`, which have the cells given there. */
@@ -124,11 +98,11 @@ export const scanToEnd = <A, R>(
   convert: (entries: ReadonlyArray<Entry>, version: Version) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
 ): Effect.Effect<Scanned<A> | undefined, StoreError, R> =>
   Effect.gen(function* () {
-    const { afterPage, read } = pagesOf(backend, [span])
+    const read = pagesOf(backend, [span])
     const start: ScanPosition = { range: 0, from: span.start }
     const first = yield* read(start)
     const changed = new Map<Key, Cell | undefined>()
-    let next = afterPage(first, start)
+    let next = first.next
     const changes = new KnownChanges(first.version, ({ after, key }) => {
       if (key >= span.start && key < span.end) changed.set(key, after)
     })
@@ -136,11 +110,11 @@ export const scanToEnd = <A, R>(
     const pages = [yield* convert(first.ranges[0]!, first.version)]
     let newest = first.version
     while (next !== undefined && changes.error === undefined) {
-      const page: ReadReply = yield* read(next)
+      const page: PageReply = yield* read(next)
       // A store that lags, or has lost commits, may answer from before the first page. No change would correct that page.
       if (page.version < first.version) return undefined
       newest = Math.max(newest, page.version)
-      next = afterPage(page, next)
+      next = page.next
       pages.push(yield* convert(page.ranges[0]!, page.version))
     }
     yield* next === undefined ? changes.waitUntilKnown(newest) : Effect.fail(changes.error!)
@@ -164,19 +138,19 @@ export const scan = (
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
   least: Version = -1
 ): Stream.Stream<Page, StoreError> => {
-  const { afterPage, read } = pagesOf(backend, ranges)
+  const read = pagesOf(backend, ranges)
   const pages = Effect.gen(function* () {
     const start: ScanPosition = { range: 0, from: ranges[0].start }
     const first = yield* Effect.repeat(read(start), { while: ({ version }) => version < least })
     const { version } = first
     const pastContent = new PastContent(version, ranges)
     const changes = new KnownChanges(version, (change) => pastContent.addChange(change))
-    if (afterPage(first, start) !== undefined) yield* changes.follow(backend, ranges)
+    if (first.next !== undefined) yield* changes.follow(backend, ranges)
     return Stream.paginate<ScanPosition, Page, StoreError>(start, (position) =>
       Effect.gen(function* () {
         const reply = position === start ? first : yield* read(position, version)
         yield* changes.waitUntilKnown(reply.version)
-        const next = afterPage(reply, position)
+        const { next } = reply
         const { from, range } = position
         const page: Page = {
           version,

@@ -58,7 +58,7 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
     const cells = this.#cells
     let progress: BuildProgress | undefined
     const step = inSmallSteps(maxTuplesPerStep, (limit) =>
-      cells.base.operation("index", (tx) => cells.build(tx, compiled, progress, limit()) ?? cells.isReady(tx, compiled))
+      cells.base.operation("index", (tx) => cells.build(tx, compiled, progress, limit) ?? cells.isReady(tx, compiled))
     )
     const build: Effect.Effect<boolean, StoreError, any> = Effect.flatMap(step, (next) => {
       if (typeof next === "boolean") return Effect.succeed(next)

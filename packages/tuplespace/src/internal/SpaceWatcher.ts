@@ -31,6 +31,7 @@ import type { Taken } from "./SpaceTypes.ts"
 import { stampOf } from "./SpaceKeys.ts"
 import { type TakeFailure, Templates } from "./TakerTickets.ts"
 import { TupleClaims } from "./TupleClaims.ts"
+import { StepLimit } from "@weft/domain/internal"
 
 /** Time that the process of the first taker has before another process acts for it, in milliseconds. */
 const helpMillis = 10
@@ -81,7 +82,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   private isFollowing: Deferred.Deferred<void, StoreError> = Deferred.makeUnsafe()
   private isStarted = false
   /** Most tuples to hand over in one commit. Fewer after the store has refused so many, because they are large. */
-  private maxHandOvers = matchInStore.maxHandOvers
+  private readonly handOvers = new StepLimit(matchInStore.maxHandOvers)
   /** Rounds of removing expired tuples to do even if nothing waits. */
   private extraExpiryRounds = 0
 
@@ -304,7 +305,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     const { base, keys } = this.cells
     let from = keys.tuples
     const search = inSmallSteps(maxExpirySearch, (limit) =>
-      base.operation("expired", (tx) => this.cells.expired(tx, from, limit()))
+      base.operation("expired", (tx) => this.cells.expired(tx, from, limit))
     )
     const step = Effect.gen({ self: this }, function* () {
       const { next, stamps } = yield* search
@@ -338,21 +339,12 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   /** Finds the pairs that new tickets and tuples make, and hands the tuples over. */
   private matchNewItems(newKeys: matchInStore.NewKeys, isHelping: boolean): Effect.Effect<void, StoreError> {
-    return Effect.catchIf(
-      this.matchOnce(newKeys, isHelping),
-      ({ reason }) => reason._tag === "LimitExceeded" && this.maxHandOvers > 1,
-      () => {
-        this.maxHandOvers = Math.ceil(this.maxHandOvers / 4)
-        return this.matchNewItems(newKeys, isHelping)
-      }
-    )
+    return this.handOvers.run((limit) => this.matchOnce(newKeys, isHelping, limit))
   }
 
-  private matchOnce(newKeys: matchInStore.NewKeys, isHelping: boolean): Effect.Effect<void, StoreError> {
+  private matchOnce(newKeys: matchInStore.NewKeys, isHelping: boolean, limit: number): Effect.Effect<void, StoreError> {
     const { base } = this.cells
-    const findPairs = base.operation("plan", (tx) =>
-      matchInStore.plan(tx, this.cells, this.templates, newKeys, this.maxHandOvers)
-    )
+    const findPairs = base.operation("plan", (tx) => matchInStore.plan(tx, this.cells, this.templates, newKeys, limit))
     return Effect.flatMap(this.withStore(findPairs), ({ isIncomplete, pairs }): Effect.Effect<void, StoreError> => {
       for (const [nonce, error] of this.templates.takeFailures()) this.waitingTakes.get(nonce)?.fail(error)
       if (pairs.length === 0) return Effect.void

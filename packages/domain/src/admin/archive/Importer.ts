@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { invalidInput, isTooLarge } from "../../backend/errors.ts"
+import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { IndexRecords } from "../../collections/map/IndexRecords.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
@@ -21,6 +21,7 @@ import type { Line } from "./Layout.ts"
 import { type CheckedLine, LineReader, messageOf } from "./LineReader.ts"
 import { FirstLine, type Heading, type PreparedCollection } from "./exportFormat.ts"
 import { typeId } from "../../core/typeId.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** A line of an import is wrong. The message says which lines are stored, and what to do. */
 export class ImportError extends Schema.TaggedError<ImportError>()("ImportError", {
@@ -213,25 +214,22 @@ export class Importer {
    * Removes all cells of a collection, also those that `clear` keeps. Only the records of its indexes stay, so that
    * running processes keep them up to date. It goes from the highest key down, so no entry outlives its index cells.
    */
-  #clear(collection: PreparedCollection, limit = maxClearedCells): Effect.Effect<void, StoreError, any> {
+  #clear(collection: PreparedCollection): Effect.Effect<void, StoreError, any> {
     const { base } = collection
     const { end, start } = keysOf(base.name)
-    const step = operation(collection, (tx) => {
-      const kept = generationsKey(base.meta)
-      const spans = [{ start: prefixEnd(kept), end }, { start, end: kept }, InboxCells.cellsOf(base.name)]
-      const hasMore = spans.some((span) => {
-        const cells = tx.range({ ...span, limit, reverse: true })
-        if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
-        return cells.length === limit
+    const step = (limit: number) =>
+      operation(collection, (tx) => {
+        const kept = generationsKey(base.meta)
+        const spans = [{ start: prefixEnd(kept), end }, { start, end: kept }, InboxCells.cellsOf(base.name)]
+        const hasMore = spans.some((span) => {
+          const cells = tx.range({ ...span, limit, reverse: true })
+          if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
+          return cells.length === limit
+        })
+        if (base.registration.description.kind === "DMap") new IndexRecords(base).abandonTotals(tx, !hasMore)
+        return hasMore
       })
-      if (base.registration.description.kind === "DMap") new IndexRecords(base).abandonTotals(tx, !hasMore)
-      return hasMore
-    })
-    return Effect.matchEffect(step, {
-      onFailure: (error) =>
-        isTooLarge(error) && limit > 1 ? this.#clear(collection, Math.ceil(limit / 4)) : Effect.fail(error),
-      onSuccess: (hasMore) => (hasMore ? this.#clear(collection, limit) : Effect.void)
-    })
+    return Effect.asVoid(Effect.repeat(inSmallSteps(maxClearedCells, step), { while: (hasMore) => hasMore }))
   }
 
   /** Stores the lines that wait. */

@@ -11,7 +11,6 @@
 import * as Effect from "effect/Effect"
 import { invalidInput, isTooLarge, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -25,6 +24,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { type BackupRecord, inGroups } from "./backupFormat.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Most cells and bytes that one transaction writes, if the store's limits allow it. */
 const maxStepCells = 1_000
@@ -170,7 +170,7 @@ export class Restorer {
     let { start } = range
     const step = inSmallSteps(maxDeletedCells, (limit) =>
       this.#step("clear", (tx) => {
-        const page = { start, end: range.end, limit: limit() }
+        const page = { start, end: range.end, limit }
         const items = tx.range(page)
         for (const item of items) {
           use(tx, item)

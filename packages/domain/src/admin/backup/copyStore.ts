@@ -17,7 +17,7 @@ import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../../backend/Backend.ts"
-import { isTooLarge, unavailable } from "../../backend/errors.ts"
+import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import { scan } from "../../transaction/scan.ts"
@@ -28,6 +28,7 @@ import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { type BackupRecord, bytesOf, type Frame } from "./backupFormat.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restoreNotComplete } from "../../transaction/restoreMarker.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 const allKeys = { start: "", end: prefixEnd("") }
 
@@ -133,24 +134,27 @@ interface Position {
 
 /** Returns a function that reads the page at a position. */
 const pageReader = (backend: Backend["Service"]) => {
-  let limit = 16
-  const read = (position: Position): Effect.Effect<Page, StoreError> =>
-    Effect.matchEffect(backend.read({ keys: [], ranges: [{ start: position.from, end: allKeys.end, limit }] }), {
-      onFailure: (error) => {
-        if (!isTooLarge(error) || limit === 1) return Effect.fail(error)
-        limit = Math.ceil(limit / 4)
-        return read(position)
-      },
-      onSuccess: ({ ranges, version }) => {
-        // A server with local reads may be behind the change stream. Its page would lack changes that are forgotten.
-        if (version < position.version) return Effect.andThen(Effect.yieldNow, read(position))
-        const records = ranges[0]!.map(({ cell, key }) => ({ key, value: cell.value }))
-        const end = records.length < limit ? allKeys.end : successor(records.at(-1)!.key)
-        const bytes = records.reduce((sum, record) => sum + bytesOf(record), 1)
-        limit = Math.min(maxPageCells, 2 * limit, Math.ceil((limit * pageBytes) / bytes))
-        return Effect.succeed({ records, end, version })
-      }
-    })
+  let wanted = 16
+  const read = (position: Position): Effect.Effect<Page, StoreError> => {
+    const page = inSmallSteps(wanted, (limit) =>
+      Effect.map(
+        backend.read({ keys: [], ranges: [{ start: position.from, end: allKeys.end, limit }] }),
+        ({ ranges, version }) => {
+          const records = ranges[0]!.map(({ cell, key }) => ({ key, value: cell.value }))
+          const end = records.length < limit ? allKeys.end : successor(records.at(-1)!.key)
+          const bytes = records.reduce((sum, record) => sum + bytesOf(record), 1)
+          wanted = Math.min(maxPageCells, 2 * limit, Math.ceil((limit * pageBytes) / bytes))
+          return { records, end, version }
+        }
+      )
+    )
+    // A server with local reads may be behind the change stream. Its page would lack changes that are forgotten.
+    return Effect.filterOrElse(
+      page,
+      ({ version }) => version >= position.version,
+      () => Effect.andThen(Effect.yieldNow, read(position))
+    )
+  }
   return read
 }
 

@@ -6,11 +6,11 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { liveItems } from "../../collections/base/Items.ts"
 import { planPage } from "../../collections/map/pages.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import { cursorOf, publishedMillisOf, subscriptionPrefixOf } from "../../collections/topic/Cursor.ts"
 import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { Store } from "../../transaction/Store.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 export interface Messages {
   readonly messages: ReadonlyArray<{
@@ -30,7 +30,7 @@ export const newest = (
   const { items, name } = base
   return inSmallSteps(limit, (most) =>
     base.operation("newest", (tx) => {
-      const range = { start: items, end: prefixEnd(items), limit: most(), reverse: true }
+      const range = { start: items, end: prefixEnd(items), limit: most, reverse: true }
       const { cells, pageOf } = planPage({ label: `topic ${JSON.stringify(name)}`, prefix: items }, range, { cursor })
       const { entries, next } = pageOf(liveItems(base, tx, cells))
       const messages = entries.map(({ key, value }) => ({
@@ -78,11 +78,11 @@ export const lags = (
         inSmallSteps(maxUnread, (limit) =>
           base.operation("lag", (tx): Lag => {
             const start = successor(items + cursor)
-            const unread = liveItems(base, tx, { start, end: prefixEnd(items), limit: limit() })
+            const unread = liveItems(base, tx, { start, end: prefixEnd(items), limit })
             return {
               subscription: String(decodePart(key, prefix.length).part),
               unread: unread.length,
-              hasMore: unread.length === limit(),
+              hasMore: unread.length === limit,
               oldestMillis: unread[0] && publishedMillisOf(unread[0].key.slice(items.length))
             }
           })

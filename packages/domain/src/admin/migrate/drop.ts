@@ -13,7 +13,7 @@ import { shared } from "../../core/SystemKeys.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps, type KeySpan } from "../../transaction/scan.ts"
+import { type KeySpan } from "../../transaction/scan.ts"
 import { noteOwnDrop, raiseGeneration } from "../../schema/generation.ts"
 import {
   keysBelow,
@@ -25,6 +25,7 @@ import {
 } from "../../schema/SchemaRecords.ts"
 import { thenPause } from "./rewrite.ts"
 import { keysOf } from "../../schema/valueCells.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** How far `drop` is. */
 export interface DropProgress {
@@ -78,10 +79,10 @@ const removeAll = Effect.fnUntraced(function* (store: StoreKey<any>, label: stri
   const nextStep = inSmallSteps(
     cellsPerStep,
     Effect.fnUntraced(function* (limit) {
-      const [entries = []] = (yield* engine.backend.read({ keys: [], ranges: [{ ...range, limit: limit() }] })).ranges
+      const [entries = []] = (yield* engine.backend.read({ keys: [], ranges: [{ ...range, limit }] })).ranges
       yield* Operation.make(store, label, (tx) => entries.forEach(({ key }) => tx.delete(key)))
       removed += entries.length
-      return entries.length === limit()
+      return entries.length === limit
     })
   )
   yield* Effect.repeat(nextStep, { while: (mayHaveMore) => mayHaveMore })
@@ -105,7 +106,7 @@ export const dropInSteps = <E, R>(
     const inInbox = yield* removeAll(store, `${name}.drop`, InboxCells.cellsOf(name))
     let removed = inInbox
     let start: Key | undefined = existed ? keysOf(name).start : undefined
-    const nextStep = inSmallSteps(cellsPerStep, (limit) => operation((tx) => step(tx, name, start!, limit())))
+    const nextStep = inSmallSteps(cellsPerStep, (limit) => operation((tx) => step(tx, name, start!, limit)))
     while (start !== undefined) {
       const { count, next } = yield* thenPause(nextStep)
       removed += count
@@ -127,7 +128,7 @@ const resetOne = Effect.fnUntraced(function* (store: StoreKey<any>, name: string
   const nextStep = inSmallSteps(cellsPerStep, (limit) =>
     Operation.make(store, `${name}.reset`, (tx) => {
       if (start === undefined) begin(tx, name, false)
-      return step(tx, name, start ?? keysOf(name).start, limit()).next
+      return step(tx, name, start ?? keysOf(name).start, limit).next
     })
   )
   do start = yield* nextStep

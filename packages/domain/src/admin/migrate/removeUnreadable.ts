@@ -6,7 +6,7 @@ import type { Collection, Removal } from "../../collections/base/Collection.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Most items that one transaction reads. */
 const itemsPerStep = 256
@@ -25,11 +25,11 @@ export const removeUnreadableInSteps = Effect.fnUntraced(function* (
       base.operation(
         "removeUnreadable",
         (tx) => {
-          const items = tx.range({ start, end, limit: limit() })
+          const items = tx.range({ start, end, limit })
           const flags = base.values.convertAll(items, (item) => isUnreadable(tx, item))
           const unreadable = items.filter((_, i) => flags[i])
           if (unreadable.length === 0)
-            return { count: 0, next: items.length < limit() ? undefined : successor(items.at(-1)!.key) }
+            return { count: 0, next: items.length < limit ? undefined : successor(items.at(-1)!.key) }
           remove(tx, unreadable)
           // The later items of a list move into the free positions, so the next step reads these again.
           return { count: unreadable.length, next: unreadable[0]!.key }

@@ -17,8 +17,9 @@ import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { inSmallSteps, nextPageLength } from "../../transaction/scan.ts"
+import { nextPageLength } from "../../transaction/scan.ts"
 import { isTooLarge } from "../../backend/errors.ts"
+import { inSmallSteps, StepLimit } from "../../transaction/StepLimit.ts"
 
 /** Removes an item, if it is stored. Returns whether the item was there and had not expired. */
 export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boolean => {
@@ -162,8 +163,9 @@ export const clearInSteps = (
     clearAll(tx)
   })
   const isLarge = base.operation("clear", (tx) => size(tx) > clearItems)
-  const clearRange = ({ end, start }: Range, limit: number): Effect.Effect<void, StoreError, any> =>
-    Effect.matchEffect(
+  const steps = new StepLimit(clearItems)
+  const clearFirst = ({ end, start }: Range) =>
+    steps.run((limit) =>
       base.operation("clear", (tx) => {
         const items = tx.range({ start, end, limit })
         base.beforeRemovals?.(
@@ -172,15 +174,13 @@ export const clearInSteps = (
         )
         for (const item of items) remove(tx, item)
         return items.length < limit ? undefined : successor(items[items.length - 1]!.key)
-      }),
-      {
-        onFailure: (error) =>
-          isTooLarge(error) && limit > 1 ? clearRange({ start, end }, limit / 4) : Effect.fail(error),
-        onSuccess: (next) =>
-          next === undefined ? Effect.void : Effect.andThen(Effect.yieldNow, clearRange({ start: next, end }, limit))
-      }
+      })
     )
-  const clearSteps = Effect.forEach(ranges, (range) => clearRange(range, clearItems), { discard: true })
+  const clearRange = (range: Range): Effect.Effect<void, StoreError, any> =>
+    Effect.flatMap(clearFirst(range), (start) =>
+      start === undefined ? Effect.void : Effect.andThen(Effect.yieldNow, clearRange({ ...range, start }))
+    )
+  const clearSteps = Effect.forEach(ranges, clearRange, { discard: true })
   return Effect.withFiber((fiber) =>
     attemptOf(fiber) === undefined
       ? Effect.flatMap(isLarge, (isLarge) =>
@@ -216,7 +216,7 @@ export const evictionOf = (base: Collection<any>): ExpiringCollection["evict"] =
     base.operation(
       "evict",
       (tx) => {
-        evictExpired(base, tx, limit())
+        evictExpired(base, tx, limit)
         return nextExpiry(base, tx, base.index)
       },
       base.registration

@@ -22,7 +22,6 @@ import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../base/Collection.ts"
 import type { KeyOf } from "../../schema/Key.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import { holdersOf, type IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
 import { type Declared, IndexRecords } from "./IndexRecords.ts"
@@ -30,6 +29,7 @@ import { codeOf, verifyIfNewCode } from "./indexVerification.ts"
 import type { IndexOptions, TotalOptions } from "./MapTypes.ts"
 import { openCells, TotalCounters } from "./TotalCells.ts"
 import { isDenial, isTooLarge } from "../../backend/errors.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /**
  * The text of `of` does not show the functions that it calls. So each process checks so many entries at each end of the
@@ -297,18 +297,18 @@ export class MapIndexes<K, V> {
    * process's `of`, and sets `mismatch` if they differ. Only reads.
    */
   find({ code, definition, options }: Declared<K, V>): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
-    const find = (limit: () => number) =>
+    const find = (limit: number) =>
       this.operation((tx) => {
         const generation = this.records.find(tx, definition)
         if (generation === undefined) return undefined
         const index = openCells(this.base, this.key, generation, options)
         index.isVerified = this.records.isVerifiedFor(tx, generation.id, code)
         if (generation.state !== "ready") return index
-        const witnesses = this.records.definitionOf(tx, generation.id)!.mends?.witnesses.slice(0, limit()) ?? []
-        index.mismatch = Entries.compareWitnesses(index, tx, witnesses) ?? Entries.compareSample(index, tx, limit())
+        const witnesses = this.records.definitionOf(tx, generation.id)!.mends?.witnesses.slice(0, limit) ?? []
+        index.mismatch = Entries.compareWitnesses(index, tx, witnesses) ?? Entries.compareSample(index, tx, limit)
         return index
       })
-    return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(() => 0))
+    return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(0))
   }
 
   /** Finds or adds the generation of an index, and uses it from now on. */
@@ -360,7 +360,7 @@ export class MapIndexes<K, V> {
         if (this.records.stateOf(tx, index.id) !== "building") return undefined
         // The generation now gets cells from two versions of the code, so it may fit neither.
         if (!index.isVerified) this.records.setVerified(tx, index.id, undefined)
-        const { count, isComplete } = Entries.buildStep(index, tx, limit())
+        const { count, isComplete } = Entries.buildStep(index, tx, limit)
         if (!isComplete) return count
         this.records.setState(tx, index.id, "ready")
         return undefined
@@ -389,7 +389,7 @@ export class MapIndexes<K, V> {
       let after: Key | undefined
       const catchUp = inSmallSteps(Entries.maxBuildItems, (limit) =>
         this.operation((tx) =>
-          this.records.stateOf(tx, index.id) === "ready" ? Entries.catchUpStep(index, tx, after, limit()) : undefined
+          this.records.stateOf(tx, index.id) === "ready" ? Entries.catchUpStep(index, tx, after, limit) : undefined
         )
       )
       do after = yield* catchUp

@@ -4,7 +4,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
@@ -14,6 +13,7 @@ import type { Declared } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 import { removeEmptyKeys } from "./totalReads.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
@@ -89,7 +89,7 @@ export class IndexUpkeep {
       })
       for (const each of unused) {
         const step = inSmallSteps(maxDroppedCells, (limit) =>
-          indexes.operation((tx) => indexes.records.dropStep(tx, each.id, limit()))
+          indexes.operation((tx) => indexes.records.dropStep(tx, each.id, limit))
         )
         while (!(yield* step)) yield* Effect.yieldNow
       }
@@ -103,12 +103,12 @@ export class IndexUpkeep {
    */
   #flaws(index: IndexCells<any, any>, prune = false): Effect.Effect<ReadonlyArray<string>, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const ofChanged = (limit: () => number) => this.#indexes.operation((tx) => flawsOfChanged(index, tx, limit()))
+      const ofChanged = (limit: number) => this.#indexes.operation((tx) => flawsOfChanged(index, tx, limit))
       const all = prune ? [] : (yield* inSmallSteps(maxBuildItems, ofChanged)).slice(0, maxListedFlaws)
       let after: Key | undefined
       const step = inSmallSteps(maxBuildItems, (limit) =>
         this.#indexes.operation((tx) => {
-          const found = checkFlaws(index, tx, after, limit())
+          const found = checkFlaws(index, tx, after, limit)
           if (prune) for (const key of found.mended) tx.delete(key)
           return found
         })

@@ -14,12 +14,12 @@ import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import type { Collection } from "../base/Collection.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { compareStep, maxBuildItems, witnessOf } from "./indexEntries.ts"
 import type { Declared, IndexRecords } from "./IndexRecords.ts"
 import { openCells } from "./TotalCells.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** The part of `MapIndexes` that a verification uses. */
 interface Indexes {
@@ -84,7 +84,7 @@ export const findMissing = Effect.fnUntraced(function* <E, R>(
   let after = positionsIn(index, resumeAt).toSorted().at(-1)
   const step = inSmallSteps(maxBuildItems, (limit) =>
     indexes.operation((tx) =>
-      indexes.records.stateOf(tx, index.id) === "ready" ? compareStep(index, tx, after, limit()) : undefined
+      indexes.records.stateOf(tx, index.id) === "ready" ? compareStep(index, tx, after, limit) : undefined
     )
   )
   // The size is read apart from the steps, which would otherwise conflict with every new entry.

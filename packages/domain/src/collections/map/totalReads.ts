@@ -6,13 +6,13 @@ import { type Key, successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import { rangeOf } from "../../schema/KeyRange.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { read } from "./indexReads.ts"
 import { rangeWithin } from "./IndexRecords.ts"
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { MapTotal } from "./MapTypes.ts"
 import { TotalCounters } from "./TotalCells.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Most keys without entries whose counters one transaction removes. */
 const maxRemovedKeys = 500
@@ -81,12 +81,12 @@ export const removeEmptyKeys = Effect.fnUntraced(function* (
   const step = inSmallSteps(maxRemovedKeys, (limit) =>
     indexes.operation((tx) => {
       // With `range`, the step would conflict with the writers of all these keys.
-      const cells = tx.peek({ start: start!, end: all.end, limit: limit() })
+      const cells = tx.peek({ start: start!, end: all.end, limit })
       counters.removeEmpty(
         tx,
         cells.filter(isEmpty).map(({ key }) => key)
       )
-      return cells.length < limit() ? undefined : successor(cells.at(-1)!.key)
+      return cells.length < limit ? undefined : successor(cells.at(-1)!.key)
     })
   )
   while (start !== undefined) start = yield* Effect.tap(step, Effect.yieldNow)

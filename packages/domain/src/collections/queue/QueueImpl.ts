@@ -22,7 +22,6 @@ import type { QueueCells } from "./QueueCells.ts"
 import { QueueClaims, type TakeRequest } from "./QueueClaims.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
 import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import { encodeStamp } from "../../schema/Key.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import { newerReads } from "../../schema/newerValues.ts"
@@ -31,6 +30,7 @@ import { LeasedHandlers } from "./leases/LeasedHandlers.ts"
 import { invalidInput, limitExceeded, undecodable } from "../../backend/errors.ts"
 import type { StoreError, Undecodable } from "../../backend/StoreError.ts"
 import { withoutPromise } from "../../transaction/run/promises.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -188,11 +188,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   /**
-   * Takes up to `wanted()` items, by a claim if other processes compete. `min` is 0 or 1. With 1, waits for the first
+   * Takes up to `max` items, by a claim if other processes compete. `min` is 0 or 1. With 1, waits for the first
    * item.
    */
-  #takeSome(label: string, min: number, wanted: () => number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
-    return Effect.map(this.#claims.take({ ...this.#takeRequest(label, min), wanted }), valuesOf)
+  #takeSome(label: string, min: number, max: number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
+    return Effect.map(this.#claims.take({ ...this.#takeRequest(label, min), wanted: () => max }), valuesOf)
   }
 
   #takeRequest(label: string, min: number, isShared = false): Omit<TakeRequest<TakenItem<A>>, "wanted"> {
@@ -255,16 +255,13 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       this.base.operation("takeBetween", (tx) => {
         checkCount("The least number to take", min, 0)
         checkCount("The greatest number to take", max, min)
-        return this.#takeValues(tx, min, Math.max(min, limit()))
+        return this.#takeValues(tx, min, Math.max(min, limit))
       })
     )
   }
 
   get poll() {
-    return Effect.map(
-      this.#takeSome("poll", 0, () => 1),
-      Arr.head
-    )
+    return Effect.map(this.#takeSome("poll", 0, 1), Arr.head)
   }
 
   readonly pollUpTo = (max: number) => {
@@ -272,7 +269,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return inSmallSteps(max, (limit) =>
       this.base.operation("pollUpTo", (tx) => {
         checkCount("The number to take", max, 0)
-        return this.#takeValues(tx, 0, limit())
+        return this.#takeValues(tx, 0, limit)
       })
     )
   }

@@ -7,10 +7,10 @@ import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
 import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
 const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
@@ -29,7 +29,7 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
     // The search is a transaction of its own that only reads. The transaction that deletes then reads only the expired
     // items. So it conflicts with takers of these items, but not with takers of all others that the search has passed.
     const find = inSmallSteps(maxEvictedItems, (limit) =>
-      base.operation("evict", (tx) => cells.findExpired(tx, limit(), unseen))
+      base.operation("evict", (tx) => cells.findExpired(tx, limit, unseen))
     )
     for (;;) {
       const found = yield* find

@@ -27,12 +27,13 @@ import type { Transaction } from "../../transaction/Transaction.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
 import { liveItems } from "../base/Items.ts"
-import { inSmallSteps, nextPageLength } from "../../transaction/scan.ts"
+import { nextPageLength } from "../../transaction/scan.ts"
 import { encodeStamp, KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
 import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf, tagOf } from "./Cursor.ts"
 import { maxPageMessages, Retention } from "./Retention.ts"
 import { type NoPromise, withoutPromise } from "../../transaction/run/promises.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -455,7 +456,7 @@ class Impl<A> implements DTopic<A, any> {
       const page = inSmallSteps(maxPageMessages, (limit) =>
         this.#base.operation("messages", (tx) => {
           const isLost = this.#isLost(tx, cursor)
-          return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit()) }
+          return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit) }
         })
       )
       const messages = Stream.fromEffectRepeat(
@@ -590,12 +591,12 @@ class Impl<A> implements DTopic<A, any> {
       (end) => {
         const step = inSmallSteps(maxPageMessages, (limit) =>
           this.#base.operation("trim", (tx) => {
-            const found = tx.range({ start: items, end, limit: limit() })
+            const found = tx.range({ start: items, end, limit })
             this.#retention.removeFirst(tx, found)
             // This was the last step. The trimmed messages may have been long-lived, with expired messages behind them.
             // These are at the front now, so an eviction can remove them.
-            if (found.length < limit()) tx.scheduleEviction(expiring!, tx.nowMillis(), "ownWrite")
-            return found.length < limit()
+            if (found.length < limit) tx.scheduleEviction(expiring!, tx.nowMillis(), "ownWrite")
+            return found.length < limit
           })
         )
         return Effect.asVoid(Effect.repeat(step, { until: (isDone) => isDone }))

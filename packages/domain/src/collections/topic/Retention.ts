@@ -16,8 +16,8 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
-import { inSmallSteps } from "../../transaction/scan.ts"
 import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Messages that one transaction reads or removes at most. */
 export const maxPageMessages = 256
@@ -63,7 +63,7 @@ export class Retention {
     this.#base = base
     this.#removedKey = base.meta + encodePart("expired")
     const step = inSmallSteps(maxPageMessages, (limit) =>
-      base.operation("evict", (tx) => ({ store: tx.store, ...this.#evict(tx, limit()) }))
+      base.operation("evict", (tx) => ({ store: tx.store, ...this.#evict(tx, limit) }))
     )
     this.evict = Effect.map(step, ({ nextMillis, store, sweep }) => {
       this.#sweeps.set(store, sweep)

@@ -27,10 +27,10 @@ import { outsideTransactions } from "../../transaction/run/outsideTransactions.t
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { addJobs } from "../operations/addJobs.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
-import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
 import { storeBackoff } from "../worker/runWorker.ts"
 import type { RelayedJob, RowCodec } from "./RowCodec.ts"
 import { deleteRow } from "./rows.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Most rows of one commit. */
 const maxRows = 200
@@ -135,7 +135,7 @@ export class Relay<A> {
 
   /** Relays the first rows, and some refused ones if their time has come. Returns whether more may be left. */
   get step(): Effect.Effect<boolean, StoreError, any> {
-    const step = this.#with((local, store) => inSmallerBatches((limit) => this.#step(local, store, limit), maxRows))
+    const step = this.#with((local, store) => inSmallSteps(maxRows, (limit) => this.#step(local, store, limit)))
     return outsideLocks(outsideTransactions(step))
   }
 

@@ -22,11 +22,11 @@ import { isTaken, type StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput, startMillis } from "../stored/newJob.ts"
 import { pageOf } from "../stored/pages.ts"
 import type { State } from "../types/JobTypes.ts"
-import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
 import type { BulkAction, BulkStep, Search } from "./bulkSteps.ts"
 import { type Found, foundAt, rangeOf, readStretch, stretchEntries, testValues } from "./findJobs.ts"
 import { type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import { changeFlow, type RequireQueues } from "./wholeFlow.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** The states to which each action applies. They are in the order in which jobs pass them, so few jobs slip past. */
 const statesOf: Record<BulkAction, ReadonlyArray<State>> = {
@@ -250,12 +250,12 @@ class Bulk<A> {
       const { cells } = this.#queue
       const read = (limit: number) =>
         this.#operation((tx) => readStretch(tx, cells, this.#search.criteria, { ...this.#rest(cursor, state), limit }))
-      const stretch = yield* inSmallerBatches(read, cursor.limit)
+      const stretch = yield* inSmallSteps(cursor.limit, read)
       const found = stretch.found.filter(({ job }) => this.#applies(job))
       const { changed, last, putOff, unreadable } =
         found.length === 0
           ? { changed: 0, putOff: 0, unreadable: [], last: undefined }
-          : yield* inSmallerBatches((max) => this.#operation((tx) => this.#change(tx, cursor, found, max)))
+          : yield* inSmallSteps(maxTimedJobs, (max) => this.#operation((tx) => this.#change(tx, cursor, found, max)))
       const after = (last ?? stretch.last)?.slice(cells.lists[state].length)
       const next: Cursor = {
         ...cursor,

@@ -16,9 +16,9 @@ import { invalidJobInput } from "../stored/newJob.ts"
 import { maxPageBytes, pageOf } from "../stored/pages.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
-import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
 import type { Criteria, Search } from "./bulkSteps.ts"
 import { decodeValue, type JobQueue } from "./JobQueue.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Entries of the first stretch, whose size is not known yet, and of the longest. */
 export const stretchEntries = { first: 16, max: 2_048 }
@@ -117,7 +117,7 @@ export const findJobs = Effect.fnUntraced(function* <A, J>(
       const range: Range = { start: from, end }
       const read = (limit: number) =>
         base.operation("list", (tx) => readStretch(tx, cells, criteria, { ...range, limit }))
-      const { found, last, nextLimit } = yield* inSmallerBatches(read, entries)
+      const { found, last, nextLimit } = yield* inSmallSteps(entries, read)
       const some = pageOf(found, where === undefined ? limit - page.length : entries, ({ bytes }) => bytes)
       // Workers may take the first jobs meanwhile. This transaction reads a fixed set of keys, so its conflicts end.
       const open = base.operation("list", (tx) => {

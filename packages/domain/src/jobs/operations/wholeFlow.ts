@@ -15,14 +15,14 @@ import { decode } from "../../core/keys/KeyDecode.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import * as Flows from "../stored/flows.ts"
-import { isDone, JobCells } from "../stored/JobCells.ts"
+import { isDone, JobCells, maxTimedJobs } from "../stored/JobCells.ts"
 import { keysAfter, type StoredJob } from "../stored/JobKeys.ts"
 import { JobStates } from "../stored/JobStates.ts"
 import type { ParentLink } from "../stored/JobValue.ts"
 import { invalidJobInput, startMillis } from "../stored/newJob.ts"
 import type { JobRef } from "../types/JobTypes.ts"
-import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** Fails unless the caller may change jobs in all these queues. */
 export type RequireQueues = (names: ReadonlyArray<string>) => Effect.Effect<void, StoreError, any>
@@ -74,7 +74,7 @@ class Flow {
       for (let done = 0; done < items.length;) {
         const step = (max: number) =>
           this.#queue.base.operation(this.#label, (tx) => ({ max, some: run(tx, items.slice(done, done + max)) }))
-        const { max, some } = yield* inSmallerBatches(step)
+        const { max, some } = yield* inSmallSteps(maxTimedJobs, step)
         results.push(...some)
         done += max
       }
@@ -89,7 +89,7 @@ class Flow {
       const open = new Map<number, Pick<Member, "id" | "links" | "queue">>()
       for (let start: Key | undefined = prefix; start !== undefined;) {
         const range: Range = { start, end }
-        const cells = yield* inSmallerBatches((limit) =>
+        const cells = yield* inSmallSteps(maxTimedJobs, (limit) =>
           this.#queue.base.operation(this.#label, (tx) => tx.range({ ...range, limit }))
         )
         for (const { key, value } of cells) {

@@ -19,7 +19,8 @@ import { controlsKey, controlsOf, storedControls, writeControls } from "../store
 import type { JobStates } from "../stored/JobStates.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import { timeAfter, unlessFarAhead } from "../stored/StoredSchedule.ts"
-import { inSmallerBatches } from "./inSmallerBatches.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { maxTimedJobs } from "../stored/JobCells.ts"
 
 /** What a round of the scheduler has read. */
 export interface Seen {
@@ -83,7 +84,7 @@ export class ClockRepair {
     if (pass === undefined) return Effect.succeed(false)
     return Effect.gen({ self: this }, function* () {
       const page = (max: number) => this.#base.operation("repair", (tx) => this.#correctPage(tx, pass.from, max))
-      const { aheadMillis, next } = yield* inSmallerBatches(page)
+      const { aheadMillis, next } = yield* inSmallSteps(maxTimedJobs, page)
       const goesOn = next !== undefined && (pass.isWhole || aheadMillis > 0)
       this.#pass = goesOn ? { ...pass, from: next } : undefined
       const { engine }: StoreShape = yield* this.#base.store

@@ -48,9 +48,8 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { LeasedHandlers, Unreadable } from "../../collections/queue/leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../../collections/queue/leases/leasedRuns.ts"
 import type { SharedSlots } from "./SharedSlots.ts"
-import { inSmallerBatches } from "./inSmallerBatches.ts"
 import { missesDeadline } from "../stored/deadlines.ts"
-import { maxTakenJobs } from "../stored/JobCells.ts"
+import { maxTakenJobs, maxTimedJobs } from "../stored/JobCells.ts"
 import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
 import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobStates } from "../stored/JobStates.ts"
@@ -58,6 +57,7 @@ import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { startMillis } from "../stored/newJob.ts"
 import { type Running, storeBackoff } from "./runWorker.ts"
 import { isStoreFailure, isTooLarge } from "../../backend/errors.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** What a dispatcher needs of its queue. */
 export interface Dispatched<A, B> {
@@ -440,8 +440,9 @@ export class Dispatcher<A, B> {
         cells.idleWorkers.wakeOne(tx)
         return entries.length > max
       })
-    const requeue: Effect.Effect<void, StoreError, any> = Effect.flatMap(inSmallerBatches(requeueSome), (isMore) =>
-      isMore ? requeue : Effect.void
+    const requeue: Effect.Effect<void, StoreError, any> = Effect.flatMap(
+      inSmallSteps(maxTimedJobs, requeueSome),
+      (isMore) => (isMore ? requeue : Effect.void)
     )
     return releaseInBackground(base.store, requeue, exit)
   }

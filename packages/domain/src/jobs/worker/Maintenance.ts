@@ -21,7 +21,6 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { Relay } from "../inbox/Relay.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
-import { inSmallerBatches } from "./inSmallerBatches.ts"
 import { controlsKey } from "../stored/controls.ts"
 import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import * as Gates from "../stored/gates.ts"
@@ -29,6 +28,7 @@ import type { TimedState } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
 import { isTooLarge } from "../../backend/errors.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /**
  * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
@@ -117,7 +117,8 @@ export class Maintenance {
     const together = this.#base.operation("keep", (tx) =>
       [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
     )
-    const alone = (step: typeof start) => inSmallerBatches((max) => this.#base.operation("keep", (tx) => step(tx, max)))
+    const alone = (step: typeof start) =>
+      inSmallSteps(maxTimedJobs, (max) => this.#base.operation("keep", (tx) => step(tx, max)))
     const all = Effect.catchIf(together, isTooLarge, () =>
       Effect.map(Effect.all([alone(start), ...removals.map((step) => this.#orWarn(alone(step)))]), (each) =>
         each.includes(true)
@@ -148,7 +149,9 @@ export class Maintenance {
 
   /** Removes the holds and the starts of groups that no longer count. Returns whether more are left to remove. */
   #removeLapsed(): Effect.Effect<boolean, StoreError, any> {
-    return inSmallerBatches((max) => this.#base.operation("keep", (tx) => Gates.removeLapsed(tx, this.#cells, max)))
+    return inSmallSteps(maxTimedJobs, (max) =>
+      this.#base.operation("keep", (tx) => Gates.removeLapsed(tx, this.#cells, max))
+    )
   }
 
   /**

@@ -11,11 +11,11 @@ import { successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
-import { inSmallerBatches } from "./inSmallerBatches.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
 /** The states whose number of jobs is limited, each with its limit. */
 export type KeepCounts = ReadonlyArray<readonly [state: FinishedState, max: number]>
@@ -38,10 +38,9 @@ export const removeExcess = Effect.fnUntraced(function* (
     )
   const first = yield* look(1)
   // Entries have their results, so many of them may be too large for one response.
-  const { excess, oldest } =
-    first.excess > 1 ? yield* inSmallerBatches(look, Math.min(first.excess, maxTimedJobs)) : first
+  const { excess, oldest } = first.excess > 1 ? yield* inSmallSteps(Math.min(first.excess, maxTimedJobs), look) : first
   if (oldest.length === 0) return false
-  const removed = yield* inSmallerBatches((batch) =>
+  const removed = yield* inSmallSteps(maxTimedJobs, (batch) =>
     base.operation("keep", (tx) => {
       const { jobs } = cells.listBatch(tx, state, list.start, successor(oldest.at(-1)!.key), batch)
       for (const job of jobs) cells.removeFinished(tx, job)
