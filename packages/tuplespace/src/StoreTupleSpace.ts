@@ -28,7 +28,7 @@ import {
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import type { Key, Stamp } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
-import { isInTransaction, outsideTransactions, recoverAbandoned, storeIn } from "@weft/domain/internal"
+import { isInTransaction, outsideTransactions, patiently, recoverAbandoned, storeIn } from "@weft/domain/internal"
 import { transactWith } from "@weft/domain/Tx"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -301,7 +301,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       const lease = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) =>
         blockingTakes.takeLeased(this.takeContext(compiled, watcher))
       )
-      return Effect.map(lease, ({ done, returns, tuple }): Leased<Match<T, P>> => ({
+      return Effect.map(patiently(this.base.store, lease), ({ done, returns, tuple }): Leased<Match<T, P>> => ({
         tuple: tupleOf<T, P>({ tuple }),
         returns,
         done
@@ -317,7 +317,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
 
   /** Has no buffer: a server tells its client how far this stream has come, and must have sent all notices before. */
   private notices(template: unknown, options: Changes.Options | undefined) {
-    const started = Effect.map(this.prepare(template), ({ compiled }) => {
+    const started = Effect.map(patiently(this.base.store, this.prepare(template)), ({ compiled }) => {
       const stampOf = (key: Key) => decodePart(key, this.cells.keys.tuples.length).part as Stamp
       const decode = (tx: TxView, value: Found<T>["value"], key: Key) => ({
         read: this.base.values.decodeOrError(tx, value, key),
@@ -429,7 +429,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     ) => Effect.Effect<A, StoreError, any>,
     withinTransaction: (tx: TxView, compiled: Compiled, watcher: SpaceWatcher.SpaceWatcher<T>) => A
   ): Effect.Effect<A, StoreError, any> {
-    return Effect.withFiber((fiber) => {
+    const match = Effect.withFiber((fiber): Effect.Effect<A, StoreError, any> => {
       if (isInTransaction(fiber.context)) return this.readOperation("waiting", template, withinTransaction)
       const compiled = this.compileOrError(template)
       if (StoreError.is(compiled)) return Effect.fail(compiled)
@@ -437,6 +437,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       if (this.indexes.isKnown(compiled, store)) return outsideTransaction(compiled, this.watcherOf(store))
       return Effect.flatMap(this.registerIndex(compiled, store), ({ watcher }) => outsideTransaction(compiled, watcher))
     })
+    return patiently(this.base.store, match)
   }
 
   /** Compiles a template. Outside of transactions, also registers an index for it. */

@@ -7,13 +7,13 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
-import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import { wholeOption } from "@weft/domain/extension"
-import type { StoreError } from "@weft/domain/StoreError"
 import { encodeInput, type Ending, toError, type Job, makeRefusal, runJob } from "./workers/workerJobs.ts"
 import type { TupleSpace } from "./TupleSpace.ts"
 import type * as Worker from "./Worker.ts"
+import { asPatient, Outages } from "@weft/domain/internal/client"
+import { closedError } from "@weft/domain/internal/errors"
 
 export type { Ending, Job } from "./workers/workerJobs.ts"
 
@@ -58,9 +58,6 @@ export const make = <T extends ReadonlyArray<unknown>, R, const W extends Worker
   // The caller provides the services of the workers.
   makeIn({ run: runJob } as WorkerRuntime<Exclude<Worker.ServicesOf<W>, Worker.Evaluator>>, space, options)
 
-/** Backoff between attempts to add the tuple of a failure, if the store doesn't answer. */
-const retryBackoffs = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")])
-
 /** Makes a supervisor that runs its workers elsewhere, such as in threads. */
 export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Worker.Any, RP>(
   runtime: WorkerRuntime<RP>,
@@ -76,13 +73,22 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
     let isClosed = false
     yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
 
+    // The space may be in a store, behind a server or in this process.
+    const outages = new Outages({
+      label: () => `the tuple space "${space.name}"`,
+      isClosed: () => isClosed,
+      closedError,
+      probe: Effect.void,
+      fork: yield* FiberSet.makeRuntime()
+    })
     const report = (failure: Worker.Failure<any>): Effect.Effect<void, never, R> =>
-      space.out(options.failed(failure)).pipe(
-        Effect.retry({ schedule: retryBackoffs, while: (error: StoreError) => error.isRetryable }),
-        Effect.catch((error) =>
-          Effect.logError("The failure of a worker could not be added to the tuple space", error, failure)
+      outages
+        .retry(asPatient(space.out(options.failed(failure))))
+        .pipe(
+          Effect.catch((error) =>
+            Effect.logError("The failure of a worker could not be added to the tuple space", error, failure)
+          )
         )
-      )
 
     const runAndReport = (job: Job): Effect.Effect<boolean, never, R | RP> =>
       Effect.flatMap(runtime.run(job), (ending) =>

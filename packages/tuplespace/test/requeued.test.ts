@@ -4,7 +4,7 @@ import { Effect, Fiber, Layer, Schema } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Store } from "@weft/domain/Store"
-import { make as storeError, Unavailable } from "@weft/domain/StoreError"
+import { Denied, make as storeError } from "@weft/domain/StoreError"
 import * as FaultyBackend from "@weft/domain/testing/FaultyBackend"
 import { atEveryMoment } from "@weft/domain/testing/internal/Interruptions"
 import { Sim } from "@weft/domain/testing/Sim"
@@ -44,8 +44,8 @@ it("a lease whose request arrives late is held by nobody", () => {
     // Opens the session.
     yield* Effect.scoped(space.takeLeased(["a", any]))
     faults.resume()
-    const error = yield* Effect.flip(Effect.scoped(space.takeLeased(["a", any])))
-    assert.match(error.message, /CommitUnknown/)
+    yield* Effect.exit(Effect.timeout(Effect.scoped(space.takeLeased(["a", any])), 10))
+    assert.ok(faults.inFlight > 0)
     faults.heal()
     while (faults.inFlight > 0) yield* Effect.sleep(5)
     yield* waitForCount(1)
@@ -56,7 +56,7 @@ it("a lease whose request arrives late is held by nobody", () => {
 
 it("a tuple that was handed to a take which then fails goes back", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
-  let isPartitioned = true
+  let isRefusing = true
   const backend = Backend.of({
     ...memory,
     commit: (requests) => {
@@ -66,8 +66,8 @@ it("a tuple that was handed to a take which then fails goes back", () => {
           writes.every((write) => write._tag === "Delete" || write._tag === "Add") &&
           writes.some((write) => write._tag === "Delete" && write.key.includes("flight"))
       )
-      return isPartitioned && receives
-        ? Effect.fail(storeError(new Unavailable({ message: "partitioned" })))
+      return isRefusing && receives
+        ? Effect.fail(storeError(new Denied({ message: "refused" })))
         : memory.commit(requests)
     }
   })
@@ -76,7 +76,7 @@ it("a tuple that was handed to a take which then fails goes back", () => {
     while ((yield* space.interests).length === 0) yield* Effect.sleep(5)
     yield* space.out(["a", "1"])
     yield* Fiber.join(waiting)
-    isPartitioned = false
+    isRefusing = false
     yield* waitForCount(1)
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 20 })), (program) =>
     new Sim().run(program)

@@ -54,7 +54,7 @@ for (const quietMillis of [0, 1100]) {
               yield* client(backend).set("x", "1")
               change(its)
               const exit = yield* Effect.exit(client(backend).set("x", "2"))
-              assert.match(String(exit), /Unavailable.*removed/, what)
+              assert.match(String(exit), /Closed.*removed/, what)
             })
           )
         },

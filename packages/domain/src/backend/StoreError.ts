@@ -15,6 +15,8 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
   message: Schema.String,
   /**
    * - `Restoring`: a restore of the store is not complete.
+   * - `Resetting`: `Migrations.reset` has removed only a part of the collection so far.
+   * - `Contended`: the store answers, but other writers have used up the tries of this call.
    * - `StoreMissing`: the tables of the store are gone from its database.
    * - `StoreLost`: a server answers, but its store does not.
    * - `ServerFault`: a server has a defect, which its log shows.
@@ -22,7 +24,16 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
    * - `HandshakeEnded`: the other side closed a new connection.
    */
   code: Schema.optionalKey(
-    Schema.Literals(["Restoring", "StoreMissing", "StoreLost", "ServerFault", "Overtaken", "HandshakeEnded"])
+    Schema.Literals([
+      "Restoring",
+      "Resetting",
+      "Contended",
+      "StoreMissing",
+      "StoreLost",
+      "ServerFault",
+      "Overtaken",
+      "HandshakeEnded"
+    ])
   ),
   cause: Schema.optionalKey(Schema.Defect())
 }) {

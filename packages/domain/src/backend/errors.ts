@@ -52,6 +52,19 @@ export const hasCode = (error: unknown, code: Code): boolean =>
 /** Whether a value is a `StoreError` that can pass by itself. */
 export const isOutage = (error: unknown): boolean => Reasons.StoreError.is(error) && error.isOutage
 
+/** Whether a call was refused because so many others wait that this limit is reached. */
+export const isRefusedBy = (error: unknown, limit: "maxCalls" | "maxSubscriptions" | "maxWaiters"): boolean =>
+  Reasons.StoreError.is(error) && error.reason._tag === "Overloaded" && error.reason.limit === limit
+
+/**
+ * Whether a wait goes on after this error. It does if the error is retryable, unless that would hide a defect of a server,
+ * or make a bound void.
+ */
+export const isTransient = (error: unknown): boolean =>
+  Reasons.StoreError.is(error) &&
+  error.isRetryable &&
+  !(hasCode(error, "ServerFault") || hasCode(error, "Contended") || isRefusedBy(error, "maxWaiters"))
+
 /** Whether the store has failed, and not this call. Any other call would have failed, too. */
 export const isStoreFailure = (error: Reasons.StoreError): boolean => error.isOutage || error.reason._tag === "Closed"
 

@@ -71,6 +71,7 @@ import { toSql } from "./inbox/toSql.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
 import { withoutPromise } from "../transaction/run/promises.ts"
 import { isStoreFailure } from "../backend/errors.ts"
+import { storeIn } from "../transaction/engine/StoreKey.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -505,6 +506,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly #work = (handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>, options?: SharingOptions) =>
     runWorker({
       label: this.#label,
+      outages: Effect.map(storeIn(this.#base.store), ({ engine }) => engine.outages),
       isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
       options,
       scheduler: (expectJobs) => this.#maintenance.scheduler(expectJobs),

@@ -26,7 +26,7 @@ import { mapClaims } from "./internal/claims.ts"
 import { heldIfGranted } from "./internal/HeldRecord.ts"
 import { withLockDescription } from "./internal/LockDescription.ts"
 import { ownerOf } from "../sessions/SessionEnd.ts"
-import { enqueue, type Requester, requestUnderSession } from "./internal/requestUnderSession.ts"
+import { enqueue, type Requester, requestUnderSession, waitingOf } from "./internal/requestUnderSession.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
 import { heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
@@ -38,6 +38,7 @@ import type { TxView } from "../transaction/run/TxView.ts"
 import * as Lock from "./LockTree.ts"
 import { Store } from "../transaction/Store.ts"
 import * as StoreError from "../backend/StoreError.ts"
+import { patiently } from "../transaction/run/patiently.ts"
 
 export interface Options<P, Id = Store> {
   /** Store of the tree. Use the store of the data that the locks protect. Default: `Store`. */
@@ -95,6 +96,7 @@ interface NodesToLock {
 
 interface LockRequest extends Lock.RequestOptions {
   readonly restore: Restore
+  readonly ifFree?: true
 }
 
 type Failure = Lock.LockError | StoreError.StoreError
@@ -148,7 +150,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     const takeIfFree = (restore: Restore) =>
       this.withNodes(
         claims,
-        (nodes) => this.acquireIfFree(wanted(nodes), { ...options, restore }),
+        (nodes) => this.acquireIfFree(wanted(nodes), { ...options, restore, ifFree: true }),
         () => known?.nodes
       )
     return {
@@ -242,7 +244,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           return Effect.as(
             Effect.andThen(
               deadlockCheck,
-              lockErrors.withTimeout(held.awaitGrant(this.maxWaiters), this.label, options.timeout)
+              lockErrors.withTimeout(patiently(store, held.awaitGrant(this.maxWaiters)), this.label, options.timeout)
             ),
             held
           )
@@ -303,7 +305,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       requestUnderSession(
         store,
         `lock.${name}`,
-        options.restore,
+        waitingOf(options),
         (requester) => {
           const { engine, nonce, session } = requester
           const stampsOf = (held: ReadonlyArray<object>) => treeLocksOf(engine, held).map(({ stamp }) => stamp)

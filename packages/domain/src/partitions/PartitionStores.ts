@@ -10,13 +10,17 @@ import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Markers from "./marker.ts"
-import { isStoreFailure } from "../backend/errors.ts"
+import { closedError, isStoreFailure } from "../backend/errors.ts"
+import { Outages } from "../backend/Outages.ts"
+import { inBackground } from "../transaction/engine/timers.ts"
 
 /** The stores of a set of partitions in this process. */
 export interface PartitionStores<out E> {
   readonly count: number
   /** Returns the store of a partition, after it has checked its marker in the present epoch. */
   readonly at: (index: number) => Effect.Effect<StoreShape, E | StoreError>
+  /** The outages of each partition for work that needs `at`, because its store may not be open yet. */
+  readonly outages: ReadonlyArray<Outages>
   /** Returns `undefined` for a store that is none of these. */
   readonly indexOf: (store: StoreShape) => number | undefined
   /** Runs an effect with the services of the Layer, until that closes. */
@@ -74,7 +78,17 @@ export const make = Effect.fnUntraced(function* <E, R>(
       // In a fiber of its own: callers share it, and may be inside a transaction.
       return Fiber.join((slot.opening = Effect.runSync(fork(verify(index)))))
     })
-  const all: PartitionStores<E> = { count, at, fork, indexOf: (store) => indexes.get(store) }
+  const outages = slots.map(
+    (_, index) =>
+      new Outages({
+        label: () => `partition ${index} of "${name}"`,
+        isClosed: () => background.state._tag === "Closed",
+        closedError,
+        probe: at(index),
+        fork: (effect) => Effect.runFork(fork(inBackground(effect)))
+      })
+  )
+  const all: PartitionStores<E> = { count, at, fork, outages, indexOf: (store) => indexes.get(store) }
   return all
 })
 

@@ -16,14 +16,13 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../backend/Backend.ts"
 import { invalidInput, isOutage } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { DJobs, Run, WorkerOptions } from "../jobs/DJobs.ts"
 import { SharedSlots } from "../jobs/worker/SharedSlots.ts"
-import { type SharingOptions, storeBackoff } from "../jobs/worker/runWorker.ts"
+import type { SharingOptions } from "../jobs/worker/runWorker.ts"
 import { murmur3 } from "../core/keys/murmur3.ts"
 import { wholeNumber, wholeOption } from "../transaction/run/numbers.ts"
 import { Store, type StoreOptions } from "../transaction/Store.ts"
@@ -143,6 +142,10 @@ const checked = <A>(f: () => A) => Effect.try({ try: f, catch: (error) => error 
 
 const indexesOf = (count: number) => Array.from({ length: count }, (_, index) => index)
 
+/** Waits until a partition answers, and returns its store. */
+const whenOpen = <E>({ at, outages }: Partitions<E>["stores"], index: number) =>
+  outages[index]!.retry(at(index), isOutage)
+
 const runWorkers = Effect.fnUntraced(function* <A, B, E>(
   { relay, stores }: Partitions<E>,
   jobs: DJobs<A, B, any>,
@@ -153,14 +156,12 @@ const runWorkers = Effect.fnUntraced(function* <A, B, E>(
   const concurrency = yield* checked(() => wholeNumber("The concurrency of a worker", given?.concurrency ?? 1, 1))
   const options: SharingOptions = { ...given, slots: new SharedSlots(concurrency) }
   const serve = (index: number) =>
-    Effect.flatMap(
-      Effect.retry(stores.at(index), { while: isOutage, schedule: Schedule.spaced(storeBackoff) }),
-      (store) =>
-        Effect.provideService(
-          Effect.raceFirst(jobs.worker(handler, options), relay.sweep(jobs.name, outbox, index)),
-          Store,
-          store
-        )
+    Effect.flatMap(whenOpen(stores, index), (store) =>
+      Effect.provideService(
+        Effect.raceFirst(jobs.worker(handler, options), relay.sweep(jobs.name, outbox, index)),
+        Store,
+        store
+      )
     )
   return yield* Effect.raceAllFirst(indexesOf(stores.count).map(serve))
 })
@@ -189,7 +190,13 @@ export const Service =
         }),
       merge: (self) =>
         Stream.mergeAll(
-          indexesOf(count).map((index) => Stream.provideServiceEffect(self, Store, storeAt(index))),
+          indexesOf(count).map((index) =>
+            Stream.provideServiceEffect(
+              self,
+              Store,
+              Effect.flatMap(tag, ({ stores }) => whenOpen(stores, index))
+            )
+          ),
           { concurrency: "unbounded" }
         ),
       send: (jobs, key, value) =>

@@ -4,7 +4,7 @@
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { invalidInput } from "../backend/errors.ts"
+import { invalidInput, isOutage } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as Description from "../collections/base/Description.ts"
 import type { DJobs } from "../jobs/DJobs.ts"
@@ -14,8 +14,9 @@ import * as Tx from "../transaction/Tx.ts"
 import { Outbox } from "./Outbox.ts"
 import type { PartitionStores } from "./PartitionStores.ts"
 import { sharedByCopies } from "../backend/copies.ts"
+import { despiteOutages } from "../transaction/run/patiently.ts"
 
-/** Time between two looks of a worker into an outbox, and between two attempts to reach a partition. */
+/** Time between two looks of a worker into an outbox, and before a relay that was refused runs again. */
 const interval = "5 seconds"
 
 const invalid = (message: string) => Effect.fail(invalidInput(message))
@@ -64,7 +65,7 @@ export class Relay<E> {
       outbox.targets(),
       Effect.forEach((target: number) => this.#start(name, outbox, source, target), { discard: true })
     )
-    const warned = Effect.catch(once, (error) =>
+    const warned = Effect.catch(despiteOutages(Store, once), (error) =>
       Effect.logWarning(
         `Job queue ${JSON.stringify(name)} cannot read its outbox in partition ${source}. ${error.message}`
       )
@@ -82,7 +83,7 @@ export class Relay<E> {
       this.#running.set(key, state)
       const end = (index: number) => Effect.map(this.#stores.at(index), (store) => ({ index, store }))
       const relay = Effect.flatMap(Effect.all([end(source), end(target)]), (ends) => outbox.relay(...ends))
-      const attempt = Effect.catchCause(relay, (cause) => {
+      const attempt = Effect.catchCause(this.#stores.outages[target]!.retry(relay, isOutage), (cause) => {
         state.isNeeded = true
         const message = `Jobs of ${JSON.stringify(name)} wait in partition ${source}, because they cannot be added in partition ${target} now. None is lost. This process tries again.`
         return Effect.andThen(Effect.logWarning(message, cause), Effect.sleep(interval))

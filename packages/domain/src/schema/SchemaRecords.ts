@@ -52,6 +52,8 @@ export interface History {
   readonly dropped: ReadonlyArray<number>
   /** Whether a drop has begun and not ended. */
   readonly isDropping: boolean
+  /** Set if that drop is part of a reset, after which all processes go on. */
+  readonly isReset?: true
   /** The generation that the last drop has begun (`generation.ts`), or 0. */
   readonly droppedIn: number
 }

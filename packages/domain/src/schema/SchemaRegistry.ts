@@ -8,7 +8,7 @@
  * that convert stored values are recorded at once, because a later release must not read these values without them.
  */
 import * as Effect from "effect/Effect"
-import { corrupt, limitExceeded, undecodable } from "../backend/errors.ts"
+import { corrupt, limitExceeded, unavailable, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Cell } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
@@ -242,7 +242,7 @@ export class Registration {
    */
   migratedFrom(tx: TxView): ReadonlyArray<Shape> {
     const comparison = this.#compare(tx)
-    if (comparison.stored.history.isDropping) throw beingDropped(this.name)
+    if (comparison.stored.history.isDropping) throw beingDropped(this.name, comparison.stored.history)
     return comparison.migratedFrom
   }
 
@@ -364,7 +364,7 @@ export class Registration {
     // application is in use, and refusing to open would cause an outage.
     const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
     const mismatches = [
-      ...(stored.history.isDropping ? [beingDropped(this.name)] : []),
+      ...(stored.history.isDropping ? [beingDropped(this.name, stored.history)] : []),
       ...(isDropped ? [wasDropped(this.name)] : []),
       ...this.#ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
       ...refused.map(({ mismatch }) => mismatch!),
@@ -431,7 +431,7 @@ export class Registration {
     if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
     const comparison = this.#compare(tx)
     const { history, records } = comparison.stored
-    if (history.isDropping) throw beingDropped(this.name)
+    if (history.isDropping) throw beingDropped(this.name, history)
     // Another process may have registered its schema since this one opened the collection.
     for (const record of records) {
       const { dependsOnValues, mismatch } = this.#verdictOn(comparison, record)
@@ -536,11 +536,10 @@ export class Registration {
 const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>
   records.length > 0 && records.length === history.dropped.length
 
-const beingDropped = (name: string): StoreError =>
-  mismatchOf(
-    name,
-    `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
-  )
+const beingDropped = (name: string, { isReset }: Records.History): StoreError => {
+  const message = `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
+  return isReset === true ? unavailable(message, { code: "Resetting" }) : mismatchOf(name, message)
+}
 
 const cannotRecord = (name: string): StoreError =>
   mismatchOf(

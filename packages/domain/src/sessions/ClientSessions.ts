@@ -9,7 +9,6 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
-import * as Schedule from "effect/Schedule"
 import { denied, invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
@@ -18,7 +17,6 @@ import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import * as TokenRules from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
-import { timeoutsOf } from "../core/sessions/Timeouts.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
 import { SessionNames } from "../transaction/engine/SessionNames.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
@@ -217,7 +215,7 @@ const forgetAtEnd = <Id>(store: StoreKey<Id>, engine: Engine, session: AttachedS
     if (sessionOps.exists(tx, session.id)) throw retry
   })
   return Effect.raceAllFirst([
-    Effect.ignore(Effect.retry(removal, Schedule.spaced(timeoutsOf().backoffMillis))),
+    Effect.ignore(engine.outages.retry(removal, () => true)),
     Effect.ignore(session.lost),
     engine.awaitEpochAfter(session.epoch)
   ]).pipe(

@@ -49,10 +49,11 @@ import { inBackground } from "../transaction/engine/timers.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { SessionNames } from "../transaction/engine/SessionNames.ts"
 import { Store } from "../transaction/Store.ts"
-import { closedError } from "../backend/errors.ts"
+import { closedError, unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { Transaction } from "../transaction/Transaction.ts"
 import { sharedByCopies, otherVersion, weftVersion } from "../backend/copies.ts"
+import { IsPatient } from "../backend/Outages.ts"
 
 export type { Session } from "./sessionContext.ts"
 export { Lease, Owner, SessionLost } from "./SessionEnd.ts"
@@ -350,6 +351,13 @@ const openShared = <Id>(
   ).pipe(
     // The first caller may hold locks. The session outlives them, so its heartbeats must not check these locks.
     Effect.provideService(Fences, []),
+    Effect.provideService(IsPatient, false),
+    // A session that may have been opened holds nothing, and expires. The caller's own work has not begun.
+    Effect.mapError((cause) =>
+      cause.mayHaveTakenEffect
+        ? unavailable("The store did not confirm a new session. Nothing was taken. Try again.", { cause })
+        : cause
+    ),
     Effect.onExit((exit) =>
       Effect.sync(() => {
         sharedSession.opening = undefined

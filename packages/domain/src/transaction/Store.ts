@@ -143,9 +143,9 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
     changes: (options) =>
       Stream.unwrap(
         Effect.map(
-          use((engine) => Effect.map(startOf(engine, options?.from), (from) => ({ engine, from }))),
+          use((engine) => Effect.map(startOf(engine.patient, options?.from), (from) => ({ engine, from }))),
           ({ engine, from }) =>
-            engine.backend.changes({ from, ranges: options?.ranges, values: options?.values ?? true })
+            engine.patient.changes({ from, ranges: options?.ranges, values: options?.values ?? true })
         )
       ),
     snapshot: (collections) =>

@@ -12,7 +12,6 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
-import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import * as SubscriptionRef from "effect/SubscriptionRef"
 import type { Cell } from "../core/commits/Commit.ts"
@@ -26,9 +25,10 @@ import { attemptOf, transact, inAttempt } from "./run/runTransaction.ts"
 import type { StoreKey, StoreShape } from "./engine/StoreKey.ts"
 import { Store } from "./Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { invalidInput } from "../backend/errors.ts"
+import { invalidInput, isStoreFailure } from "../backend/errors.ts"
 import { CopyAge } from "./run/CopyAge.ts"
 import { millisOption } from "./run/durations.ts"
+import { despiteOutages } from "./run/patiently.ts"
 
 const defaultMaxAgeMillis = 10_000
 
@@ -84,9 +84,6 @@ export interface View<in out A, out R = Store> {
  */
 export const current = <A>(view: View<A, unknown>): Effect.Effect<A, StoreError> => view["~current"]
 
-/** Backoff between reads that fail, for example at a value that only a newer version of the application can read. */
-const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
-
 /** The error for the readers of a view whose effect has failed, or has thrown an exception. */
 const errorOf = (cause: Cause.Cause<StoreError>): StoreError =>
   Option.getOrElse(Cause.findErrorOption(cause), () =>
@@ -123,7 +120,7 @@ export const make = <A, R, Id = Store>(
     })
     const age = new CopyAge(confirm, maxAgeMillis, yield* Clock.Clock, yield* Effect.scope)
     const compute = age.whileReading(Effect.map(runQuery(read, store, { label: "View" }), computedOf))
-    let computed: ComputedView<A> = yield* compute
+    let computed: ComputedView<A> = yield* despiteOutages(store, compute)
     let failure: StoreError | undefined
     const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
     const untilChanged = Effect.suspend(() =>
@@ -135,20 +132,21 @@ export const make = <A, R, Id = Store>(
       failure = undefined
       return SubscriptionRef.set(ref, { value: next.value, version: next.version })
     })
-    const report = (cause: Cause.Cause<StoreError>) => {
-      const [before, error] = [failure, (failure = errorOf(cause))]
+    const report = (error: StoreError) => {
+      const before = failure
+      failure = error
       age.markOutdated()
-      if (before?.reason._tag === error.reason._tag || engine.isClosing) return Effect.void
+      if (before?.reason._tag === error.reason._tag) return Effect.void
       return Effect.andThen(
         SubscriptionRef.set(ref, { value: computed.value, version: computed.version, error }),
-        Effect.logWarning(`A view is outdated, and stays so until it can read again. ${error.message}`)
+        isStoreFailure(error)
+          ? Effect.void
+          : Effect.logWarning(`A view is outdated, and stays so until it can read again. ${error.message}`)
       )
     }
-    // `sandbox` makes the retry also cover a defect, such as an exception in `read`.
-    const reported = Effect.tapError(Effect.sandbox(refresh), report)
-    yield* Effect.forkScoped(
-      Effect.forever(Effect.retry(reported, { schedule: backoffs, while: () => !engine.isClosing }))
-    )
+    // Any failure may pass, such as a value that only a newer version of the application can read, or an exception in `read`.
+    const reported = Effect.tapError(Effect.mapError(Effect.sandbox(refresh), errorOf), report)
+    yield* Effect.forkScoped(Effect.catch(Effect.forever(engine.outages.retry(reported, () => true)), report))
     const unlessFailed = Effect.suspend(() =>
       failure?.isOutage === false ? Effect.fail(failure) : Effect.succeed(computed.value)
     )

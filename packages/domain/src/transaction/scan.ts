@@ -10,7 +10,7 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import type { Backend, ReadReply } from "../backend/Backend.ts"
+import type { ReadReply } from "../backend/Backend.ts"
 import { unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { restoreNotComplete } from "./restoreMarker.ts"
@@ -21,6 +21,7 @@ import { restoreMarker } from "../core/SystemKeys.ts"
 import { limitsOf } from "./run/refusals.ts"
 import type { Item, TxView } from "./run/TxView.ts"
 import { StepLimit } from "./StepLimit.ts"
+import type { Reads } from "../backend/patientReads.ts"
 
 /** Most entries of a page. */
 const pageItems = 1024
@@ -65,7 +66,7 @@ interface PageReply extends ReadReply {
 }
 
 /** Reads ranges page by page. A read that is not `at` a version fails while the store is being restored. */
-const pagesOf = (backend: Backend["Service"], ranges: ReadonlyArray<KeySpan>) => {
+const pagesOf = (backend: Reads, ranges: ReadonlyArray<KeySpan>) => {
   const steps = new StepLimit(pageItems)
   return ({ from, range }: ScanPosition, at?: Version): Effect.Effect<PageReply, StoreError> =>
     steps.run((limit) => {
@@ -93,7 +94,7 @@ export interface Scanned<A> {
  * version. Returns `undefined` if the store's stream of changes has had a gap meanwhile.
  */
 export const scanToEnd = <A, R>(
-  backend: Backend["Service"],
+  backend: Reads,
   span: KeySpan,
   convert: (entries: ReadonlyArray<Entry>, version: Version) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
 ): Effect.Effect<Scanned<A> | undefined, StoreError, R> =>
@@ -134,7 +135,7 @@ export const scanToEnd = <A, R>(
  * memory for a page, and for what others change ahead of it. Its version is at least `least`, even on a server that lags.
  */
 export const scan = (
-  backend: Backend["Service"],
+  backend: Reads,
   ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>],
   least: Version = -1
 ): Stream.Stream<Page, StoreError> => {
@@ -181,7 +182,7 @@ class KnownChanges {
   }
 
   /** Receives the changes of ranges until the scope closes. */
-  follow(backend: Backend["Service"], ranges: ReadonlyArray<KeySpan>) {
+  follow(backend: Reads, ranges: ReadonlyArray<KeySpan>) {
     const changes = backend.changes({ from: this.version, ranges, values: true, progress: true })
     return Stream.runForEachArray(changes, (all) => Effect.sync(() => all.forEach((change) => this.#add(change)))).pipe(
       Effect.catch((error) => Effect.sync(() => this.#fail(error))),

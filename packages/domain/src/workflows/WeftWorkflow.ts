@@ -37,10 +37,11 @@ import { DataWaits } from "./DataWaits.ts"
 import { Executions, type Halt, type Ref } from "./Executions.ts"
 import { expire } from "./expiry.ts"
 import { handleJob } from "./handleJob.ts"
-import { decodeExit, defects, despiteOutages, encodeExit, forever, jsonCodec } from "./outcomes.ts"
+import { decodeExit, defects, encodeExit, forever, jsonCodec } from "./outcomes.ts"
 import { CurrentRun, type WorkflowRun, type Shared } from "./WorkflowRun.ts"
 import { runStep, suspended } from "./steps.ts"
 import { checkEffectInternals } from "./effectInternals.ts"
+import { isOutage } from "../backend/errors.ts"
 
 export { Transact, type Transactor } from "./steps.ts"
 
@@ -110,13 +111,7 @@ const awaitResult = Effect.fnUntraced(function* ({ executions }: Shared, workflo
 const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, ForRuns> => {
   const { executions, store } = shared
   const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
-    guarded(
-      shared,
-      Effect.raceFirst(
-        closed,
-        despiteOutages(self, () => store.engine.isClosing)
-      )
-    )
+    guarded(shared, Effect.raceFirst(closed, store.engine.outages.retry(self, isOutage)))
   const resume = (interrupt?: "safe" | "unsafe") => (workflow: Workflow.Any, id: string) =>
     Effect.asVoid(guarded(shared, Tx.transact(executions.resume([workflow._tag, id], interrupt))))
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {

@@ -26,9 +26,10 @@ import {
   together,
   WorkflowFailed
 } from "./Executions.ts"
-import { despiteOutages, stalls } from "./outcomes.ts"
+import { stalls } from "./outcomes.ts"
 import { UnhandledFailures } from "./UnhandledFailures.ts"
 import { makeInstance } from "./effectInternals.ts"
+import { isOutage } from "../backend/errors.ts"
 
 export type Instance = WorkflowEngine.WorkflowInstance["Service"]
 
@@ -197,8 +198,8 @@ export class WorkflowRun {
 
   /** Commits an idempotent `body` while this run has the job. It waits for the end of an outage, to keep finished work. */
   checkpoint<A, E, R>(body: Effect.Effect<A, E, R>) {
-    const isOver = () => this.broken !== undefined || this.shared.store.engine.isClosing
-    return this.guard(despiteOutages(Tx.transact(Effect.andThen(this.fence, body)), isOver))
+    const retries = (error: unknown) => isOutage(error) && this.broken === undefined
+    return this.guard(this.shared.store.engine.outages.retry(Tx.transact(Effect.andThen(this.fence, body)), retries))
   }
 
   /** Adds an entry to the journal, in the current transaction. */

@@ -11,9 +11,12 @@ import { outsideTransactions } from "../transaction/run/outsideTransactions.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { quietTurns } from "./ArrivalOrder.ts"
 import { childSignal, type Entry, labelOf, now, type Outcome, type Ref } from "./Executions.ts"
-import { despiteOutages, type Schemas } from "./outcomes.ts"
+import { type Schemas } from "./outcomes.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 import { decodeOrStall, suspended } from "./steps.ts"
+import { despiteOutages } from "../transaction/run/patiently.ts"
+import { isOutage } from "../backend/errors.ts"
+import { Store } from "../transaction/Store.ts"
 
 /** Returns when the clock with this name ends, if there is one. */
 export const dueOf = (run: WorkflowRun, name: string): number | undefined => run.entry("clock", name)?.value as number
@@ -46,7 +49,13 @@ const readSignals = Effect.fnUntraced(function* (run: WorkflowRun) {
 const hasSignal = (run: WorkflowRun, name: string) => run.shared.executions.journal.has([...run.ref, "signal", name])
 
 const untilSignal = (run: WorkflowRun, name: string) =>
-  run.guard(despiteOutages(Tx.transact(Effect.flatMap(hasSignal(run, name), Tx.check)), () => run.broken !== undefined))
+  run.guard(
+    despiteOutages(
+      Store,
+      Tx.transact(Effect.flatMap(hasSignal(run, name), Tx.check)),
+      (error) => isOutage(error) && run.broken === undefined
+    )
+  )
 
 /** Waits until the store's time has reached `dueMillis`. */
 const untilDue = (run: WorkflowRun, dueMillis: number): Effect.Effect<void> =>

@@ -103,15 +103,6 @@ export const stalls = (cause: Cause.Cause<unknown>): boolean =>
     reason._tag === "Die" ? isForeignDefect(reason.defect) : isForeign(field(reason, "error"))
   )
 
-const backoff = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")])
-
-/** Repeats an idempotent effect during an outage of the store, unless the store has stopped or `isOver` says so. */
-export const despiteOutages = <A, E, R>(self: Effect.Effect<A, E, R>, isOver: () => boolean): Effect.Effect<A, E, R> =>
-  Effect.retry(self, {
-    schedule: backoff,
-    while: (error) => isOutage(error) && !isOver()
-  }) as Effect.Effect<A, E, R>
-
 /** Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage. */
 export const forever = <R>(self: Effect.Effect<unknown, StoreError, R>): Effect.Effect<void, never, R | Store> =>
   Effect.flatMap(Store, ({ engine }) => {
@@ -119,10 +110,7 @@ export const forever = <R>(self: Effect.Effect<unknown, StoreError, R>): Effect.
       engine.isClosing
         ? Effect.void
         : Effect.logError(`Workflows can't use the store, and try again in 10 seconds. ${error.message}`)
-    const logged = Effect.tapError(
-      despiteOutages(self, () => engine.isClosing),
-      log
-    )
+    const logged = Effect.tapError(engine.outages.retry(self, isOutage), log)
     return Effect.ignore(
       Effect.retry(logged, { schedule: Schedule.spaced("10 seconds"), while: () => !engine.isClosing })
     )

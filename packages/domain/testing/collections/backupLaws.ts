@@ -109,7 +109,7 @@ const restoreUnderRunningWriters = Effect.gen(function* () {
   const stop = ({ phase }: Backup.Progress) => (phase === "write" ? Effect.interrupt : Effect.void)
   yield* Fiber.await(yield* Effect.forkChild(Backup.restore(backup, { replace: true, onProgress: stop })))
   const exported = Stream.runDrain(Archive.export([accounts]))
-  for (const use of [newer.size, accounts.get(1), printer.withLock(Effect.void), backupOf(), exported]) {
+  for (const use of [newer.size, accounts.get(1), printer.withLockIfFree(Effect.void), backupOf(), exported]) {
     assert.match(String(yield* Effect.flip<unknown, unknown, Store>(use)), /being restored/)
   }
   yield* Backup.restore(backup)

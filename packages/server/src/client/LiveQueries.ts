@@ -13,6 +13,7 @@ import { LiveFeed, type OwnCall, type Shown } from "./LiveFeed.ts"
 import type { LiveClient, LiveQuery, Snapshot } from "./LiveTypes.ts"
 import { notAnswered } from "./retry.ts"
 import type { Servers } from "./Servers.ts"
+import { closedError } from "@weft/domain/internal/errors"
 
 /** Ends the optimistic update of the present call. Idempotent. */
 const OnArrival = Context.Reference<(() => void) | undefined>("@weft/server/OnArrival", {
@@ -56,7 +57,7 @@ export class LiveQueries implements LiveClient {
     this.#isClosed = true
     this.#servers.onConnect.delete(this.#onConnection)
     this.#servers.onDisconnect.delete(this.#onConnection)
-    for (const feed of this.#feeds.values()) feed.close(notAnswered("A live query", "the client has closed"))
+    for (const feed of this.#feeds.values()) feed.close(closedError())
   }
 
   readonly snapshot = (): Snapshot => this.#snapshot

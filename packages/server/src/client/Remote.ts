@@ -18,8 +18,17 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
-import { HolderSessions, unlessCutOff, untilCutOff } from "@weft/domain/internal/client"
-import { commitUnknown, denied, isOutage, isStoreFailure, undecodable } from "@weft/domain/internal/errors"
+import { HolderSessions, IsPatient, Outages, unlessCutOff, untilCutOff } from "@weft/domain/internal/client"
+import {
+  closedError,
+  commitUnknown,
+  denied,
+  isOutage,
+  isRefusedBy,
+  isStoreFailure,
+  isTransient,
+  undecodable
+} from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
@@ -36,7 +45,7 @@ import { type CallId, deduplicationMillis, shownId } from "../protocol/callId.ts
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
 import { isUnreadableResult } from "../protocol/protocolError.ts"
 import type { Resume } from "./resume.ts"
-import { whyUnanswered } from "./retry.ts"
+import { notAnswered, whyUnanswered } from "./retry.ts"
 
 /** How a connection retries calls. */
 export interface RemoteOptions {
@@ -72,8 +81,7 @@ export interface RemoteShape {
   readonly session: (store?: string) => Effect.Effect<ClientSession>
   /** Calls an operation whose result is a stream. With `resume`, it goes on after a lost connection. */
   readonly feed: (tag: string, payload: unknown, resume?: Resume<any, any>) => Stream.Stream<any, StoreError>
-  /** Whether the scope of this connection has begun to close. */
-  readonly isClosing: () => boolean
+  readonly outages: Outages
   readonly live: LiveClient
   /** Streams the results that a query has in the snapshots of `live`. */
   readonly follow: <A, E>(query: LiveQuery<A, E>) => Stream.Stream<A, E | StoreError>
@@ -107,8 +115,16 @@ export const make = (
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
     const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
-    const write = writer(client, connection, yield* datedCalls, live, routes)
     let isClosing = false
+    const identity = [...routes.keys()].find((tag) => tag.endsWith(".identity"))
+    const outages = new Outages({
+      label: () => "the server",
+      isClosed: () => isClosing,
+      closedError,
+      probe: identity === undefined ? Effect.void : Effect.suspend(() => client.ask(identity, {})),
+      fork: client.fork
+    })
+    const write = writer(client, connection, yield* datedCalls, live, routes, outages)
     yield* Effect.addFinalizer(() => Effect.sync(() => (isClosing = true)))
 
     const call: RemoteShape["call"] = (tag, payload) => {
@@ -127,15 +143,39 @@ export const make = (
 
     const feed: RemoteShape["feed"] = (tag, payload, resume) => {
       const headers = Effect.withFiber(outsideTransaction(tag, (fiber) => streamHeaders(fiber, connection)))
-      return open.stream(tag, Stream.unwrap(Effect.map(headers, (own) => client.listen(tag, payload, own, resume))))
+      const opened = open.stream(
+        tag,
+        Stream.unwrap(Effect.map(headers, (own) => client.listen(tag, payload, own, resume)))
+      )
+      return untilBegun(opened, outages)
     }
 
     const follow: RemoteShape["follow"] = (query) =>
       Stream.unwrap(
-        Effect.withFiber(outsideTransaction(query["~request"].tag, () => Effect.succeed(live.stream(query))))
+        Effect.withFiber(
+          outsideTransaction(query["~request"].tag, () => Effect.succeed(untilBegun(live.stream(query), outages)))
+        )
       )
 
-    return { weftVersion, call, session, feed, isClosing: () => isClosing, live, follow }
+    return { weftVersion, call, session, feed, outages, live, follow }
+  })
+
+/** The retries of a new wait or stream. If it waited for `maxCalls`, too, that limit would be void. */
+export const unlessTooMany = (error: unknown, isFirst: boolean): boolean =>
+  isTransient(error) && !(isFirst && isRefusedBy(error, "maxCalls"))
+
+/** Opens a stream again until it has an element. From then on, only `resume.ts` knows where to go on. */
+const untilBegun = <A, E>(self: Stream.Stream<A, E>, outages: Outages): Stream.Stream<A, E | StoreError> =>
+  Stream.suspend(() => {
+    let hasBegun = false
+    const watched = Stream.mapArray(self, (elements) => {
+      hasBegun = true
+      return elements
+    })
+    return outages.retryStream(
+      watched,
+      (error, isFirst) => (!hasBegun || outages.owner.isClosed()) && unlessTooMany(error, isFirst)
+    )
   })
 
 /** A remote call can't join a transaction, so there it is a defect. */
@@ -154,15 +194,18 @@ const cutOffOf = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> | u
   return sessions.length === 0 ? undefined : untilCutOff(sessions)
 }
 
-/** Returns the function that sends calls with an id, so that they take effect once. */
-const writer = (
-  { ask, retry, timeoutMillis }: Client,
-  connection: Connection,
-  date: DatedCalls,
-  live: LiveQueries,
-  routes: ReadonlyMap<string, Route>
-) => {
-  const ids = new CallIds()
+/** Returns the functions that undo a take whose result has not reached its caller. */
+const undoing = ({ ask, retry, timeoutMillis }: Client, connection: Connection, ids: CallIds, outages: Outages) => {
+  const askRequeue = (tag: string, id: CallId, unknown?: (loss: string) => StoreError) =>
+    ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, { unknown })
+  const mayBeForgotten = (sinceMillis: number) =>
+    connection.clock.currentTimeMillisUnsafe() - sinceMillis > deduplicationMillis
+
+  /** Undoes a take that got no response, as soon as a server answers. Its caller can then take again. */
+  const undoUnknown = (tag: string, id: CallId, sinceMillis: number, error: StoreError) =>
+    Effect.flatMap(Effect.isSuccess(outages.retry(askRequeue(tag, id))), (isUndone) =>
+      Effect.fail(isUndone && !mayBeForgotten(sinceMillis) ? notAnswered(tag, "its time was over") : error)
+    )
 
   /**
    * The caller of a take was interrupted. Until the server has answered, it may have taken something. An interrupted
@@ -173,15 +216,14 @@ const writer = (
       Effect.logWarning(
         `The result of ${tag} did not reach its caller, and its requeue is not confirmed: ${why}. If the call has taken something, that is lost. For items that must not get lost, use process`
       )
-    const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, { unknown: lost })
+    const asked = askRequeue(tag, id, lost)
     const schedule = Schedule.upTo(retry, { duration: timeoutMillis() })
     const requeued = Effect.retry(asked, { schedule, while: isOutage }).pipe(
       Effect.onError((cause) => warn(Cause.hasFails(cause) ? whyUnanswered(cause) : "the client was closed")),
       Effect.mapError((error) => (isStoreFailure(error) ? lost(error.reason.message) : error)),
       Effect.andThen(() => {
         ids.release(id)
-        const isOld = connection.clock.currentTimeMillisUnsafe() - sinceMillis > deduplicationMillis
-        return isOld ? warn("the servers may have forgotten the call") : Effect.void
+        return mayBeForgotten(sinceMillis) ? warn("the servers may have forgotten the call") : Effect.void
       })
     )
     // If the caller is cut off, this goes on without it.
@@ -189,6 +231,22 @@ const writer = (
       unlessCutOff(Fiber.join(connection.fork(requeued)), Effect.fail(lost("the caller's session has ended")))
     )
   }
+
+  return { requeue, undoUnknown }
+}
+
+/** Returns the function that sends calls with an id, so that they take effect once. */
+const writer = (
+  client: Client,
+  connection: Connection,
+  date: DatedCalls,
+  live: LiveQueries,
+  routes: ReadonlyMap<string, Route>,
+  outages: Outages
+) => {
+  const ids = new CallIds()
+  const { ask } = client
+  const { requeue, undoUnknown } = undoing(client, connection, ids, outages)
 
   return (tag: string, payload: unknown, mode: Mode, fiber: Fiber.Fiber<unknown, unknown>) => {
     const id = ids.next()
@@ -213,7 +271,11 @@ const writer = (
     const route = routes.get(tag)
     // A take that is interrupted while it waits for the snapshot is requeued, too.
     const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, send)
-    const asked = Effect.onExitPrimitive(sent, (exit) => {
+    const isUnanswered = (error: StoreError) =>
+      error.mayHaveTakenEffect && misunderstanding === undefined && fiber.getRef(IsPatient)
+    const known =
+      mode === "take" ? Effect.catchIf(sent, isUnanswered, (error) => undoUnknown(tag, id, sinceMillis, error)) : sent
+    const asked = Effect.onExitPrimitive(known, (exit) => {
       const isUndelivered =
         Exit.hasInterrupts(exit) ||
         misunderstanding !== undefined ||

@@ -37,7 +37,7 @@ import type { JobsForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../client/fences.ts"
-import { Remote } from "../client/Remote.ts"
+import { currentRemote, Remote } from "../client/Remote.ts"
 import { RequestId } from "./locks/fields.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
 import { Gap, wire, type Wire } from "../protocol/Wire.ts"
@@ -57,6 +57,7 @@ import {
 } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { Dropped, endCall, type Lease, leasing, remoteHandlers } from "./leases.ts"
+import { beginWait } from "../client/patiently.ts"
 
 const ChildPage = Schema.Struct({
   after: Schema.optional(Schema.Struct({ index: Schema.Number })),
@@ -231,6 +232,12 @@ const timed =
   ({ id, timeoutMillis, value }: Taken<A>, run: RemoteRun<B, any>) =>
     withTimeLimit(withoutPromise("handler", handler(value, run)), id, timeoutMillis)
 
+/** What a worker needs of its connection. */
+const ofConnection = {
+  outages: /* @__PURE__ */ Effect.map(currentRemote, ({ outages }) => outages),
+  isClosing: /* @__PURE__ */ Effect.map(Remote, ({ outages }) => outages.owner.isClosed())
+}
+
 const workersOf = <A, B>(
   { name, send, store }: Caller<JobsTable<A, B>>,
   { checkpoint = Dropped, error }: CollectionSchemas
@@ -280,7 +287,7 @@ const workersOf = <A, B>(
     runWorker({
       label,
       options,
-      isClosing: Effect.map(Remote, ({ isClosing }) => isClosing()),
+      ...ofConnection,
       scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
       start: (length, running) => ({
         loops: Array.from({ length }, () =>
@@ -311,7 +318,7 @@ const jobsHandle = <A, B>(
   name,
   ...addingHandle<A, B>(name, send),
   ...bulkHandle<A>(send),
-  awaitResult: (id) => send("awaitResult", { id }),
+  awaitResult: (id) => beginWait(send("awaitResult", { id })),
   get: (id) => send("get", { id }),
   list: (given, { after, limit } = {}) => {
     const list = (filter: State | Criteria) => send("list", { filter, after, limit })

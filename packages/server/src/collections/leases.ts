@@ -32,6 +32,7 @@ import type { CallId } from "../protocol/callId.ts"
 import { hasNoSession } from "../protocol/sessionHeaders.ts"
 import { omittable, type Wire } from "../protocol/Wire.ts"
 import type { Call } from "./Kind.ts"
+import { beginWait, patiently } from "../client/patiently.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
 
@@ -132,7 +133,7 @@ export interface Lease<A, B> {
   readonly item: A
   readonly id: CallId
   readonly session: ClientSession
-  /** Runs a call under the session, and retries it under overload. Returns `ifLost` if the session has ended. */
+  /** Runs a call under the session, and retries it in an outage. Returns `ifLost` if the session has ended. */
   readonly call: <C>(call: Calling<C>, ifLost: C) => Effect.Effect<C, StoreError>
   /**
    * Ends the lease. Returns `false` if it was lost. If no server answers for some seconds, it returns `true`, and goes on
@@ -146,10 +147,15 @@ export interface Lease<A, B> {
 const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, result: A) =>
   Effect.catchTag(call, "SessionLost", () => Effect.succeed(result))
 
-const isOverloaded = (error: StoreError) => error.reason._tag === "Overloaded"
-
 /** A result that can't be sent or stored makes the run a failure. Such an error is sent only as text. */
 const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
+
+/**
+ * Whether the error of a cancellation shows that the request holds nothing, so that the session need not end. The
+ * collection was dropped, or the server has also refused the request, as one without this member does.
+ */
+const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean =>
+  StoreError.is(error) && !error.isRetryable && ["SchemaMismatch", refusal?.reason._tag].includes(error.reason._tag)
 
 /** Waits for an item. Call it in an uninterruptible region, whose `restore` this is. The caller must end the lease. */
 export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
@@ -178,8 +184,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           )
           const settled = session.settle(
             Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
-            // A server that refuses both, such as one without this member, holds nothing. The session need not end.
-            (error) => StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
+            (error) => how._tag === "Cancelled" && holdsNothing(error, refusal)
           )
           return Effect.map(withinGrace(settled), () => {
             const exit = settled.pollUnsafe()
@@ -188,22 +193,24 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         })
       // The response may have waited while the machine slept. A copy of the call gets the item only if it is still ours.
       const take = Effect.filterOrElse(
-        calls.take(id),
+        beginWait(calls.take(id)),
         () => !session.mayBeOver(),
-        () => calls.take(id)
+        () => patiently(calls.take(id))
       )
       const taken = yield* Effect.exit(restore(orIfLost(session.run(take), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // A refusal would fail the handler, whose work would then be done again.
-        const untilAccepted = { schedule: session.connection.retry, while: isOverloaded }
-        const call = <C>(call: Calling<C>, ifLost: C) =>
-          orIfLost(session.run(Effect.retry(provided(call), untilAccepted)), ifLost)
+
+        const call = <C>(call: Calling<C>, ifLost: C) => orIfLost(session.run(provided(patiently(call))), ifLost)
         return { item: taken.value.value, id, session, call, end, refusedResult: () => refused }
       }
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
       yield* taken
     }
-  })
+  }).pipe(
+    // The session may fail to open.
+    beginWait
+  )
 
 /** Runs handlers with the items of a queue or a job queue, as `LeasedHandlers` does where the store is. */
 export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A) => string) => {

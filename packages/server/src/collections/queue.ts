@@ -23,6 +23,7 @@ import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
 import { withoutPromise } from "@weft/domain/internal/client"
+import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
 const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({
@@ -90,17 +91,16 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
 
 type QueueTable<A> = ReturnType<typeof queueTable<A>>
 
-/** `attempt` runs the operation, and `ready` waits until it can succeed. */
+/** `attempt` runs the operation, and `ready` waits until it can succeed. `begin` wraps the first attempt. */
 const untilDone = <A>(
   attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>,
-  ready: Effect.Effect<void, StoreError, Remote>
+  ready: Effect.Effect<void, StoreError, Remote>,
+  begin?: typeof beginWait
 ): Effect.Effect<A, StoreError, Remote> =>
   Effect.gen(function* () {
-    while (true) {
-      const done = yield* attempt
-      if (Option.isSome(done)) return done.value
-      yield* ready
-    }
+    let done = yield* begin?.(attempt) ?? attempt
+    while (Option.isNone(done)) done = yield* patiently(Effect.andThen(ready, attempt))
+    return done.value
   })
 
 const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): DPriorityQueue<A, Remote> => {
@@ -121,12 +121,13 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
       Effect.flatMap(send("size", {}), (size) => orFewer(min, halfOf(size), take))
     )
   }
-  const takeBetween = (min: number, max: number) =>
+  const takeBetween = (min: number, max: number, begin = min === 0 ? undefined : beginWait) =>
     untilDone(
       orFewer(min, max, (max) => send("takeBetween", { min, max })),
-      send("takeBetweenReady", { min, max })
+      send("takeBetweenReady", { min, max }),
+      begin
     )
-  const take = Effect.map(takeBetween(1, 1), (taken) => taken[0]!)
+  const takeOne = (begin: typeof beginWait) => Effect.map(takeBetween(1, 1, begin), (taken) => taken[0]!)
   return {
     name,
     offer: (value, options?: PriorityOptions) =>
@@ -140,9 +141,9 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
         send("offerAllReady", { values })
       )
     },
-    take,
+    take: takeOne(beginWait),
     takeN: (count) => takeBetween(count, count),
-    takeBetween,
+    takeBetween: (min, max) => takeBetween(min, max),
     poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
     pollUpTo: (max) => orFewer(0, max, (max) => send("pollUpTo", { max })),
     peek: send("peek", {}),
@@ -151,7 +152,7 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     isEmpty: send("isEmpty", {}),
     isFull: send("isFull", {}),
     clear: send("clear", {}),
-    stream: Stream.fromEffectRepeat(take),
+    stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
     process: (handler) => handle(({ item }) => withoutPromise("handler", handler(item.value, item))),
     takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
     delayed: (page) => send("delayed", { limit: page?.limit }),

@@ -1,14 +1,14 @@
 /** Functions of the server (`ServerFunction`) over RPC. */
 import * as Effect from "effect/Effect"
 import { hasProperty } from "effect/Predicate"
-import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type { StoreKey } from "@weft/domain/extension"
 import { JsonCodec } from "@weft/domain/internal"
-import { StoreError } from "@weft/domain/StoreError"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { wire } from "../protocol/Wire.ts"
 import { type Call, type Caller, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
+import { patiently } from "../client/patiently.ts"
 
 /** The options of `ServerFunction.make` and of `ServerQuery.make`. */
 export interface Options<
@@ -71,18 +71,13 @@ interface FunctionTable<P, A, E> {
 
 type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Effect<A, E | StoreError, Remote>
 
-/** A refusal would fail the handler of a job, whose work would then be done again. The handler ends with its lease. */
-const untilAccepted = {
-  schedule: Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("500 millis")])),
-  while: (error: unknown) => StoreError.is(error) && error.reason._tag === "Overloaded"
-}
-
 /** `hasLease`: the payload has a `JobLease`. */
 const functionHandle =
   <P, A, E>({ send }: Caller<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
   (args, { idempotencyKey } = {}) => {
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
-    return hasLease ? (Effect.retry(call, untilAccepted) as typeof call) : call
+    // A refusal would fail the handler of a job, whose work would then be done again. The handler ends with its lease.
+    return hasLease ? patiently(call) : call
   }
 
 export interface FunctionKind extends KindTypes {

@@ -5,10 +5,12 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
+import { currentRemote, type Remote } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { withoutPromise } from "@weft/domain/internal/client"
+import { beginWait } from "../client/patiently.ts"
+import { isOutage } from "@weft/domain/internal/errors"
 
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
@@ -80,10 +82,13 @@ const topicHandle = <A>({ listen, name, send }: Caller<TopicTable<A>>): RemoteTo
   const subscription = (name: string): RemoteSubscription<A> => ({
     name,
     process: (handler) =>
-      Effect.flatMap(send("next", { name }), (message) =>
+      Effect.flatMap(beginWait(send("next", { name })), (message) =>
         Effect.tap(
           Effect.suspend(() => withoutPromise("handler", handler(message))),
-          send("done", { name, position: message.position })
+          // Idempotent, so it is also repeated after `CommitUnknown`.
+          Effect.flatMap(currentRemote, ({ outages }) =>
+            outages.retry(send("done", { name, position: message.position }), isOutage)
+          )
         )
       ),
     seek: (to) => send("seek", { name, to }),

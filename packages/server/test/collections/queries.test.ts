@@ -7,6 +7,8 @@ import * as References from "effect/References"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import * as Latch from "effect/Latch"
+import * as Logger from "effect/Logger"
 import { Backend, DMap, Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { nextOf } from "@weft/domain/testing/collections/liveLaws"
@@ -202,12 +204,16 @@ it.live("follow goes on at another server with a snapshot", () =>
   })
 )
 
-it.live("a live query that reaches no server fails after the timeout", () =>
+it.live("a live query that reaches no server logs that after the timeout, and goes on", () =>
   Effect.gen(function* () {
     const port = yield* proxy(() => 1)
-    const error = yield* Effect.flip(
-      Effect.provide(Stream.runHead(remote.above.live({ points: 0 })), connect(port.port, 50))
+    const warned = Latch.makeUnsafe()
+    const logger = Logger.make(
+      ({ message }) => String(message).includes("Calls to the server fail") && warned.openUnsafe()
     )
-    assert.include(String(error), "Unavailable")
+    const first = Effect.provide(Stream.runHead(remote.above.live({ points: 0 })), connect(port.port, 50))
+    const waiting = yield* Effect.forkChild(Effect.provide(first, Logger.layer([logger])))
+    yield* warned.await
+    assert.isUndefined(waiting.pollUnsafe())
   })
 )

@@ -458,6 +458,12 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return { tuple, value: storedValue, restore: cleanup, returns: deliveriesOf(storedValue) }
   }
 
+  /** Whether a take still waits. A drop or a reset removes its ticket, but not the cleanup action in its session. */
+  isWaiting(tx: TxView, cleanupKey: Key, ticketKey: Key): boolean {
+    tx.prefetch([cleanupKey, ticketKey], [])
+    return tx.get(cleanupKey) !== undefined && tx.get(ticketKey) !== undefined
+  }
+
   /** Returns the waiting takes, in the order of their arrival. */
   tickets(tx: TxView): ReadonlyArray<StampedTicket> {
     return ticketsBelow(tx, this.keys.tickets)

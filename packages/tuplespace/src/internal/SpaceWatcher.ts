@@ -23,7 +23,6 @@ import {
   type StoreShape
 } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { endsWaits } from "@weft/domain/internal/errors"
 import type { Compiled, Predicates } from "../core/Template.ts"
 import * as matchInStore from "./matchInStore.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
@@ -43,8 +42,6 @@ const fullSpaceSearchMillis = 10
 const maxExpirySearch = 256
 /** It stops after this time without anything that waits, in milliseconds. */
 export const idleMillis = 1000
-/** Backoff after a failure of the store, in milliseconds. */
-const retryMillis = 100
 
 /** A read that waits. */
 export interface Reader<T> {
@@ -100,8 +97,13 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   get waitUntilFollowing(): Effect.Effect<void, StoreError> {
     return Effect.suspend(() => {
       this.start()
-      return Deferred.await(this.isFollowing)
+      return this.unlessClosed(Deferred.await(this.isFollowing))
     })
+  }
+
+  /** The fibers of this watcher end with the store, and nothing else would end a wait for them. */
+  unlessClosed(wait: Effect.Effect<void, StoreError>): Effect.Effect<void, StoreError> {
+    return Effect.raceFirst(wait, Deferred.await(this.store.engine.closed))
   }
 
   private start(): void {
@@ -211,8 +213,8 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     return Effect.provideService(self, this.cells.base.store, this.store) as Effect.Effect<A, E>
   }
 
-  private get followChanges(): Effect.Effect<never> {
-    const { backend } = this.store.engine
+  private get followChanges(): Effect.Effect<never, StoreError> {
+    const { backend, outages } = this.store.engine
     const { tuples } = this.cells.keys
     const ranges = [{ start: tuples, end: prefixEnd(tuples) }]
     const from = Effect.map(backend.read({ keys: [], ranges: [] }), ({ version }) => version)
@@ -226,13 +228,13 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
         )
       )
     })
-    const followOrTell = Effect.catch(followOnce, (error) => Effect.sync(() => this.tellRefusal(error)))
-    return Effect.forever(Effect.andThen(followOrTell, Effect.sleep(retryMillis)))
+    const followOrTell = Effect.tapError(followOnce, (error) => Effect.sync(() => this.tellRefusal(error)))
+    return Effect.forever(outages.retry(followOrTell, () => true))
   }
 
   /** If the store refuses to be followed, nothing else would end what waits for it. */
   private tellRefusal(error: StoreError): void {
-    if (!endsWaits(error)) return
+    if (error.isOutage) return
     // They read the store, and get its error.
     for (const reader of this.readers) reader.lookAgain()
     const before = this.isFollowing
@@ -276,24 +278,23 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     })
   }
 
-  private get matchForever(): Effect.Effect<never> {
-    const round: Effect.Effect<void> = Effect.suspend(() => {
+  private get matchForever(): Effect.Effect<never, StoreError> {
+    const round = Effect.suspend(() => {
       const newKeys = {
         tickets: takeSome(this.tickets).sort(byStamp),
         tuples: takeSome(this.tuples).sort(),
         onUnreadable: this.matchAllTickets
       }
-      return Effect.catch(this.matchNewItems(newKeys, false), () => {
-        this.keepForNextRound(newKeys)
-        return Effect.sleep(retryMillis)
-      })
+      return Effect.tapError(this.matchNewItems(newKeys, false), () =>
+        Effect.sync(() => this.keepForNextRound(newKeys))
+      )
     })
     return Effect.forever(
       Effect.andThen(
         Queue.take(this.wakeUps),
         Effect.whileLoop({
           while: () => this.tickets.size + this.tuples.size > 0 && this.waitingTakes.size > 0,
-          body: () => round,
+          body: () => this.store.engine.outages.retry(round, () => true),
           step: () => undefined
         })
       )

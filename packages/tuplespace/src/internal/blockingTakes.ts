@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
 import { outsideLocks, releaseInBackground, retry, shapeOf, versionedOf, type TxView } from "@weft/domain/extension"
-import { isInTransaction, withoutYield } from "@weft/domain/internal"
+import { isInTransaction, patiently, withoutYield } from "@weft/domain/internal"
 import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
@@ -41,17 +41,17 @@ type StoreEffect<A> = Effect.Effect<A, Failure, any>
 /** [9, 10, 14] Removes and returns the oldest match. Waits in the queue if there is none. */
 export const take = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>): StoreEffect<{ readonly tuple: T }> =>
   Effect.uninterruptibleMask((restore) =>
-    Effect.flatMap(takeInGroup(context), (found): StoreEffect<{ readonly tuple: T }> => {
+    Effect.flatMap(takeInGroup(context, restore), (found): StoreEffect<{ readonly tuple: T }> => {
       if (found !== undefined) return keepOrRequeue(context.cells, found, restore)
       return Effect.flatMap(waitForDelivery(context, restore), (cleanupKey) => {
         const receive = context.cells.base.operation("receive", (tx) => {
           const received = context.cells.receivedTuple(tx, cleanupKey)
-          if (received === undefined || received === "gone") return undefined
-          context.cells.settle(tx, cleanupKey, "received")
-          return received
+          const isThere = typeof received === "object"
+          context.cells.settle(tx, cleanupKey, isThere ? "received" : "cancelled")
+          return isThere ? received : undefined
         })
         return Effect.flatMap(orRequeue(context.cells, cleanupKey, receive), (received) =>
-          // The session ended after the hand-over, so the tuple went back. Take again.
+          // The session ended after the hand-over, so the tuple went back. Or the space was removed. Take again.
           received === undefined ? restore(take(context)) : keepOrRequeue(context.cells, received, restore)
         )
       })
@@ -59,7 +59,10 @@ export const take = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
   )
 
 /** Takes a match if there is one. All takes with an equal template in this process share one transaction. */
-const takeInGroup = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>): StoreEffect<Taken<T> | undefined> =>
+const takeInGroup = <T extends ReadonlyArray<unknown>>(
+  context: TakeContext<T>,
+  restore: Restore
+): StoreEffect<Taken<T> | undefined> =>
   Effect.withFiber((fiber) => {
     const { cells, compiled, watcher } = context
     const name = keyOfPlainTemplate(compiled)
@@ -67,6 +70,7 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
     const shape = shapeOf(fiber, { store: cells.base.store, mayNeedEffect: false })
     if (name === undefined || shape === undefined) return takeIfUnawaited(context)
     return watcher.takeInGroup(name, {
+      restore,
       take: (wanted, found) => {
         let count = 0
         const countWanted = () => {
@@ -200,7 +204,7 @@ const waitForDelivery = <T extends ReadonlyArray<unknown>>(
       watcher.setTicketKey(nonce, value.prefix + stamp)
       const ownKey = (cleanupKey = takesPrefix(currentSession.id) + stamp)
       const waitForTuple = base.operation("await", (tx) => {
-        if (cells.receivedTuple(tx, ownKey) === undefined) throw retry
+        if (cells.isWaiting(tx, ownKey, value.prefix + stamp)) throw retry
       })
       yield* Effect.raceFirst(waitForTuple, Deferred.await(failed))
       return ownKey
@@ -244,7 +248,10 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
       if (receivedTuple === undefined || receivedTuple === "gone") return yield* restore(takeLeased(context))
       const shape = yield* cells.base.store
       const done = Effect.flatMap(
-        cells.base.operation("done", (tx) => cells.settle(tx, cleanupKey, "done") === "deleteTuple"),
+        patiently(
+          cells.base.store,
+          cells.base.operation("done", (tx) => cells.settle(tx, cleanupKey, "done") === "deleteTuple")
+        ),
         (isHeld) => (isHeld ? Effect.void : Effect.fail(leaseLost(context)))
       )
       return {
@@ -340,7 +347,7 @@ export const read = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
           mustLookAgain = false
           return yield* follow
         }
-        yield* waitForMore
+        yield* watcher.unlessClosed(waitForMore)
       }
     })
     const tuple = yield* Effect.suspend(() => {

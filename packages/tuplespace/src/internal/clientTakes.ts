@@ -146,9 +146,9 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
     const ticket = "index" in take ? take : take.cleanup
     if ("prefix" in ticket) watcher.setTicketKey(nonce, ticket.prefix + stamp)
     const delivery = base.operation("await", (tx) => {
-      const leased = tupleAt(tx, cells, takesPrefix(session.id) + stamp)
-      if (leased === undefined) throw retry
-      return leased
+      const cleanupKey = takesPrefix(session.id) + stamp
+      if ("prefix" in ticket && cells.isWaiting(tx, cleanupKey, ticket.prefix + stamp)) throw retry
+      return tupleAt(tx, cells, cleanupKey) ?? Option.none()
     })
     return yield* Effect.raceFirst(delivery, Deferred.await(failed))
   })

@@ -30,6 +30,7 @@ import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { replaceIfEmpty } from "./replaceIfEmpty.ts"
 import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 
 export type { DropProgress } from "./drop.ts"
 export type { IndexProgress } from "../../collections/map/indexVerification.ts"
@@ -95,7 +96,7 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * - `SchemaMismatch`: a migration is missing or does not match, and no value was written. Or an index's `of` gives other
  *   keys each time.
  * - `Undecodable`: some values can't be converted. The error names them. It tries the others, up to 100 failures.
- * - `Unavailable`: old values keep appearing, or the store can't be reached.
+ * - `Unavailable`: old values keep appearing. An outage is no error: it waits for the store.
  * - `InvalidInput`: it was called inside a transaction.
  *
  * - Conflicts: writers of the values of a step. The step gives way to them.
@@ -132,15 +133,18 @@ export const migrate = <C extends Named, E = never, R = never>(
       return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)
     }
     const base = yield* baseOf(collection)
-    yield* replaceIfEmpty(base)
-    const indexes = Description.of(collection)?.indexUpkeep
-    if (indexes !== undefined) yield* indexes.complete
-    let done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
-    for (const part of base.parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
-    if (indexes === undefined) return done
-    yield* indexes.mend({ ...options, maxEntries: Infinity, pace: thenPause })
-    yield* indexes.dropMigrated
-    return done
+    const steps = Effect.gen(function* () {
+      yield* replaceIfEmpty(base)
+      const indexes = Description.of(collection)?.indexUpkeep
+      if (indexes !== undefined) yield* indexes.complete
+      let done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
+      for (const part of base.parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
+      if (indexes === undefined) return done
+      yield* indexes.mend({ ...options, maxEntries: Infinity, pace: thenPause })
+      yield* indexes.dropMigrated
+      return done
+    })
+    return yield* patiently(base.store, steps)
   })
 
 /**
@@ -218,7 +222,7 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
  * can call it as often as you like. Locks that are held stay, and so do a server's own collections, such as its rights.
  *
  * It is not atomic: others see some collections empty and some not, and what they write meanwhile may stay. A collection
- * of more than 500 cells fails with `SchemaMismatch` while it is being removed, which ends its workers. If it fails or is
+ * of more than 500 cells fails with `Unavailable` while it is being removed, and its workers wait. If it fails or is
  * interrupted, a part of the store is gone. Call it again, which removes the rest.
  *
  * - Errors: `InvalidInput` inside a transaction.

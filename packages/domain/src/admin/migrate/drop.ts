@@ -49,7 +49,7 @@ const begin = (
   if (isEmpty) return { existed: false, droppedIn: history.droppedIn }
   const generation = raiseGeneration(tx, name)
   const droppedIn = isFencing ? generation : history.droppedIn
-  writeHistory(tx, name, { ...history, isDropping: true, droppedIn })
+  writeHistory(tx, name, { ...history, isDropping: true, droppedIn, ...(!isFencing && { isReset: true }) })
   // Index cells go before their entries. A process that has the map open must not trust what is left of them.
   tx.delete(generationsKey(encode([name, null])))
   return { existed: true, droppedIn }

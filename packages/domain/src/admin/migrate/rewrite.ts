@@ -25,6 +25,7 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import { scan } from "../../transaction/scan.ts"
 import { isFenced, raiseGeneration } from "../../schema/generation.ts"
 import { readPage } from "../../schema/valueCells.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
 
 /** How far `migrate` is. The numbers count this call only. */
 export interface MigrateProgress {
@@ -211,7 +212,7 @@ export class Rewriter<E, R> {
       const { places } = this.#base.registration
       const { engine }: StoreShape = yield* this.#base.store
       const spans = yield* places.spans
-      const first = yield* scan(engine.backend, spans).pipe(
+      const first = yield* scan(engine.patient, spans).pipe(
         Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
         Stream.flattenIterable,
         Stream.runHead
@@ -233,7 +234,10 @@ export class Rewriter<E, R> {
   #rewriteSpan(first: Key, end: Key): Effect.Effect<void, StoreError | E, any> {
     return Effect.gen({ self: this }, function* () {
       for (let start: Key | undefined = first; start !== undefined;) {
-        const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(this.#base.store, { start, end })
+        const page: Effect.Success<ReturnType<typeof readPage>> = yield* despiteOutages(
+          this.#base.store,
+          readPage(this.#base.store, { start, end })
+        )
         const keys = yield* this.#oldAmong(page.entries)
         for (let i = 0; i < keys.length; i += this.#valuesPerStep) {
           yield* this.#rewrite(keys.slice(i, i + this.#valuesPerStep))
@@ -292,5 +296,6 @@ export class Rewriter<E, R> {
 const stillWritten = (name: string, key: Key): StoreError =>
   unavailable(
     `The migration of ${JSON.stringify(name)} is not finished: after ${maxPasses} passes there are old values again, such as ${format(key)}. ` +
-      "No data is lost. A process with the old Schema probably still writes. Stop it, and run the migration again"
+      "No data is lost. A process with the old Schema probably still writes. Stop it, and run the migration again",
+    { code: "Contended" }
   )

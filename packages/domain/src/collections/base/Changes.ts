@@ -22,6 +22,7 @@ import { type Page, scan } from "../../transaction/scan.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
 
 /** A position in a change stream, from which it can resume. Every change has one. */
 export interface Position {
@@ -219,7 +220,10 @@ export const commits = <C>(
     // The saved position to resume from. It is cleared when the stream reaches the position's commit.
     let position = typeof given === "object" ? given : undefined
     // A position may be in the middle of a commit. So the stream starts before that commit, and skips what was handled.
-    const from = yield* startOf(engine, position === undefined ? (given as Version | undefined) : position.version - 1)
+    const from = yield* startOf(
+      engine.patient,
+      position === undefined ? (given as Version | undefined) : position.version - 1
+    )
     // The consumer expects `Evicted` for expired items, but the process that wrote them may have ended. So from now on
     // this process evicts them, too.
     const { expiring } = base
@@ -227,7 +231,7 @@ export const commits = <C>(
     if (expiring !== undefined)
       engine.evictor.scheduleEviction(expiring, engine.nowMillis(clock), clock, "foreignWrite")
     const after = (record: CommitRecord, handledIndex: number) =>
-      changesOf(record, handledIndex, record.id.client === engine.clientId)
+      despiteOutages(base.store, changesOf(record, handledIndex, record.id.client === engine.clientId))
     const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<C | Gap>, StoreError, any> => {
       const saved = position
       if (change._tag === "Gap" || change.version > from) position = undefined
@@ -246,7 +250,7 @@ export const commits = <C>(
         : Effect.flatMap(onPosition(change._tag === "Commit" ? change.version - 1 : change.version), () =>
             convert(change)
           )
-    return engine.backend
+    return engine.patient
       .changes({ from, ranges, values: true, progress: onPosition === undefined ? false : undefined })
       .pipe(Stream.mapEffect(step), Stream.flattenIterable)
   })
@@ -299,27 +303,33 @@ export const pages = <K, V>(
   bounds?: Bounds<K>
 ): Stream.Stream<Omit<Snapshot<K, V>, "_tag">, StoreError, any> => {
   const decoded = ({ entries, version }: Page) =>
-    base.operation("stream", (tx) => {
-      const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
-      const live = entries.filter(({ cell }) => !base.isExpired(tx, cell.value))
-      const values = base.values.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
-      const readable: Array<readonly [K, V]> = []
-      const unreadable: Array<UnreadableEntry<K>> = []
-      for (const [i, value] of values.entries()) {
-        const key = tryRead(() => keyOf(live[i]!.key))
-        const entry = Result.flatMap(key, (key) => Result.map(value, (value) => [key, value] as const))
-        if (Result.isSuccess(entry)) readable.push(entry.success)
-        else unreadable.push({ key: Result.getOrUndefined(key), error: entry.failure })
-      }
-      return { version, entries: readable, unreadable }
-    })
+    despiteOutages(
+      base.store,
+      base.operation("stream", (tx) => {
+        const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
+        const live = entries.filter(({ cell }) => !base.isExpired(tx, cell.value))
+        const values = base.values.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
+        const readable: Array<readonly [K, V]> = []
+        const unreadable: Array<UnreadableEntry<K>> = []
+        for (const [i, value] of values.entries()) {
+          const key = tryRead(() => keyOf(live[i]!.key))
+          const entry = Result.flatMap(key, (key) => Result.map(value, (value) => [key, value] as const))
+          if (Result.isSuccess(entry)) readable.push(entry.success)
+          else unreadable.push({ key: Result.getOrUndefined(key), error: entry.failure })
+        }
+        return { version, entries: readable, unreadable }
+      })
+    )
   // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
-  const within = base.checkedOperation("stream", () => rangeOf(base.items, key, bounds))
+  const within = despiteOutages(
+    base.store,
+    base.checkedOperation("stream", () => rangeOf(base.items, key, bounds))
+  )
   return Stream.unwrap(
     Effect.gen(function* () {
       const { engine } = yield* storeIn(base.store)
       const { end, start } = yield* within
-      return Stream.mapEffect(scan(engine.backend, [{ start, end }]), decoded)
+      return Stream.mapEffect(scan(engine.patient, [{ start, end }]), decoded)
     })
   )
 }

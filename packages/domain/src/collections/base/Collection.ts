@@ -59,7 +59,9 @@ export interface SetOptions {
  * operation runs again after `Hooks.indexes.catchUp` has added them.
  */
 export const outdatedIndex = sharedByCopies("outdatedIndex", () =>
-  unavailable("Other processes have changed more entries than this one has indexed. Nothing was written. Try again")
+  unavailable("Other processes have changed more entries than this one has indexed. Nothing was written. Try again", {
+    code: "Contended"
+  })
 )
 
 /** The value of index cells. Only their presence matters. */

@@ -33,15 +33,13 @@ import { type KeySpan, scanToEnd } from "../../transaction/scan.ts"
 import type { Followed } from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import { FollowedCopy, type Row, type RowChange } from "./FollowedCopy.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
 
 /** The most entries or changes that one operation decodes. Between two such operations, new changes can arrive. */
 const decodedAtOnce = 1024
 
 /** The queue of changes has at least so many places. */
 const minQueuedChanges = 64
-
-/** How often a follower looks whether a restore has ended, in milliseconds. */
-const restoreRetryMillis = 500
 
 type StoredChange = Omit<RowChange<never, never>, "before" | "after"> & {
   readonly before: Value | undefined
@@ -65,13 +63,16 @@ class Follower<K, V> {
 
   #checkNotDropped(): Effect.Effect<void, StoreError, any> {
     this.#mayBeDropped = false
-    return this.#base.checkedOperation("follow", () => undefined)
+    return despiteOutages(
+      this.#base.store,
+      this.#base.checkedOperation("follow", () => undefined)
+    )
   }
 
   /** Streams one snapshot and its changes. Ends at a gap in the changes. */
   readonly untilGap: Stream.Stream<Followed<K, V>, StoreError, any> = Stream.unwrap(
     Effect.gen({ self: this }, function* () {
-      const scanned = yield* scanToEnd(this.#engine.backend, this.#span, (entries, at) => this.#decode(entries, at))
+      const scanned = yield* scanToEnd(this.#engine.patient, this.#span, (entries, at) => this.#decode(entries, at))
       if (scanned === undefined) return Stream.empty
       const { changed, rows, version } = scanned
       const capacity = Math.max(minQueuedChanges, rows.length + changed.size)
@@ -97,7 +98,7 @@ class Follower<K, V> {
   )
 
   #changesAfter(from: Version): Stream.Stream<StoredChange, StoreError> {
-    const { backend, clientId } = this.#engine
+    const { clientId, patient } = this.#engine
     const { end, start } = this.#span
     const changesOf = (change: Change): ReadonlyArray<StoredChange> => {
       if (change._tag !== "Commit") return []
@@ -114,7 +115,7 @@ class Follower<K, V> {
           commit: { version, index, origin, isLocal, ...mark, atMillis }
         }))
     }
-    return backend
+    return patient
       .changes({ from, ranges: [...this.#base.upkeepRanges, this.#span], values: true, progress: false })
       .pipe(
         Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
@@ -167,8 +168,11 @@ class Follower<K, V> {
       entries.slice(i * decodedAtOnce, (i + 1) * decodedAtOnce)
     )
     const decodePart = (part: ReadonlyArray<Entry>) =>
-      this.#base.operation("follow", (tx) =>
-        this.#base.values.convertAll(part, ({ cell, key }) => this.#rowOf(tx, key, cell.value, version))
+      despiteOutages(
+        this.#base.store,
+        this.#base.operation("follow", (tx) =>
+          this.#base.values.convertAll(part, ({ cell, key }) => this.#rowOf(tx, key, cell.value, version))
+        )
       )
     return Effect.map(
       Effect.forEach(parts, (part) => Effect.tap(decodePart(part), Effect.yieldNow)),
@@ -177,13 +181,16 @@ class Follower<K, V> {
   }
 
   #decodeChanges(changes: ReadonlyArray<StoredChange>): Effect.Effect<ReadonlyArray<RowChange<K, V>>, StoreError, any> {
-    return this.#base.operation("follow", (tx) =>
-      this.#base.values.convertAll(changes, ({ after, at, before, commit }) => ({
-        at,
-        commit,
-        before: before && this.#rowOf(tx, at, before, commit.version),
-        after: after && this.#rowOf(tx, at, after, commit.version)
-      }))
+    return despiteOutages(
+      this.#base.store,
+      this.#base.operation("follow", (tx) =>
+        this.#base.values.convertAll(changes, ({ after, at, before, commit }) => ({
+          at,
+          commit,
+          before: before && this.#rowOf(tx, at, before, commit.version),
+          after: after && this.#rowOf(tx, at, after, commit.version)
+        }))
+      )
     )
   }
 }
@@ -228,24 +235,15 @@ export const follow = <K, V>(
     Effect.gen(function* () {
       const { engine } = yield* storeIn(base.store)
       // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
-      const { end, start } = yield* base.operation("follow", () => rangeOf(base.items, key, bounds))
-      const { untilGap } = new Follower(base, key, { start, end }, engine)
-      let isWaiting = false
-      const warn = (text: string) => Effect.logWarning(`follow of ${JSON.stringify(base.name)} ${text}`)
-      const afterGap = Effect.suspend(() => {
-        isWaiting = false
-        return warn(
-          "has missed changes, because it was too slow or the store has begun a new epoch. It reads a new snapshot"
-        )
-      })
-      const duringRestore = Effect.suspend(() => {
-        const warning = isWaiting ? Effect.void : warn("waits for a restore to end. Its copy is outdated until then")
-        isWaiting = true
-        return Effect.andThen(warning, Effect.sleep(restoreRetryMillis))
-      })
-      return Stream.concat(untilGap, Stream.fromEffectDrain(afterGap)).pipe(
-        Stream.catchIf(isRestoreNotComplete, () => Stream.fromEffectDrain(duringRestore)),
-        Stream.forever
+      const { end, start } = yield* despiteOutages(
+        base.store,
+        base.operation("follow", () => rangeOf(base.items, key, bounds))
       )
+      const { untilGap } = new Follower(base, key, { start, end }, engine)
+      const afterGap = Effect.logWarning(
+        `follow of ${JSON.stringify(base.name)} has missed changes, because it was too slow or the store has begun a new epoch. It reads a new snapshot`
+      )
+      const restored = engine.outages.retryStream(untilGap, isRestoreNotComplete)
+      return Stream.forever(Stream.concat(restored, Stream.fromEffectDrain(afterGap)))
     })
   )

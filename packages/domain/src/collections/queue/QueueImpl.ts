@@ -31,6 +31,7 @@ import { invalidInput, limitExceeded, undecodable } from "../../backend/errors.t
 import type { StoreError, Undecodable } from "../../backend/StoreError.ts"
 import { withoutPromise } from "../../transaction/run/promises.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -76,7 +77,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       take: (wanted, found) => this.#claims.take({ ...one, wanted, found }),
       requeue: one.requeue
     })
-    this.take = Effect.map(takes.takeOne, ({ value }) => value)
+    this.take = Effect.map(patiently(base.store, takes.takeOne), ({ value }) => value)
     this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this, this.#claims))
   }
 
@@ -243,12 +244,18 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   readonly takeN = (count: number) =>
-    this.base.operation("takeN", (tx) => {
-      checkCount("The number to take", count, 0)
-      return this.#takeValues(tx, count, count)
-    })
+    patiently(
+      this.base.store,
+      this.base.operation("takeN", (tx) => {
+        checkCount("The number to take", count, 0)
+        return this.#takeValues(tx, count, count)
+      })
+    )
 
-  readonly takeBetween = (min: number, max: number) => {
+  readonly takeBetween = (min: number, max: number) =>
+    min === 0 ? this.#takeBetween(min, max) : patiently(this.base.store, this.#takeBetween(min, max))
+
+  #takeBetween(min: number, max: number) {
     if ((min === 0 || min === 1) && isBulkCount(max))
       return inSmallSteps(max, (limit) => this.#takeSome("takeBetween", min, limit))
     return inSmallSteps(max, (limit) =>

@@ -34,6 +34,7 @@ import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf, t
 import { maxPageMessages, Retention } from "./Retention.ts"
 import { type NoPromise, withoutPromise } from "../../transaction/run/promises.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -445,19 +446,25 @@ class Impl<A> implements DTopic<A, any> {
    * resume if its connection breaks before the first message.
    */
   readonly messagesFrom = (from: From | undefined) => {
-    const begin = this.#base.operation("messages", (tx) => {
-      if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: tx.epoch }
-      const cursor = this.#withTag(tx, from)
-      this.#isLost(tx, cursor)
-      return { cursor, epoch: epochOfCursor(cursor) }
-    })
+    const begin = patiently(
+      this.#base.store,
+      this.#base.operation("messages", (tx) => {
+        if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: tx.epoch }
+        const cursor = this.#withTag(tx, from)
+        this.#isLost(tx, cursor)
+        return { cursor, epoch: epochOfCursor(cursor) }
+      })
+    )
     return Effect.map(begin, (first) => {
       let { cursor, epoch } = first
       const page = inSmallSteps(maxPageMessages, (limit) =>
-        this.#base.operation("messages", (tx) => {
-          const isLost = this.#isLost(tx, cursor)
-          return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit) }
-        })
+        patiently(
+          this.#base.store,
+          this.#base.operation("messages", (tx) => {
+            const isLost = this.#isLost(tx, cursor)
+            return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit) }
+          })
+        )
       )
       const messages = Stream.fromEffectRepeat(
         Effect.map(page, ({ isLost, messages }) => {
@@ -530,26 +537,35 @@ class Impl<A> implements DTopic<A, any> {
     }
     return {
       name,
-      take: this.#base.operation("take", (tx) => {
-        const message = readOne(tx, cursorIn(tx))
-        moveAfter(tx, message)
-        return message
-      }),
+      take: patiently(
+        this.#base.store,
+        this.#base.operation("take", (tx) => {
+          const message = readOne(tx, cursorIn(tx))
+          moveAfter(tx, message)
+          return message
+        })
+      ),
       process: (handler) =>
         Effect.flatMap(
-          this.#base.operation("process", (tx) => {
-            const cursor = cursorIn(tx)
-            return { cursor, message: readOne(tx, cursor), epoch: tx.epoch }
-          }),
+          patiently(
+            this.#base.store,
+            this.#base.operation("process", (tx) => {
+              const cursor = cursorIn(tx)
+              return { cursor, message: readOne(tx, cursor), epoch: tx.epoch }
+            })
+          ),
           ({ cursor, epoch, message }) =>
             Effect.tap(
               Effect.suspend(() => withoutPromise("handler", handler(message))),
-              this.#base.operation("process.acknowledge", (tx) => {
-                // While the handler ran, another reader may have moved or removed the subscription. Its position is
-                // then left alone.
-                const now = tx.get(this.#subscriptionKey(name))
-                if (now !== undefined && cursorOf(now) === cursor) moveAfter(tx, message, epoch)
-              })
+              patiently(
+                this.#base.store,
+                this.#base.operation("process.acknowledge", (tx) => {
+                  // While the handler ran, another reader may have moved or removed the subscription. Its position is
+                  // then left alone.
+                  const now = tx.get(this.#subscriptionKey(name))
+                  if (now !== undefined && cursorOf(now) === cursor) moveAfter(tx, message, epoch)
+                })
+              )
             )
         ),
       seek: (to) =>

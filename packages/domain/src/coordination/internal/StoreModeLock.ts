@@ -19,7 +19,7 @@ import type * as Lock from "../../locks/LockTree.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
-import { enqueue, type Requester, requestUnderSession } from "../../locks/internal/requestUnderSession.ts"
+import { enqueue, type Requester, requestUnderSession, waitingOf } from "../../locks/internal/requestUnderSession.ts"
 import { type HeldRecordOptions, heldIfGranted, HeldRecord } from "../../locks/internal/HeldRecord.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
 import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
@@ -30,9 +30,11 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import { typeId } from "../../core/typeId.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 
 interface LockRequest extends ModeOptions {
   readonly restore: Restore
+  readonly ifFree?: true
 }
 
 type Failure = Lock.LockError | StoreError
@@ -163,7 +165,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
 
   readonly lock = (mode: M, options: ModeOptions = {}): Lock.AnyLock<Id> => {
     const take = (restore: Restore) => this.acquire(mode, { ...options, restore })
-    const ifFree = (restore: Restore) => this.acquireIfFree(mode, { ...options, restore })
+    const ifFree = (restore: Restore) => this.acquireIfFree(mode, { ...options, restore, ifFree: true })
     return {
       withLock: (self) =>
         Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
@@ -196,7 +198,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           return Effect.as(
             Effect.andThen(
               deadlockCheck,
-              lockErrors.withTimeout(held.awaitGrant(maxWaiters), queue.label, options.timeout)
+              lockErrors.withTimeout(patiently(store, held.awaitGrant(maxWaiters)), queue.label, options.timeout)
             ),
             held
           )
@@ -228,17 +230,18 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   /** Makes a request under this process's session. If it doesn't complete, it is removed. */
   private request<A>(
     mode: M,
-    { owner, restore, weight = 1 }: LockRequest,
+    options: LockRequest,
     ask: (requester: Requester, wanted: modeOps.RequestFields) => Effect.Effect<A | undefined, Failure, Id>
   ): Effect.Effect<A, Failure, Id> {
     const { queue, store } = this
+    const { owner, weight = 1 } = options
     const refused = lockErrors.invalidModeRequest(queue.label, queue.modes, mode, weight)
     if (refused !== undefined) return Effect.fail(refused)
     return Effect.withFiber((fiber) =>
       requestUnderSession(
         store,
         queue.label,
-        restore,
+        waitingOf(options),
         (requester) => {
           const holding =
             requester.client?.holding ??

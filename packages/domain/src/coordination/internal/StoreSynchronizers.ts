@@ -28,6 +28,8 @@ import * as modeOps from "./modeOps.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
+import { OfClient } from "../../sessions/sessionContext.ts"
 
 type Failure = Lock.LockError | StoreError
 
@@ -46,9 +48,12 @@ export class StoreLatch<Id> implements Latch<Id> {
     const key = Cells.latchKey(name)
     const remaining = (tx: TxView): number => Math.max(0, count - tx.counter(key))
     this.count = Operation.make(store, `latch.${name}.count`, remaining)
-    this.await = Operation.make(store, `latch.${name}.await`, (tx) => {
-      if (remaining(tx) > 0) throw retry
-    })
+    this.await = patiently(
+      store,
+      Operation.make(store, `latch.${name}.await`, (tx) => {
+        if (remaining(tx) > 0) throw retry
+      })
+    )
     this.reset = Operation.make(store, `latch.${name}.reset`, (tx) => tx.delete(key))
   }
 
@@ -80,7 +85,8 @@ export class StoreBarrier<Id> implements Barrier<Id> {
       requestUnderSession<Passage, Failure, Id>(
         store,
         label,
-        restore,
+        // The arrival of a lost session may have counted already.
+        { restore, patience: "session" },
         (requester) => {
           let passage: Passage | undefined
           const arrival = enqueue(store, `${label}.arrive`, requester, (tx) => {
@@ -179,11 +185,14 @@ export class StoreElection<Id> implements Election<Id> {
     )
     this.terms = Stream.unfold(-1, (last: number) =>
       Effect.map(
-        Operation.make(store, `election.${name}.terms`, (tx) => {
-          const term = this.currentTerm(tx)
-          if ((term?.number ?? 0) === last) throw retry
-          return term
-        }),
+        patiently(
+          store,
+          Operation.make(store, `election.${name}.terms`, (tx) => {
+            const term = this.currentTerm(tx)
+            if ((term?.number ?? 0) === last) throw retry
+            return term
+          })
+        ),
         (term) => [Option.fromUndefinedOr(term), term?.number ?? 0] as const
       )
     )
@@ -194,9 +203,12 @@ export class StoreElection<Id> implements Election<Id> {
     options: Lock.RequestOptions = {}
   ): Effect.Effect<A, E | Failure, R | Id> =>
     Effect.withFiber((fiber) => {
+      /** The session of the lock, from its grant until the term has begun. */
+      let electedIn: Sessions.Session | undefined
       const elected = Effect.withFiber((inside): Effect.Effect<A, E | Failure, R | Id> => {
         // The lock of the election is the innermost lock of this caller.
         const held = Context.get(inside.context, Lock.Holding).at(-1) as HeldRecord<Id>
+        electedIn = held.session
         const leader = options.owner ?? ownerOf(held.session, fiber)
         const key = Cells.termKey(this.name)
         const begin = Operation.make(this.store, `election.${this.name}.begin`, (tx) => {
@@ -211,9 +223,16 @@ export class StoreElection<Id> implements Election<Id> {
           tx.set(key, Cells.toValue({ ...term, firstToken, record: held.recordKey }))
           return term
         })
-        return Effect.flatMap(begin, self)
+        return Effect.flatMap(patiently(this.store, begin), (term) => {
+          electedIn = undefined
+          return self(term)
+        })
       })
-      return this.tree.request({ write: [[this.name]] }, options).withLock(elected)
+      // A candidate whose session ends in an outage before its term has begun is still a candidate. A client asks again itself.
+      const standsAgain = () =>
+        electedIn?.isLost() === true && options.timeout === undefined && fiber.getRef(OfClient) === undefined
+      const led = this.tree.request({ write: [[this.name]] }, options).withLock(elected)
+      return Effect.catchIf(led, standsAgain, () => this.lead(self, options))
     })
 
   /** Returns the term if its leader still holds the lock. */

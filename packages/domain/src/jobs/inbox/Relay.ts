@@ -27,10 +27,12 @@ import { outsideTransactions } from "../../transaction/run/outsideTransactions.t
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { addJobs } from "../operations/addJobs.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
-import { storeBackoff } from "../worker/runWorker.ts"
 import type { RelayedJob, RowCodec } from "./RowCodec.ts"
 import { deleteRow } from "./rows.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+
+/** Pause after a row that can be neither added nor refused. */
+const skipBackoff = "1 second"
 
 /** Most rows of one commit. */
 const maxRows = 200
@@ -124,7 +126,7 @@ export class Relay<A> {
     return Effect.flatMap(this.#queue.base.store, ({ engine }: StoreShape) => {
       if (engine.backend.inbox === undefined) return take(() => {})
       // The take reports an error that lasts.
-      const run = Effect.forever(Effect.catch(this.run(), () => Effect.sleep(storeBackoff)))
+      const run = engine.outages.retry(this.run(), () => true)
       return Effect.acquireUseRelease(
         Effect.forkChild(Effect.delay(run, takePatienceMillis)),
         (fiber) => take(() => fiber.interruptUnsafe()),
@@ -245,6 +247,6 @@ export class Relay<A> {
   /** The store's limits are so low that it can't keep the row with its error. That must not end the worker. */
   #skip({ message }: StoreError): Effect.Effect<number> {
     const warning = `${this.#label} can neither add nor refuse a job that SQL has added. See \`weft inbox list\`. ${message}`
-    return Effect.as(Effect.andThen(Effect.logWarning(warning), Effect.sleep(storeBackoff)), 0)
+    return Effect.as(Effect.andThen(Effect.logWarning(warning), Effect.sleep(skipBackoff)), 0)
   }
 }

@@ -17,6 +17,7 @@ import * as Outcomes from "../stored/outcomes.ts"
 import type { Outputs } from "../stored/Outputs.ts"
 import { NoJobResult } from "../types/NoJobResult.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 
 const gone: Outcomes.Outcome = { serial: 0, state: "gone" }
 
@@ -91,7 +92,7 @@ export const awaitResult = <A, B>(
     const message = `${nameOf(queue, id)} has completed, but its worker stored no result. Give all processes the option \`result\``
     throw undecodable(message, { key: id })
   }
-  const step = <C>(run: (tx: TxView) => C) => queue.base.operation("awaitResult", run)
+  const step = <C>(run: (tx: TxView) => C) => patiently(queue.base.store, queue.base.operation("awaitResult", run))
   // An attempt may read an outdated state, and would then note an older job than the caller means. So the serial comes
   // from a transaction of its own, whose reads the store has confirmed.
   const lookAtJob = (tx: TxView): Effect.Effect<B, NoJobResult | StoreError, any> => {

@@ -46,9 +46,11 @@ export const keepDeclared = Effect.fnUntraced(function* <R>(
     unanswered = last.challenge !== undefined && last.challenge === before.challenge ? unanswered + 1 : 0
     if ((last.challenge === undefined) !== (before.challenge === undefined)) yield* log(last)
   })
-  // While the store is down, the other processes can't answer either. So the count begins anew.
-  const despiteErrors = Effect.catch(again, ({ message }) => {
+  // While the store is down, the other processes can't answer either. So the count begins anew. The next look is
+  // the retry, and workers log the outage.
+  const despiteErrors = Effect.catch(again, ({ isOutage, message }) => {
     unanswered = 0
+    if (isOutage) return Effect.void
     return Effect.logWarning(`${label}: could not check its declared schedules, and tries again. ${message}`)
   })
   yield* Effect.forkScoped(detach(Effect.forever(despiteErrors)))

@@ -55,9 +55,10 @@ import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { startMillis } from "../stored/newJob.ts"
-import { type Running, storeBackoff } from "./runWorker.ts"
+import type { Running } from "./runWorker.ts"
 import { isStoreFailure, isTooLarge } from "../../backend/errors.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
 
 /** What a dispatcher needs of its queue. */
 export interface Dispatched<A, B> {
@@ -114,6 +115,8 @@ interface RoundResult<A, B> {
   /** How many jobs the limits allowed the round to take. */
   readonly allowed: number
 }
+
+const failedWaitBackoff = "1 second"
 
 type Fork = (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
 
@@ -396,8 +399,9 @@ export class Dispatcher<A, B> {
   }
 
   #idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
-    // If the wait fails, the worker backs off and then counts as woken. If the error lasts, its next round reports it.
-    const ended = Effect.catch(woken, () => Effect.sleep(storeBackoff))
+    // After an error that is no outage, the worker backs off and then counts as woken. If the error lasts, its next round
+    // reports it.
+    const ended = Effect.catch(despiteOutages(this.#queue.base.store, woken), () => Effect.sleep(failedWaitBackoff))
     const fiber = (this.#waiter = this.#fork(ended))
     const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver(() => {

@@ -27,8 +27,9 @@ import * as Gates from "../stored/gates.ts"
 import type { TimedState } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
-import { isTooLarge } from "../../backend/errors.ts"
+import { isOutage, isTooLarge } from "../../backend/errors.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
 
 /**
  * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
@@ -331,7 +332,7 @@ export class Maintenance {
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
         const steps = [this.#relay.step, this.#doDue(), this.#removeExcess(), this.#removeLapsed()]
-        return Effect.map(Effect.all(steps), (isMore) => {
+        return Effect.map(despiteOutages(this.#base.store, Effect.all(steps), isOutage), (isMore) => {
           if (isMore.includes(true)) this.#ranMillis.delete(engine)
         })
       })

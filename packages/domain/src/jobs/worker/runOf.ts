@@ -1,4 +1,7 @@
-/** Makes the `Run` that the handler of a job gets. */
+/**
+ * Makes the `Run` that the handler of a job gets. Its calls wait for the end of an outage, at most until the lease ends. An
+ * error would fail the handler, whose work would then be done again.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
@@ -13,6 +16,7 @@ import { encodeProgress } from "../stored/outputCodec.ts"
 import { optionOf, type Outputs } from "../stored/Outputs.ts"
 import { JobLost, type Run } from "../types/JobTypes.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
+import { patiently } from "../../transaction/run/patiently.ts"
 
 const jobLost = (queue: string, { id, label }: ActiveJob<unknown>): JobLost => {
   const message = `Job queue ${JSON.stringify(queue)}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`
@@ -30,12 +34,15 @@ export const runOf = <A, B>(
     Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(cells.name, job))))
   const whileOurs = <C>(label: string, step: (tx: TxView, stored: StoredJob) => C) =>
     Effect.flatten(
-      base.operation(label, (tx): Effect.Effect<C, JobLost> => {
-        const stored = cells.jobWithKey(tx, job.key)
-        // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
-        const isOurs = stored !== undefined && stored.record.cancel === undefined && !job.session.isOutdated()
-        return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(jobLost(cells.name, job))
-      })
+      patiently(
+        base.store,
+        base.operation(label, (tx): Effect.Effect<C, JobLost> => {
+          const stored = cells.jobWithKey(tx, job.key)
+          // In a new epoch the store may have lost earlier steps of the run, as `JobsImpl.#completeIn` explains.
+          const isOurs = stored !== undefined && stored.record.cancel === undefined && !job.session.isOutdated()
+          return isOurs ? Effect.succeed(step(tx, stored)) : Effect.fail(jobLost(cells.name, job))
+        })
+      )
     )
   const change = (label: string, fields: (tx: TxView, stored: StoredJob) => Partial<JobRecord>) =>
     whileOurs(label, (tx, stored) => {
@@ -48,7 +55,7 @@ export const runOf = <A, B>(
     attempts: attemptsOf(job.record),
     scheduledMillis: job.record.scheduled,
     complete: (...[result]: ReadonlyArray<unknown>) =>
-      failIfLost(Effect.map(complete(result as B), (isOurs) => (job.isCompleted = isOurs))),
+      failIfLost(Effect.map(patiently(base.store, complete(result as B)), (isOurs) => (job.isCompleted = isOurs))),
     check: whileOurs("check", () => {}),
     checkpoint: whileOurs("checkpoint", (tx, { id, record }) => optionOf(tx, checkpoints, id, record.checkpoint)),
     saveCheckpoint: (given) =>

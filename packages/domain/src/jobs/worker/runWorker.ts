@@ -12,9 +12,8 @@ import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { SharedSlots } from "./SharedSlots.ts"
 import type { WorkerOptions } from "../types/JobTypes.ts"
-
-/** Backoff after the store did not answer, or was busy. */
-export const storeBackoff = "1 second"
+import type { Outages } from "../../backend/Outages.ts"
+import { isOutage } from "../../backend/errors.ts"
 
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
 export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
@@ -37,7 +36,9 @@ export interface WorkerPart {
 interface WorkerSteps {
   /** Name of the job queue in messages. */
   readonly label: string
-  /** Whether the store, or the connection to it, is being closed. */
+  /** Those of the store, or of the connection to it. */
+  readonly outages: Effect.Effect<Outages, StoreError, any>
+  /** Whether this process is closing either. A store that has stopped by itself says `Closed`, too. */
   readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
   /** Makes the part that runs jobs. The scheduler calls its `expectJobs` before it commits the jobs of the inbox. */
@@ -81,6 +82,7 @@ export const runWorker = ({
   scheduler,
   start,
   options,
+  outages: findOutages,
   isClosing
 }: WorkerSteps): Effect.Effect<never, StoreError, any> =>
   Effect.gen(function* () {
@@ -90,21 +92,10 @@ export const runWorker = ({
       catch: (error) => error as StoreError
     })
     const graceMillis = yield* inMillis("The grace of a worker", options?.grace ?? "10 seconds")
+    const outages = yield* findOutages
+    // Each loop undoes a step whose outcome is unknown, so it may also be repeated after `CommitUnknown`.
     const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
-      Effect.forever(
-        Effect.catch(self, (error) =>
-          Effect.flatMap(isClosing, (ends) =>
-            error.isOutage && !ends
-              ? Effect.andThen(
-                  Effect.logWarning(
-                    `${label}: the store does not answer, or is busy. The worker tries again. ${error.message}`
-                  ),
-                  Effect.sleep(storeBackoff)
-                )
-              : Effect.fail(error)
-          )
-        )
-      )
+      Effect.forever(outages.retry(self, isOutage))
     const running = new Running()
     const { expectJobs, ...runner } = start(concurrency, running, yield* Effect.context<any>())
     const { begin, ...timers } = scheduler(expectJobs)

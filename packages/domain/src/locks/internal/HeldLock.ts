@@ -26,6 +26,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import { typeId } from "../../core/typeId.ts"
+import { asPatient } from "../../backend/Outages.ts"
 
 /** The tree and store that a request belongs to. */
 export interface LockTarget<Id> {
@@ -178,7 +179,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
         if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.recordKey, this.nodes)
       })
       return outsideLocks(
-        Effect.onExit(steps, (exit) => {
+        Effect.onExit(asPatient(steps), (exit) => {
           if (exit._tag === "Success" || client !== undefined) return Effect.void
           this.nodes = before
           return releaseInBackground(store, cancel, exit)

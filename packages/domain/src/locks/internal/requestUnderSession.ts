@@ -22,6 +22,8 @@ import * as Operation from "../../transaction/run/Operation.ts"
 import type { Restore } from "./heldLocks.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { asPatient } from "../../backend/Outages.ts"
 
 /** The process that makes a request. */
 export interface Requester {
@@ -79,20 +81,48 @@ export const enqueue = <Id, Other extends string | undefined>(
   })
 }
 
+/** How a request waits. */
+export interface Waiting {
+  /** That of the caller's `Effect.uninterruptibleMask`. */
+  readonly restore: Restore
+  /**
+   * - `bounded`: the caller has set a time limit, or does not wait. An outage fails the request until it is in its queue.
+   * - `session`: it outlives an outage, as long as its session does.
+   * - `always`: it then queues again, under a new session.
+   */
+  readonly patience: "bounded" | "session" | "always"
+}
+
+/** Returns how a request for a lock waits. */
+export const waitingOf = ({
+  ifFree,
+  restore,
+  timeout
+}: {
+  readonly restore: Restore
+  readonly ifFree?: true
+  readonly timeout?: unknown
+}): Waiting => ({
+  restore,
+  patience: ifFree === true || timeout !== undefined ? "bounded" : "always"
+})
+
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
  * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
- * session. So does a request that loses its position to a new epoch while it waits. Call this in an uninterruptible region. `restore` is that of its `Effect.uninterruptibleMask`.
+ * session. So does a request that loses its position to a new epoch while it waits. Call this in an uninterruptible region.
  */
 export const requestUnderSession = <A, E, Id>(
   store: StoreKey<Id>,
   label: string,
-  restore: Restore,
+  waiting: Waiting,
   makeRequest: (requester: Requester) => Effect.Effect<A | undefined, E, Id>,
   cancelRequest: (tx: TxView, requester: Requester) => void
 ): Effect.Effect<A, E | StoreError, Id> =>
-  Effect.withFiber(({ context }) =>
-    Effect.flatMap(restore(Sessions.current(store)), (session) => {
+  Effect.withFiber(({ context }) => {
+    const { patience, restore } = waiting
+    const isPatient = patience !== "bounded"
+    const request = Effect.flatMap(restore(Sessions.current(store)), (session) => {
       const { engine } = Context.getUnsafe(context, store)
       const client = Context.get(context, ClientRequests.Current)
       // Several servers make requests under a client's session.
@@ -104,20 +134,28 @@ export const requestUnderSession = <A, E, Id>(
           Operation.make(store, `${label}.takeBack`, (tx) => cancelRequest(tx, requester)),
           exit
         )
-      const attempt = restore(outsideLocks(makeRequest(requester)))
-      const isLostInEpoch = (error: E) =>
-        session.isOutdated() && LockError.is(error) && error.reason._tag === "LockLost"
+      const steps = outsideLocks(makeRequest(requester))
+      const attempt = restore(isPatient && engine.sync === undefined ? asPatient(steps) : steps)
+      // A client makes its next request itself.
+      const mustQueueAgain = () => patience === "always" && client === undefined && session.isLost()
+      // If the store closes, the next request says so.
+      const hasLostPosition = (error: E) =>
+        LockError.is(error) &&
+        error.reason._tag === "LockLost" &&
+        (session.isOutdated() || engine.isClosing || mustQueueAgain())
       return Effect.flatMap(
         Effect.onExit(attempt, (exit) =>
           exit._tag === "Success" || client !== undefined ? Effect.void : undo(exit)
-        ).pipe(Effect.catchIf(isLostInEpoch, () => Effect.undefined)),
+        ).pipe(Effect.catchIf(hasLostPosition, () => Effect.undefined)),
         (found): Effect.Effect<A, E | StoreError, Id> =>
-          found === undefined
+          // A lost session stays in the store for a while, and may get the grant. The next session releases that.
+          found === undefined || mustQueueAgain()
             ? Effect.andThen(
                 Sessions.renew(store, session),
-                requestUnderSession(store, label, restore, makeRequest, cancelRequest)
+                requestUnderSession(store, label, waiting, makeRequest, cancelRequest)
               )
             : Effect.succeed(found)
       )
     })
-  )
+    return isPatient ? despiteOutages(store, request) : request
+  })

@@ -7,12 +7,11 @@
  * alive for it. After a gap in the stream, every waiter compares what it read with the store, so no wake-up is lost.
  */
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
-import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
+import * as Cause from "effect/Cause"
 import type { Change, FollowedRange } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { widen } from "../../core/keys/Channels.ts"
@@ -24,11 +23,8 @@ import type { StoreClient } from "./StoreClient.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "./timers.ts"
 import type { Waiter, Waiters } from "./Waiters.ts"
-import { endsWaits } from "../../backend/errors.ts"
-
-/** Backoff before a broken feed resumes, in milliseconds. Doubles from the first value to the second. */
-const firstRestartMillis = 5
-const maxRestartMillis = 1_000
+import { endsWaits, unavailable } from "../../backend/errors.ts"
+import type { Reads } from "../../backend/patientReads.ts"
 
 /** The feed ends after this time without waiters, in milliseconds. */
 const idleMillis = 500
@@ -40,9 +36,6 @@ const idleMillis = 500
  */
 const maxRecentCommits = 512
 const maxRecentKeys = 16_384
-
-/** Backoff before a waiter is checked again after a gap, while the store is unavailable, in milliseconds. */
-const gapRetryMillis = 50
 
 /** Beyond so many feeds of an engine, or ranges of a feed, a waiter uses the feed of all changes. */
 const maxFeeds = 256
@@ -98,7 +91,7 @@ export class ChangeFeed {
   private recentFrom: Version = -1
   /** Number of keys in `recent`. */
   private recentKeys = 0
-  private backoffMillis = firstRestartMillis
+
   /** Number of the feed's waiters. `wasAwaited` says whether a waiter has come since `untilIdle` last looked. */
   private waiting = 0
   private wasAwaited = false
@@ -196,38 +189,35 @@ export class ChangeFeed {
     return false
   }
 
-  private readonly run: Effect.Effect<never> = Effect.suspend(() =>
-    Effect.forever(
-      Effect.flatMap(
-        Effect.exit(
-          Effect.suspend(() => {
-            const changes = this.engine.backend.changes({
-              from: this.position,
-              ranges: this.ranges,
-              values: false,
-              // Without a `Progress`, a feed that breaks may resume with a gap. That costs each waiter only one read.
-              progress: false,
-              onlyReadable: true
-            })
-            return Stream.runForEachArray(changes, (all) => this.onChanges(all))
-          })
-        ),
-        (exit) => {
-          const backoff = this.backoffMillis
-          this.backoffMillis = Math.min(backoff * 2, maxRestartMillis)
-          const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-          // The stream failed for a reason that may last, such as a revoked token or a server's limit of streams. The
-          // waiters would then hang without an error. So each waiter reads the store, and fails if that read is refused, too.
-          const mayLast = error !== undefined && (endsWaits(error) || error.reason._tag === "Overloaded")
-          const checked = mayLast ? this.recheckWaiters() : Effect.void
-          return Effect.andThen(checked, Effect.sleep(backoff))
-        }
-      )
+  private readonly run: Effect.Effect<void, StoreError> = Effect.suspend(() => {
+    const { backend, outages } = this.engine
+    const changes = Stream.suspend(() =>
+      backend.changes({
+        from: this.position,
+        ranges: this.ranges,
+        values: false,
+        // Without a `Progress`, a feed that breaks may resume with a gap. That costs each waiter only one read.
+        progress: false,
+        onlyReadable: true
+      })
     )
-  )
+    const broken = (cause: Cause.Cause<StoreError>) => {
+      const error = Option.getOrElse(Cause.findErrorOption(cause), () =>
+        unavailable(`A stream of changes has ended. ${Cause.pretty(cause)}`)
+      )
+      // The stream failed for a reason that may last, such as a revoked token or a server's limit of streams. The
+      // waiters would then hang without an error. So each waiter reads the store, and fails if that read is refused, too.
+      const mayLast = endsWaits(error) || error.reason._tag === "Overloaded"
+      return Stream.fromEffect(Effect.andThen(mayLast ? this.recheckWaiters() : Effect.void, Effect.fail(error)))
+    }
+    const untilBroken = Stream.catchCause(Stream.concat(changes, Stream.failCause(Cause.empty)), broken)
+    return Stream.runForEachArray(
+      outages.retryStream(untilBroken, () => true),
+      (all) => this.onChanges(all)
+    )
+  })
 
   private onChanges(changes: ReadonlyArray<Change>): Effect.Effect<void> {
-    this.backoffMillis = firstRestartMillis
     let hasGap = false
     for (const change of changes) {
       if (change._tag === "Commit") {
@@ -263,10 +253,7 @@ export class ChangeFeed {
     return Effect.forEach(
       own(),
       (blocked) => {
-        const checked = Effect.retry(reader.fetcher.check(blocked.attempt), {
-          schedule: Schedule.spaced(gapRetryMillis),
-          while: (error) => !endsWaits(error)
-        })
+        const checked = this.engine.outages.retry(reader.fetcher.check(blocked.attempt), (error) => !endsWaits(error))
         return Effect.match(checked, {
           onFailure: (error) => {
             if (waiters.remove(blocked)) blocked.fail(error)
@@ -283,10 +270,7 @@ export class ChangeFeed {
 }
 
 /** Returns the version after which a stream of changes begins: the one given, or the present one. */
-export const startOf = (
-  { backend }: Pick<StoreClient, "backend">,
-  from: Version | undefined
-): Effect.Effect<Version, StoreError> =>
+export const startOf = (backend: Reads, from: Version | undefined): Effect.Effect<Version, StoreError> =>
   from === undefined
     ? Effect.map(backend.read({ keys: [], ranges: [] }), ({ version }) => version)
     : Effect.try({

@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
+import * as Deferred from "effect/Deferred"
 import type { Backend } from "../../backend/Backend.ts"
 import type { CommitId, Outcome } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -126,6 +127,7 @@ export class Engine extends StoreClient {
     this.keyQueues.close()
     this.localPriority.close()
     this.waiters.wakeAll()
+    Deferred.doneUnsafe(this.closed, Effect.fail(this.closedError()))
   }
 
   /** For a store in memory: starts to tell the waiters of each commit. The first waiter calls this. */

@@ -10,7 +10,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
 import type { Backend, SyncLane } from "../../backend/Backend.ts"
-import { storeMillis } from "../../backend/storeTime.ts"
+import { askForTime, storeMillis } from "../../backend/storeTime.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -19,6 +19,9 @@ import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
 import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
 import { weftVersion } from "../../backend/copies.ts"
 import { closed, closedError } from "../../backend/errors.ts"
+import { Outages } from "../../backend/Outages.ts"
+import { patientReads, type Reads } from "../../backend/patientReads.ts"
+import { inBackground } from "./timers.ts"
 
 /** Options of the engine, given to `Store.layer`. */
 export interface EngineOptions {
@@ -79,6 +82,17 @@ export class StoreClient {
   partitionLabel: string | undefined = undefined
   /** Whether the store was closed. From then on, every operation fails with `closedError`. */
   isClosed = false
+  /** Fails with that error then. */
+  readonly closed: Deferred.Deferred<never, StoreError> = Deferred.makeUnsafe()
+  readonly outages: Outages = new Outages({
+    label: () => this.partitionLabel ?? "the store",
+    isClosed: () => this.isClosed,
+    closedError: () => this.closedError(),
+    probe: Effect.suspend(() => askForTime(this.backend)),
+    fork: (effect) => this.fork(inBackground(effect), true)
+  })
+  /** Reads of `backend` that wait for the end of an outage. */
+  readonly patient: Reads
   /** Set if a defect has closed the store. */
   private stoppedError: StoreError | undefined = undefined
   readonly context: Context.Context<never>
@@ -124,6 +138,7 @@ export class StoreClient {
     clientId: string
   ) {
     this.backend = backend
+    this.patient = patientReads(backend, this.outages, Deferred.await(this.closed))
     this.sync = backend.sync
     this.limits = backend.capabilities.limits
     this.user = backend.capabilities.user

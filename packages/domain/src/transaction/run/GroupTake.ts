@@ -47,6 +47,8 @@ export interface Source<A> {
   ) => Effect.Effect<ReadonlyArray<A>, StoreError, any>
   /** Requeues items for which no fiber waits any more. The caller provides the store. */
   readonly requeue: (items: ReadonlyArray<A>) => Effect.Effect<unknown, StoreError, any>
+  /** For a caller that takes in an uninterruptible region. It can still be interrupted while another fiber takes for it. */
+  readonly restore?: (<B>(wait: Effect.Effect<B>) => Effect.Effect<B>) | undefined
 }
 
 type TakeResult<A> = Exit.Exit<ReadonlyArray<A>, StoreError> | "first"
@@ -85,7 +87,8 @@ export class GroupTake<A> {
     let isFirst = false
     const taking = Effect.suspend((): Effect.Effect<ReadonlyArray<A>, StoreError, any> => {
       if (this.isTaking) {
-        return Effect.flatMap(this.waitForTurn(source), (result) => {
+        const turn = this.waitForTurn(source)
+        return Effect.flatMap(source.restore?.(turn) ?? turn, (result) => {
           if (result !== "first") return result
           isFirst = true
           return this.takeForAll(source)
@@ -115,7 +118,9 @@ export class GroupTake<A> {
         // another fiber or is requeued. The first item is for the first fiber, hence `taken - 1`.
         const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
         this.waiting.remove(position)
-        return isTakenFor ? this.allDelivered : Effect.void
+        // In an outage, the first fiber may retry for a long time.
+        const { commitGraceMillis } = this.shape.engine.options
+        return isTakenFor ? Effect.asVoid(Effect.timeoutOption(this.allDelivered, commitGraceMillis)) : Effect.void
       })
     })
   }

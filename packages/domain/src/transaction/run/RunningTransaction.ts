@@ -107,6 +107,11 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   /** Why the last attempt ended without a commit. */
   reason: "conflict" | "retry" | undefined = undefined
   attempt: AttemptState | undefined = undefined
+  /**
+   * Set if the transaction outlives outages (`patiently.ts`), as each does that has waited. `wanted` becomes `active`
+   * when its attempts run under the retry.
+   */
+  patience: "wanted" | "active" | undefined = undefined
   /** Receives the result, if the transaction has a time limit. */
   progress: Progress | undefined = undefined
   /**
@@ -227,6 +232,15 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     conflicts.local = conflicts.foreign = 0
     conflicts.policyStep = undefined
     this.footprint = undefined
+  }
+
+  /** Called before the backoff after a transient error. No other transaction must wait for this one meanwhile. */
+  forgetFailure(): void {
+    this.endAttempt()
+    this.releaseAll()
+    this.forgetLosses()
+    this.committedAt = -1
+    if (this.progress !== undefined) this.progress.result = undefined
   }
 
   /** Begins to count a named transaction for the reports. */

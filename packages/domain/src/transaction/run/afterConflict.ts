@@ -224,7 +224,7 @@ const applyPolicy = (
     if (next._tag === "Failure") {
       const cause = new RetriesExhausted({ label: transaction.label, conflict })
       const isInType = transaction.options.retry !== undefined
-      return yield* Effect.fail(isInType ? cause : unavailable(cause.message, { cause }))
+      return yield* Effect.fail(isInType ? cause : unavailable(cause.message, { cause, code: "Contended" }))
     }
     const [, delay] = next.success
     if (!Duration.isPositive(delay)) return false

@@ -15,6 +15,7 @@ import { PendingCommit, type Resolution, unknownCommit } from "../engine/Pending
 import { unlessCutOff } from "./cutOff.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { isSameClock } from "../../backend/hostClock.ts"
+import { isOutage, unavailable } from "../../backend/errors.ts"
 
 /** Whether a single read can check a result without writes. That is cheaper than sending a commit without writes. */
 export const canCheckByRead = (attempt: Attempt): boolean =>
@@ -87,7 +88,10 @@ export const submit = (
     }
     transaction.roundTrips++
     transaction.leaveLine()
-    pending.observe((resolution) => resume(Exit.succeed(resolution)))
+    // The handler of interruptions below also covers the effect that this resumes with.
+    pending.observe((resolution) =>
+      resume(transaction.patience === undefined ? Exit.succeed(resolution) : untilKnown(transaction, resolution))
+    )
     engine.reporter?.onCommit?.()
     transaction.options.onQueued?.()
     return Effect.suspend(() => {
@@ -110,6 +114,26 @@ export const submit = (
     onSuccess: () =>
       attempt.stale === undefined ? again : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.stale }),
     onFailure: (error) => Effect.succeed<Resolution>({ _tag: "Failed", error })
+  })
+}
+
+/** If a commit got no response, asks for its outcome until the store answers. It stays unknown if the store can't tell. */
+const untilKnown = (transaction: RunningTransaction, resolution: Resolution): Effect.Effect<Resolution> => {
+  if (resolution._tag !== "Failed") return Exit.succeed(resolution)
+  const { engine } = transaction
+  const { reason } = resolution.error
+  if (reason._tag !== "CommitUnknown" || engine.isClosed) return Exit.succeed(resolution)
+  const outcome = Effect.suspend(() => {
+    transaction.releaseAll()
+    return engine.outcome(reason)
+  })
+  return Effect.match(engine.outages.retry(outcome, isOutage), {
+    onFailure: () => resolution,
+    onSuccess: (known): Resolution => {
+      if (known._tag === "Committed") return { _tag: "Committed", version: known.version }
+      if (known._tag === "Forgotten") return resolution
+      return { _tag: "Failed", error: unavailable("A commit did not reach the store. Nothing was written. Try again.") }
+    }
   })
 }
 

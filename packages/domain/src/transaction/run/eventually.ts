@@ -7,7 +7,6 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Schedule from "effect/Schedule"
 import type { TakenItems } from "../../core/commits/TakenItems.ts"
 import { unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
@@ -17,8 +16,6 @@ import type { StoreKey } from "../engine/StoreKey.ts"
 import { IsReleasing } from "../engine/writeFences.ts"
 import { unlessCutOff } from "./cutOff.ts"
 import { Fences } from "./LockFences.ts"
-
-const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
 /**
  * Runs a transaction, and retries it until it has taken effect exactly once.
@@ -72,7 +69,7 @@ const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError
       return _tag === "Rejected" ? attempt : Effect.void
     })
   })
-  return Effect.retry(again, backoffs)
+  return engine.outages.retry(again, () => true)
 }
 
 /**

@@ -4,10 +4,9 @@
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
-import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { invalidInput, unavailable } from "../../backend/errors.ts"
-import { StoreError } from "../../backend/StoreError.ts"
+import { invalidInput, isOutage, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { storeMillis } from "../../backend/storeTime.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { AsyncReader } from "../engine/AsyncReader.ts"
@@ -18,6 +17,7 @@ import type { Attempt } from "./Attempt.ts"
 import { attemptOf, transact } from "./runTransaction.ts"
 import type { TransactOptions } from "./RunningTransaction.ts"
 import { waitForChange } from "./waitForChange.ts"
+import { despiteOutages } from "./patiently.ts"
 
 /** A result of a query. */
 export interface QueryResult<A> {
@@ -149,16 +149,9 @@ export const liveQuery = <A, E, R>(
 ): Stream.Stream<QueryResult<A>, E | StoreError, R> => {
   const run = runQuery(self, store, { label })
   const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))
-  const backoff = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
-  /**
-   * Waits until the last result is outdated, and runs the query again. Retries during an outage, because an outage does
-   * not end `Tx.retry` either.
-   */
+  /** Waits until the last result is outdated, and runs the query again. */
   const rerun = (last: QueryResult<A>) =>
-    Effect.retry(Effect.andThen(untilOutdated(last), runAfter(last.version)), {
-      schedule: backoff,
-      while: (error) => StoreError.is(error) && error.isRetryable && !last.attempt.engine.isClosing
-    })
+    despiteOutages(store, Effect.andThen(untilOutdated(last), runAfter(last.version)), isOutage)
   const nextAfter = (last: QueryResult<A>): Effect.Effect<QueryResult<A>, E | StoreError, R> =>
     Effect.flatMap(rerun(last), (next) =>
       // The next comparison is again with the value that the consumer has, not with the result that was dropped. Under
@@ -168,7 +161,7 @@ export const liveQuery = <A, E, R>(
   return Stream.fromPull(
     Effect.sync(() => {
       let last: QueryResult<A> | undefined
-      const next = Effect.suspend(() => (last === undefined ? run : nextAfter(last)))
+      const next = Effect.suspend(() => (last === undefined ? despiteOutages(store, run, isOutage) : nextAfter(last)))
       return Effect.map(next, (result) => [(last = result)] as const)
     })
   )

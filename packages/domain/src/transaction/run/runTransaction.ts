@@ -34,6 +34,8 @@ import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
 import { otherVersion, weftVersion } from "../../backend/copies.ts"
 import { isPromise, returnedPromise } from "./promises.ts"
+import { isTransient } from "../../backend/errors.ts"
+import { IsPatient } from "../../backend/Outages.ts"
 
 type AnyFiber = Fiber.Fiber<any, any>
 type AnyEffect = Effect.Effect<any, any, any>
@@ -216,6 +218,7 @@ const transactOn = (
   const body = fences.length === 0 ? self : withLockCheck(self, fences)
   const transaction = new RunningTransaction(engine, fiber, named, options)
   transaction.progress = progress
+  if (engine.sync === undefined && fiber.getRef(IsPatient)) transaction.patience = "wanted"
   if (options.label !== undefined && options.isOwn !== true && engine.reporter !== undefined)
     transaction.beginTally(engine.reporter.transaction(options.label))
   // An external transaction does not queue for keys. It would keep its SQL transaction open while it waits.
@@ -296,9 +299,12 @@ const handleBodyEnd = (
   const { engine, fiber } = transaction
   fiber.setContext(transaction.context)
   if (attempt.isDecided === true) return finish(transaction, attempt, exit)
+  const isBlocked = attempt.stale === undefined && attempt.isBlocked(exit)
+  if (isBlocked) transaction.patience ??= "wanted"
+  if (transaction.patience === "wanted") return outliveOutages(transaction, attempt, self, exit)
   if (attempt.stale !== undefined) return startAgain(transaction, attempt, self)
   attempt.hasBodyEnded = true
-  if (attempt.isBlocked(exit)) {
+  if (isBlocked) {
     if (engine.groupCommit === undefined) return waitThenStartAgain(transaction, attempt, self)
     return Effect.flatMap(awaitDependencies(engine, attempt), () =>
       attempt.stale === undefined
@@ -313,6 +319,28 @@ const handleBodyEnd = (
   return isPauseNear(fiber) && (attempt.hooks !== undefined || itemsTakenBy(attempt) !== undefined)
     ? Effect.flatMap(Effect.yieldNow, () => commitInMemory(transaction, attempt, self, exit))
     : commitInMemory(transaction, attempt, self, exit)
+}
+
+/** Goes on as `handleBodyEnd`, but from now on a transient error starts another attempt. */
+const outliveOutages = (
+  transaction: RunningTransaction,
+  attempt: Attempt,
+  self: AnyEffect,
+  exit: Exit.Exit<any, any>
+): AnyEffect => {
+  transaction.patience = "active"
+  let hasFailed = false
+  const rest = Effect.suspend(() => {
+    if (!hasFailed) return handleBodyEnd(transaction, attempt, self, exit)
+    transaction.number++
+    return startAttempt(transaction, self)
+  })
+  return transaction.engine.outages.retry(rest, (error) => {
+    // The cast is right, because only `startAttempt` sets it. An external transaction may fail after its commit.
+    hasFailed = isTransient(error) && (transaction.attempt as Attempt).isDecided !== true
+    if (hasFailed) transaction.forgetFailure()
+    return hasFailed
+  })
 }
 
 /** Commits on a store in memory. First waits while a transaction with priority has read what this attempt writes. */

@@ -73,6 +73,6 @@ export const versionedOf = <Id, A, E, R>(
       const version = committedAt >= 0 ? committedAt : snapshot
       return version >= 0
         ? Effect.succeed({ value, snapshot, taken, version })
-        : Effect.map(startOf(engine, undefined), (present) => ({ value, snapshot, taken, version: present }))
+        : Effect.map(startOf(engine.backend, undefined), (present) => ({ value, snapshot, taken, version: present }))
     })
   })

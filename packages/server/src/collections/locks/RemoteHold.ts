@@ -33,6 +33,8 @@ import { Remote, type RemoteShape, currentRemote } from "../../client/Remote.ts"
 import type { CallId } from "../../protocol/callId.ts"
 import type { FenceName } from "../../protocol/sessionHeaders.ts"
 import type { Grant, LockRequest } from "./fields.ts"
+import { beginWait } from "../../client/patiently.ts"
+import { closedError } from "@weft/domain/internal/errors"
 
 export type Failure = Lock.LockError | StoreError
 
@@ -65,6 +67,9 @@ export interface Options extends Lock.RequestOptions {
   readonly ifFree: boolean
   readonly restore: Restore
 }
+
+/** Whether a request also outlives an outage in which its session ends, or can't be opened. */
+const isPatient = ({ ifFree, timeout }: Options): boolean => !ifFree && timeout === undefined
 
 /** How many sessions a request tries, if the store says of each that it has ended. */
 const maxSessions = 3
@@ -109,7 +114,7 @@ export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect
  * more. Otherwise a free lock could not be had within less than a round trip.
  */
 const askInTime = <A>(label: string, ask: Ask<A>, request: LockRequest, timeoutMillis: number) =>
-  Effect.timeoutOrElse(ask(request), {
+  Effect.timeoutOrElse(beginWait(ask(request)), {
     duration: timeoutMillis,
     orElse: () =>
       Effect.flatMap(
@@ -148,7 +153,7 @@ export const request = <A>(
     const asked = ifFree
       ? afterReleases(ask(fields))
       : millis === undefined
-        ? ask(fields)
+        ? beginWait(ask(fields))
         : askInTime(queue.label, ask, fields, millis)
     const attempt = Effect.onError(restore(session.run(outsideRemoteLocks(asked))), () =>
       withinGrace(end(queue, requester))
@@ -159,13 +164,17 @@ export const request = <A>(
         if (Option.isNone(found)) end(queue, requester)
         return Effect.succeed(Option.map(found, (value) => [value, requester] as const))
       },
-      onFailure: (error) =>
+      onFailure: (error): ReturnType<typeof request<A>> => {
+        if (!SessionLost.is(error)) return Effect.fail(error)
+        if (remote.outages.owner.isClosed()) return Effect.fail(closedError())
+        const mayAskAgain = session.isEndedByStore ? sessions < maxSessions : isPatient(options)
         // An arrival at a barrier may have counted already.
-        SessionLost.is(error) && session.isEndedByStore && queue.kind !== "barrier" && sessions < maxSessions
-          ? request(queue, ask, options, sessions + 1)
-          : asLockLost(queue, Effect.fail(error))
+        return mayAskAgain && queue.kind !== "barrier"
+          ? request(queue, ask, options, session.isEndedByStore ? sessions + 1 : 1)
+          : Effect.fail(lockLost(queue.label, queue.nodes))
+      }
     })
-  })
+  }).pipe((self) => (isPatient(options) ? beginWait(self) : self))
 
 /** A lock that a client holds. */
 export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements RemoteFence {

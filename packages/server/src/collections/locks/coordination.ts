@@ -23,6 +23,7 @@ import { type CoordinationTable, coordinationTable } from "./coordinationTable.t
 import type { Grant } from "./fields.ts"
 import { type Answer, answer } from "./modeAnswers.ts"
 import { acquire, afterReleases, anyLock, type Ask, type Queue, release, request } from "./RemoteHold.ts"
+import { beginWait, stepsOfStream } from "../../client/patiently.ts"
 
 /** The calls of a member, and its queues. */
 interface Calls extends Pick<Caller<CoordinationTable>, "send"> {
@@ -93,12 +94,15 @@ const election = ({ queue, send }: Calls, name: string): C.Election<Remote> => {
         )
       ),
     leader: afterReleases(send("leader", { name })),
-    terms: Stream.unfold(-1, (last: number) =>
-      Effect.map(
-        afterReleases(send("nextTerm", { name, last })),
-        (term) => [term, Option.getOrUndefined(term)?.number ?? 0] as const
+    terms: Stream.suspend(() => {
+      const step = stepsOfStream()
+      return Stream.unfold(-1, (last: number) =>
+        Effect.map(
+          afterReleases(step(send("nextTerm", { name, last }))),
+          (term) => [term, Option.getOrUndefined(term)?.number ?? 0] as const
+        )
       )
-    )
+    })
   }
 }
 
@@ -126,7 +130,7 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
       name,
       countDown: (by = 1) => send("countDown", { name, count, by }),
       count: send("count", { name, count: countOption("count", name, count) }),
-      await: send("awaitLatch", { name, count }),
+      await: beginWait(send("awaitLatch", { name, count })),
       reset: send("resetLatch", { name, count })
     }),
     barrier: (name, { parties }) => barrier(calls, name, parties),

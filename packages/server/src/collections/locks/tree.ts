@@ -34,6 +34,7 @@ import {
   type RemoteHold
 } from "./RemoteHold.ts"
 import { handlersIn, releaseCall, upkeep } from "./sessionTable.ts"
+import { beginWait } from "../../client/patiently.ts"
 
 const pathFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
 type WirePaths = Schema.Struct.Type<typeof pathFields>
@@ -90,7 +91,9 @@ class Changes {
     const { name, queue, requester, session } = this.#held
     return this.#inTurn((fiber, restore) => {
       const id = session.requests.next()
-      const sent = this.#send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
+      const sent = beginWait(
+        this.#send("upgrade", { ...more, stamp: name.stamp, id, holding: holdingOf(fiber, session, queue) })
+      )
       const asked = session.run(outsideRemoteLocks(Effect.provideService(sent, Remote, requester.remote)))
       return Effect.map(
         Effect.onError(restore(asked), () => withinGrace(this.#reduce(this.#claims, id))),

@@ -12,6 +12,7 @@ import { timeToLive, wire } from "../../protocol/Wire.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
 import { type Caller, type Done, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { noticeOf, templateField, type Templates, templatesOf } from "./templates.ts"
+import { beginWait } from "../../client/patiently.ts"
 
 const unguarded = { runs: "unguarded" } as const
 
@@ -59,8 +60,8 @@ const tupleHandle = (
   return {
     name,
     out: (tuple: any, options?: object) => send("out", { tuple }, options),
-    take: ask((p) => send("take", p)),
-    read: ask((p) => send("read", p)),
+    take: ask((p) => beginWait(send("take", p))),
+    read: ask((p) => beginWait(send("read", p))),
     takeIfPresent: (template) => Effect.map(takeIfPresent(template), ([first]) => Option.fromUndefinedOr(first)),
     readIfPresent: ask((p) => send("readIfPresent", p)),
     takeAll: ask((p) => send("takeUpTo", { ...p, max: Number.MAX_SAFE_INTEGER })),

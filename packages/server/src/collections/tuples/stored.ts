@@ -26,6 +26,7 @@ import { optionsOf, requeueCall } from "../fields.ts"
 import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { acquire, type LeaseCalls, leasing } from "../leases.ts"
 import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
+import { beginWait, patiently } from "../../client/patiently.ts"
 
 type Tuple = ReadonlyArray<unknown>
 
@@ -170,7 +171,7 @@ const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => 
         for (;;) {
           const { end, id, item, session } = yield* acquire(leases(p), restore)
           // The end of the session must not interrupt this: its response tells whether the tuple has gone back.
-          const receive = Effect.provideService(send("receive", { id }), UnderSession, session)
+          const receive = Effect.provideService(patiently(send("receive", { id })), UnderSession, session)
           const received = yield* Effect.exit(
             restore(Effect.catchIf(receive, hasNoSession, () => Effect.succeed(false)))
           )
@@ -212,7 +213,7 @@ const storedTuplesHandle = (
     name,
     out: (tuple: any, options?: object) => send("out", { tuple }, options),
     take: method((p) =>
-      Effect.flatMap(send("take", { ...p, which: "oldest" }), ([found]) =>
+      Effect.flatMap(beginWait(send("take", { ...p, which: "oldest" })), ([found]) =>
         found === undefined ? waitAndTake(p) : Effect.succeed(found)
       )
     ),

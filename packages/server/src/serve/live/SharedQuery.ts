@@ -7,9 +7,9 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
-import * as Schedule from "effect/Schedule"
 import type { StoreKey } from "@weft/domain/extension"
 import {
+  despiteOutages,
   hasExpired,
   holdsAt,
   type InTurn,
@@ -71,8 +71,6 @@ export interface Setting {
   /** For the runs of several users. One of them must not be able to delay the others by filling its own lane. */
   readonly inCommonTurn: (label: string, query: object) => InTurn
 }
-
-const backoff = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
 export class SharedQuery {
   readonly key: string
@@ -189,7 +187,7 @@ export class SharedQuery {
     const once = Effect.suspend(() =>
       this.#turn()(runQuery(this.body, this.setting.store, { label: this.served.name }))
     )
-    const retried = Effect.catchIf(once, isOutage, () => Effect.retry(once, { schedule: backoff, while: isOutage }))
+    const retried = despiteOutages(this.setting.store, once, isOutage)
     const ended = Effect.flatMap(Effect.exit(retried), (exit) => {
       const run = Exit.isSuccess(exit) ? exit.value : undefined
       const outcome = Exit.isSuccess(exit) ? exit.value.value : Exit.failCause(exit.cause)

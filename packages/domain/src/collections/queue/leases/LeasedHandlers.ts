@@ -22,6 +22,7 @@ import { isInTransaction } from "../../../transaction/run/runTransaction.ts"
 import type { Collection } from "../../base/Collection.ts"
 import type { QueueClaims } from "../QueueClaims.ts"
 import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
+import { despiteOutages, patiently } from "../../../transaction/run/patiently.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -106,7 +107,8 @@ const sourceOf = <H extends LeasedItem>({
         const underSession = (tx: TxView, run: () => ReadonlyArray<TakeAnswer<H>>): ReadonlyArray<TakeAnswer<H>> => {
           taken = []
           if (keys !== undefined) tx.prefetch([session.existsKey, ...keys], [])
-          return Sessions.exists(tx, session) ? (taken = run()) : [{ ended: session }]
+          // A session that was lost in an outage stays in the store until another process removes it.
+          return Sessions.exists(tx, session) && !session.isLost() ? (taken = run()) : [{ ended: session }]
         }
         const guard = (taking: Effect.Effect<ReadonlyArray<TakeAnswer<H>>, StoreError, any>) =>
           Effect.onExitPrimitive(withoutYield(taking), (exit) =>
@@ -162,9 +164,11 @@ export class LeasedHandlers<H extends LeasedItem> {
   /** Takes one item under the session of this process. Waits for one. */
   readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber(({ context }) => {
     if (isInTransaction(context)) return dieInsideTransaction
-    return Effect.flatMap(this.#groupTakes.takeOne, (taken) =>
-      isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(this.handleMissing(taken), this.take)
-    )
+    return Effect.flatMap(patiently(this.#provider.base.store, this.#groupTakes.takeOne), (taken) => {
+      if (!isHeld(taken)) return Effect.andThen(this.handleMissing(taken), this.take)
+      // The outcome of the take may have come after the lease. The end of the session then requeues the item.
+      return taken.session.isLost() ? this.take : Effect.succeed(taken)
+    })
   })
 
   /**
@@ -250,7 +254,13 @@ export class LeasedHandlers<H extends LeasedItem> {
       }
       // If the session is intact, the item itself must have been removed. The store alone can't tell, because a lost
       // session stays there until another process removes it.
-      if (!session.isLost() && (yield* base.operation("process.session", (tx) => Sessions.exists(tx, session)))) {
+      if (
+        !session.isLost() &&
+        (yield* despiteOutages(
+          base.store,
+          base.operation("process.session", (tx) => Sessions.exists(tx, session))
+        ))
+      ) {
         yield* Effect.logWarning(
           `${this.#provider.label}: ${label} was removed while its handler ran. What the handler did is not acknowledged`
         )

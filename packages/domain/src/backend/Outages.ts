@@ -1,0 +1,135 @@
+/**
+ * The one retry by which workers, waits and streams outlive an outage. Each open store and each client has one `Outages`.
+ * However many fibers retry, it logs once when an outage begins, and once when it has ended.
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { memoize } from "effect/Function"
+import * as Random from "effect/Random"
+import * as Schedule from "effect/Schedule"
+import * as Stream from "effect/Stream"
+import * as Duration from "effect/Duration"
+import * as Cause from "effect/Cause"
+import { isOutage, isTransient } from "./errors.ts"
+import { StoreError } from "./StoreError.ts"
+
+/** The backoff doubles from the first value to the second, in milliseconds. Jitter takes off up to a quarter. */
+const firstBackoffMillis = 10
+const maxBackoffMillis = 1_000
+
+/** An outage has ended if nothing has failed for so many milliseconds, in which each fiber has retried. */
+const calmMillis = 1.5 * maxBackoffMillis
+
+/** Whether a caller would rather wait than fail. After `CommitUnknown`, its calls then find out their outcome. */
+export const IsPatient = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", { defaultValue: () => false })
+
+/** A fiber looks up all its settings again in each new context. So a consumer gets the same context for each take. */
+const patientContext = /* @__PURE__ */ memoize((context: Context.Context<any>) => Context.add(context, IsPatient, true))
+
+export const asPatient = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.updateContext<A, E, R, any>(self, patientContext)
+
+/** Says whether to retry after an error. `isFirst`: nothing has failed before it. */
+export type Retries<E> = (error: E, isFirst: boolean) => boolean
+
+interface Owner {
+  /** What is away, in messages: "the store". */
+  readonly label: () => string
+  readonly isClosed: () => boolean
+  readonly closedError: () => StoreError
+  /** A cheap call. A retry may hang for long, so the absence of failures does not show that the outage has ended. */
+  readonly probe: Effect.Effect<unknown, unknown>
+  /** Runs an effect until the owner closes. */
+  readonly fork: (effect: Effect.Effect<void>) => unknown
+}
+
+export class Outages {
+  readonly owner: Owner
+  /** The failures of the present outage. 0 if there is none. */
+  private failures = 0
+
+  constructor(owner: Owner) {
+    this.owner = owner
+  }
+
+  /**
+   * Runs `self` again after each transient error. Pass `isOutage` only if `self` is idempotent, because that also retries
+   * after `CommitUnknown`. Fails with `Closed` once the owner has closed.
+   */
+  retry<A, E, R>(self: Effect.Effect<A, E, R>, retries: Retries<E> = isTransient): Effect.Effect<A, E | StoreError, R> {
+    // An interrupted commit adds `CommitUnknown` to its cause. Effect drops that error if the interruption skips a
+    // handler, and the caller would believe that nothing was written. So this handler is uninterruptible.
+    return Effect.uninterruptibleMask((restore) => {
+      let backOff: ((error: E) => Effect.Effect<void, E | StoreError>) | undefined
+      const run: Effect.Effect<A, E | StoreError, R> = Effect.catchCause(restore(self), (cause) => {
+        const failure = cause.reasons.find(Cause.isFailReason)
+        if (failure === undefined || Cause.hasDies(cause) || !retries(failure.error, backOff === undefined))
+          return Effect.failCause(cause)
+        backOff ??= this.backoff()
+        return Effect.andThen(restore(backOff(failure.error)), run)
+      })
+      return run
+    })
+  }
+
+  /** The same for a stream. `self` must know by itself where to go on. */
+  retryStream<A, E, R>(
+    self: Stream.Stream<A, E, R>,
+    retries: Retries<E> = isTransient
+  ): Stream.Stream<A, E | StoreError, R> {
+    // `Stream.retry` starts its schedule anew after each element.
+    const steps = Effect.sync(() => {
+      const backOff = this.backoff<E>()
+      let failures = 0
+      return (_: number, error: E) =>
+        Effect.map(
+          retries(error, failures++ === 0) ? backOff(error) : Effect.fail(error),
+          (): [void, Duration.Duration] => [undefined, Duration.zero]
+        )
+    })
+    return Stream.retry(self, Schedule.fromStep(steps)) as Stream.Stream<A, E | StoreError, R>
+  }
+
+  /** Returns the function that one loop calls after each failure. It waits until the next try, or fails if there is none. */
+  private backoff<E>(): (error: E) => Effect.Effect<void, E | StoreError> {
+    let millis = 0
+    let retryAtMillis = Number.NEGATIVE_INFINITY
+    return (error) =>
+      Effect.gen({ self: this }, function* () {
+        if (this.owner.isClosed()) return yield* this.owner.closedError()
+        if (StoreError.is(error) && error.isOutage && this.failures++ === 0) this.owner.fork(this.report(error))
+        const nowMillis = Number(yield* Clock.monotonicTimeNanos) / 1e6
+        // A wait does not return when the store is back. So a try that has lasted counts as a success.
+        const hasLasted = nowMillis - retryAtMillis > maxBackoffMillis
+        millis = hasLasted ? firstBackoffMillis : Math.min(2 * millis, maxBackoffMillis)
+        retryAtMillis = nowMillis + millis
+        // An outage may never end. So an interruption also ends the retries of an uninterruptible region, with the error.
+        const slept = yield* Effect.exit(Effect.interruptible(Effect.sleep(millis * (1 - (yield* Random.next) / 4))))
+        if (Exit.isFailure(slept)) return yield* Effect.fail(error)
+        if (this.owner.isClosed()) return yield* this.owner.closedError()
+      })
+  }
+
+  /** Logs the beginning of an outage, waits for its end, and logs that. */
+  private report({ message }: StoreError): Effect.Effect<void> {
+    const { label, probe } = this.owner
+    return Effect.gen({ self: this }, function* () {
+      yield* Effect.logWarning(
+        `Calls to ${label()} fail. Workers, waits and streams retry until it is back. ${message}`
+      )
+      for (let isOver = false; !isOver;) {
+        const before = this.failures
+        yield* Effect.sleep(calmMillis)
+        if (this.failures > before) continue
+        const answers = yield* Effect.match(probe, { onSuccess: () => true, onFailure: (error) => !isOutage(error) })
+        isOver = answers && this.failures === before
+      }
+      this.failures = 0
+      yield* Effect.logInfo(`Calls to ${label()} succeed again.`)
+    })
+  }
+}

@@ -1,0 +1,32 @@
+/** Reads and change streams of a store that outlive its outages. Streams and scans use these. */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import type { Backend } from "./Backend.ts"
+import { isRefusedBy, isTransient } from "./errors.ts"
+import type { Outages } from "./Outages.ts"
+import type { StoreError } from "./StoreError.ts"
+
+export type Reads = Pick<Backend["Service"], "changes" | "read">
+
+/** `closed` fails when the process closes its store. The backend may live on, and would never end its streams. */
+export const patientReads = (backend: Reads, outages: Outages, closed: Effect.Effect<never, StoreError>): Reads => ({
+  read: (request) => outages.retry(Effect.suspend(() => backend.read(request))),
+  changes: (request) =>
+    Stream.suspend(() => {
+      let { from } = request
+      let opened = 0
+      const rest = Stream.suspend(() => {
+        opened++
+        return Stream.mapArray(backend.changes({ ...request, from }), (changes) => {
+          const last = changes.at(-1)!
+          from = last._tag === "Gap" ? last.to : last.version
+          return changes
+        })
+      })
+      const isNew = () => opened === 1 && from === request.from
+      return outages.retryStream(
+        Stream.transformPull(rest, (pull) => Effect.succeed(Effect.raceFirst(closed, pull))),
+        (error) => isTransient(error) && !(isNew() && isRefusedBy(error, "maxSubscriptions"))
+      )
+    })
+})

@@ -1,0 +1,37 @@
+/** Lets the operations that wait by their nature, such as a take, also wait for the end of an outage (`Outages.ts`). */
+import * as Effect from "effect/Effect"
+import { otherVersion, weftVersion } from "../../backend/copies.ts"
+import { asPatient, type Retries } from "../../backend/Outages.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { StoreKey } from "../engine/StoreKey.ts"
+import { attemptOf, engineOf } from "./runTransaction.ts"
+
+/** Runs `self` again after each transient error. Inside a transaction it runs once, because the whole attempt has failed. */
+export const despiteOutages = <A, E, R, Id>(
+  store: StoreKey<Id>,
+  self: Effect.Effect<A, E, R>,
+  retries?: Retries<E>
+): Effect.Effect<A, E | StoreError, R | Id> =>
+  Effect.withFiber((fiber) => {
+    const engine = engineOf(fiber, store)
+    if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
+    return attemptOf(fiber) === undefined ? engine.outages.retry(self, retries) : self
+  })
+
+/**
+ * Like `despiteOutages`, for an effect that writes. Each of its transactions is *patient*: it runs again by itself, and
+ * finds out the outcome of a commit that got no response. So each takes effect exactly once.
+ *
+ * Inside a transaction, this makes that transaction patient. A branch does not, because `Tx.orElse` must not wait.
+ */
+export const patiently = <A, E, R, Id>(
+  store: StoreKey<Id>,
+  self: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R | Id> =>
+  Effect.withFiber((fiber) => {
+    const attempt = attemptOf(fiber)
+    // A store in memory loses no response, so its takes need not pay for a new context.
+    if (attempt === undefined) return despiteOutages(store, engineOf(fiber, store).sync ? self : asPatient(self))
+    if (attempt.parent === undefined) attempt.transaction.patience ??= "wanted"
+    return self
+  })
