@@ -117,3 +117,21 @@ export const examplesOf = ({ path, text }: Source): ReadonlyArray<Example> => {
     return blocksOf(path, markdown).map((block) => ({ ...block, operation: names.get(comment) ?? module }))
   })
 }
+
+/** Returns the public operations of a file that stream, run for ever, or say in their docstring that they wait. */
+export const waitingOperations = ({ path, text }: Source): ReadonlyArray<string> => {
+  if (!publicFiles.some((files) => files.test(path))) return []
+  const { comments, program } = parseSync(path, text)
+  const isWaiting = (node: Node): boolean => {
+    const declaration = node.type === "ExportNamedDeclaration" ? node.declaration : node
+    const results = resultsOf(declaration?.type === "VariableDeclaration" ? declaration.declarations[0] : declaration)
+    const [description = ""] = docstringAtCall(node, text, comments)?.value.split(/- Cost:|@example/) ?? []
+    const type = /\b(Waits|it waits|and waits|waiting for)\b/.test(description)
+      ? /^(Stream|Effect)\./
+      : /^(Stream\.|Effect\.Effect<never)/
+    return results.some(({ end, start }) => type.test(text.slice(start, end)))
+  }
+  return program.body
+    .flatMap((statement) => declarationsOf(basename(path, ".ts"), statement))
+    .flatMap(([name, node]) => (isWaiting(node) && !name.includes("Options.") ? [name] : []))
+}

@@ -1,0 +1,282 @@
+/** What the table of the law can't show: limits, bounds, interruptions, and work of many steps. */
+import { Array, Effect, Exit, Fiber, Latch, Layer, Schedule, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import {
+  Backend,
+  DCounter,
+  DJobs,
+  DMap,
+  DQueue,
+  Lock,
+  Migrations,
+  Partitions,
+  Store,
+  type StoreError,
+  Tx
+} from "@weft/domain"
+import { inSmallSteps } from "@weft/domain/extension"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Collections } from "@weft/server"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { any } from "@weft/tuplespace/TupleSpace"
+import { away, busy, everywhere, type Fault, onStage, open, type Stage, unknown } from "./stage.ts"
+
+const value = Schema.Int
+const shop = {
+  visits: DCounter.make("visits"),
+  queue: DQueue.make("queue", { value }),
+  jobs: DJobs.make("jobs", { value }),
+  locks: Lock.make("locks", { maxWaiters: 1 }),
+  space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([value]), maxWaiters: 8 })
+}
+const { jobs, queue, space, visits } = shop
+const remote = Collections.remote(shop)
+const second = Effect.sleep("1 second")
+const unanswered: Fault = { response: unknown, outcome: away }
+
+const reasonOf = <A, E extends { readonly reason: unknown }, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.flip(self), ({ reason }) => reason)
+
+/** Lets the store fail for a moment, again and again. */
+const flicker = (stage: Stage, fault: Fault) =>
+  Effect.forkScoped(Effect.forever(Effect.delay(stage.outage(fault, Effect.sleep(7)), 13)))
+
+it(
+  "a burst beyond maxCalls succeeds if it retries what is retryable",
+  onStage(function* (stage) {
+    const client = yield* stage.client(shop, { maxCalls: 50 })
+    const call = Effect.retry(remote.visits.increment, {
+      while: (error) => error.isRetryable,
+      schedule: Schedule.spaced(100)
+    })
+    yield* client.run(Effect.replicateEffect(call, 80, { concurrency: "unbounded" }))
+    expect(yield* client.run(remote.visits.get)).toBe(80)
+  })
+)
+
+it(
+  "a busy client refuses new waits, but fails no job of its worker",
+  onStage(function* (stage) {
+    const client = yield* stage.client(shop, { maxCalls: 10 })
+    const isBusy = Latch.makeUnsafe()
+    let runs = 0
+    const id = yield* client.run(remote.jobs.add(1, { keepResult: "1 hour" }))
+    yield* client.fork(
+      remote.jobs.worker((_, run) => Effect.all([Effect.sync(() => runs++), isBusy.await, run.progress(1)]))
+    )
+    yield* second
+    const waits = yield* Effect.replicateEffect(client.fork(remote.jobs.awaitResult(id)), 10)
+    yield* Effect.all([second, isBusy.open, second])
+    const refused: ReadonlyArray<Effect.Effect<unknown, StoreError | Lock.LockError, any>> = [
+      remote.queue.take,
+      remote.queue.process(Effect.succeed),
+      remote.locks.write("/a").withLock(Effect.void),
+      Stream.runDrain(remote.queue.changes())
+    ]
+    for (const wait of refused)
+      expect(yield* client.run(reasonOf(wait))).toMatchObject({ _tag: "Overloaded", limit: "maxCalls" })
+    yield* Fiber.interruptAll(waits)
+    yield* client.run(remote.jobs.awaitResult(id))
+    expect(runs).toBe(1)
+  })
+)
+
+for (const isRemote of [false, true])
+  it(
+    `maxWaiters refuses a new wait ${isRemote ? "over RPC" : "locally"}`,
+    onStage(function* (stage) {
+      const process = yield* isRemote ? stage.client(shop) : stage.local
+      const { locks, space } = isRemote ? remote : shop
+      const waits: ReadonlyArray<Effect.Effect<unknown, StoreError | Lock.LockError, any>> = [
+        locks.write("/a").withLock(Effect.never),
+        space.take([any])
+      ]
+      for (const wait of waits) {
+        yield* Effect.andThen(Effect.replicateEffect(process.fork(wait), 8), second)
+        expect(yield* process.run(reasonOf(wait))).toMatchObject({ _tag: "Overloaded", limit: "maxWaiters" })
+      }
+    })
+  )
+
+it(
+  "a call that has not waited, or has a bound, fails in an outage",
+  onStage(function* (stage) {
+    const process = yield* stage.local
+    const calls: ReadonlyArray<Effect.Effect<unknown, StoreError | Lock.LockError, any>> = [
+      queue.offer(1),
+      queue.poll,
+      Tx.transact(Tx.orElse(queue.take, () => Effect.void)),
+      shop.locks.write("/a").withLockIfFree(Effect.void),
+      shop.locks.request({ write: ["/a"] }, { timeout: "1 second" }).withLock(Effect.void)
+    ]
+    for (const call of calls)
+      expect(yield* stage.outage(everywhere(away), process.run(reasonOf(call)))).toMatchObject({ _tag: "Unavailable" })
+  })
+)
+
+it(
+  "takes can be interrupted in an outage, and the queue loses nothing",
+  onStage(function* (stage) {
+    const [process, other] = [yield* stage.local, yield* stage.healthy]
+    yield* process.run(Effect.all([queue.offerAll([1, 2, 3]), space.out([1])]))
+    for (const fault of [everywhere(away), unanswered]) {
+      const start = Effect.replicateEffect(Effect.all([process.fork(queue.take), process.fork(space.take([any]))]), 3)
+      // The last ones first, for which another fiber takes.
+      const interruptLater = (fibers: ReadonlyArray<Fiber.Fiber<unknown, unknown>>) =>
+        Effect.delay(Effect.forEach(fibers.toReversed(), Fiber.interrupt), "12 seconds")
+      yield* stage.outage(
+        fault,
+        Effect.flatMap(start, (fibers) => interruptLater(fibers.flat()))
+      )
+      yield* Effect.sleep("3 seconds")
+      expect(yield* other.run(queue.values())).toEqual([1, 2, 3])
+    }
+  })
+)
+
+it(
+  "a timeout does not hide that a commit may have taken effect",
+  onStage(function* (stage) {
+    const process = yield* stage.local
+    yield* process.run(Effect.all([queue.offer(1), visits.increment]))
+    const counted = Tx.transactWith(Effect.andThen(queue.take, visits.increment), { timeout: "20 seconds" })
+    expect(yield* stage.outage(unanswered, process.run(Effect.flip(counted)))).toMatchObject({
+      reason: { _tag: "CommitUnknown" }
+    })
+  })
+)
+
+it(
+  "the backoff begins anew after the store was back",
+  onStage(function* (stage) {
+    const [process, other] = [yield* stage.local, yield* stage.healthy]
+    const take = yield* stage.outage(everywhere(away), Effect.tap(process.fork(queue.take), Effect.sleep("1 minute")))
+    yield* Effect.sleep("5 seconds")
+    yield* stage.outage({ commit: busy }, Effect.andThen(other.run(queue.offer(1)), Effect.sleep(20)))
+    expect(take.pollUnsafe()).toBeUndefined()
+    yield* Effect.sleep(100)
+    expect(take.pollUnsafe()).toEqual(Exit.succeed(1))
+  })
+)
+
+it(
+  "a client logs an outage once, for all its waits",
+  onStage(function* (stage) {
+    const client = yield* stage.client(shop)
+    yield* stage.outage(
+      everywhere(busy),
+      Effect.andThen(Effect.replicateEffect(client.fork(remote.queue.take), 5), Effect.sleep("8 seconds"))
+    )
+    yield* Effect.sleep("5 seconds")
+    expect([stage.countLogs("the server fail"), stage.countLogs("the server succeed")]).toEqual([1, 1])
+  })
+)
+
+for (const [name, fault] of Object.entries({
+  Unavailable: everywhere(away),
+  Overloaded: everywhere(busy),
+  CommitUnknown: unanswered
+})) {
+  it(
+    `migrate and a scan go on where they were, after ${name}`,
+    onStage(function* (stage) {
+      const process = yield* open(Store.layer(stage.faulty, { commitGraceMillis: 0 }))
+      const before = DMap.make("prices", { key: value, value: Schema.String })
+      const prices = DMap.make("prices", {
+        key: value,
+        value,
+        migrations: [Migrations.migration(Schema.String, Number)]
+      })
+      const keys = Array.range(1, 1100)
+      yield* process.run(before.setMany(keys.map((n) => [n, `${n}`] as const)))
+      yield* flicker(stage, fault)
+      expect(yield* process.run(Migrations.migrate(prices, { valuesPerStep: 50 }))).toMatchObject({
+        rewritten: keys.length
+      })
+      const slowly = Stream.tap(prices.stream(), ([n]) =>
+        n === 1024 ? Effect.forkScoped(stage.outage(fault, second)) : Effect.void
+      )
+      expect(yield* process.run(Stream.runCollect(slowly))).toEqual(keys.map((n) => [n, n]))
+    })
+  )
+
+  it(
+    `workers, streams and relays of partitions outlive ${name}`,
+    onStage(function* (stage) {
+      const stores = [Layer.succeed(Backend, MemoryBackend.make()), stage.faulty]
+      class Shards extends Partitions.Service<Shards>()("shards", { count: 2, backend: (index) => stores[index]! }) {}
+      yield* Effect.scoped(open(Shards.layer))
+      const [handled, counted] = [[] as Array<number>, [] as Array<number>]
+      const key = Array.range(0, 9).find((n) => Partitions.indexOf(n, 2) === 1)!
+      const start = Effect.gen(function* () {
+        const process = yield* open(Shards.layer)
+        yield* process.fork(Shards.worker(jobs, (n) => Effect.sync(() => handled.push(n))))
+        yield* process.fork(
+          Stream.runForEach(Shards.merge(Tx.live(visits.get)), (n) => Effect.sync(() => counted.push(n)))
+        )
+        yield* process.run(Effect.provide(Shards.send(jobs, key, 7), Shards.at(0)))
+        yield* Effect.sleep("7 seconds")
+      })
+      yield* Effect.andThen(stage.outage(fault, start), Effect.sleep("3 seconds"))
+      expect({ counted, handled }).toEqual({ counted: [0, 0], handled: [7] })
+    })
+  )
+}
+
+for (const isRemote of [false, true])
+  it(
+    `a worker goes on after the reset of a long queue ${isRemote ? "over RPC" : "locally"}`,
+    onStage(function* (stage) {
+      const [process, other] = [yield* isRemote ? stage.client(shop) : stage.local, yield* stage.healthy]
+      let last = 0
+      yield* other.run(jobs.addMany(Array.makeBy(2000, (n) => ({ value: n }))))
+      yield* process.fork(
+        (isRemote ? remote : shop).jobs.worker((n: number) =>
+          Effect.delay(
+            Effect.sync(() => (last = n)),
+            5
+          )
+        )
+      )
+      yield* Effect.sleep(200)
+      yield* other.run(Effect.andThen(Migrations.reset(), jobs.add(-1)))
+      yield* Effect.sleep("5 seconds")
+      expect(last).toBe(-1)
+    })
+  )
+
+it(
+  "a take of a tuple goes on after its own process has dropped the space",
+  onStage(function* () {
+    const process = yield* open(Store.layerMemory)
+    yield* process.run(Effect.all([space.out([1]), space.take([any])]))
+    const take = yield* process.fork(space.take([any]))
+    yield* process.run(Effect.all([second, Migrations.drop("space"), space.out([2]), second]))
+    expect(take.pollUnsafe()).toEqual(Exit.succeed([2]))
+  })
+)
+
+it(
+  "a busy store does not shrink the batches of a consumer",
+  onStage(function* (stage) {
+    const process = yield* stage.local
+    yield* process.run(queue.offerAll(Array.range(1, 200)))
+    const next = queue.takeBetween(1, 100)
+    const first = yield* stage.outage({ commit: busy }, Effect.tap(process.fork(next), second))
+    expect(yield* Fiber.join(first)).toHaveLength(100)
+    expect(yield* process.run(next)).toHaveLength(100)
+  })
+)
+
+it("the limit of a step grows again after large items", () => {
+  let max = 1
+  const step = inSmallSteps(100, (actual) =>
+    actual > max
+      ? Effect.fail(limitExceeded("Too large.", { limit: "requestBytes", max, actual }))
+      : Effect.succeed(actual)
+  )
+  expect(Effect.runSync(step)).toBe(1)
+  max = 1000
+  expect(Effect.runSync(Effect.replicateEffect(step, 20)).at(-1)).toBe(100)
+})

@@ -1,0 +1,24 @@
+/** A new operation that waits or streams needs a row in `table.ts`. The law itself checks the tables of RPC. */
+import { expect, it } from "vitest"
+import { waitingOperations } from "../../scripts/docs/docstrings.ts"
+import { sources } from "../../scripts/files.ts"
+import { table } from "./table.ts"
+
+/** The operations without a row, and why. */
+const others: Record<string, string> = {
+  "Backup.fromFile": "It reads no store.",
+  "Backup.stream": "It fails in an outage, so that its operator notices. So does an export.",
+  "DJobs.retry": "Only the job waits.",
+  "Migrations.migrate": "See cases.simulation.test.ts.",
+  "PartitionsClass.merge": "See cases.simulation.test.ts.",
+  "PartitionsClass.worker": "See cases.simulation.test.ts.",
+  "PostgresTx.transact": "It waits by Tx.retry."
+}
+
+it("has a row for each public operation that waits or streams", () => {
+  const rows = new Set(Object.keys(table).map((name) => name.split(",")[0]))
+  const lacking = sources()
+    .flatMap(waitingOperations)
+    .filter((name) => !rows.has(name))
+  expect(lacking.toSorted()).toEqual(Object.keys(others).toSorted())
+})

@@ -1,0 +1,213 @@
+/** Whatever waits or streams outlives each passing failure, and never hangs. All rows of the table run side by side. */
+import { Cause, Effect, Exit, type Fiber, Latch, Predicate, Record } from "effect"
+import { describe, expect, it } from "vitest"
+import { Catalog, Migrations } from "@weft/domain"
+import { Collections } from "@weft/server"
+import { planOf } from "../../packages/server/src/collections/plan.ts"
+import { waits } from "../../packages/server/src/protocol/Mode.ts"
+import { away, busy, everywhere, type Fault, onStage, type Play, type Stage, unknown } from "./stage.ts"
+import { numbers, type Row, table } from "./table.ts"
+import { inChunks } from "../../packages/server/src/protocol/readChunks.ts"
+import { isFullScale } from "@weft/domain/testing/scale"
+
+const tagOf = (name: string) => name.replaceAll(/\W+/g, "_")
+const handles = Record.map(table, ({ make }, name) => make(tagOf(name)))
+const served = Record.mapKeys(
+  Record.filter(handles, (_, name) => table[name]!.isLocal !== true),
+  tagOf
+)
+const remote: Record<string, unknown> = Collections.remote<{}>(served)
+
+/** Long enough for the longest backoff, and for the log of an outage's end. */
+const calm = Effect.sleep("4 seconds")
+
+/** Returns the tag of an error or of its reason. Effect's interfaces wrap the error of their store. */
+const nameOf = (error: unknown): string => {
+  if (Predicate.hasProperty(error, "reason")) return nameOf(error.reason)
+  if (Predicate.isTagged(error, "PersistedQueueError") && "cause" in error) return nameOf(error.cause)
+  return String(Predicate.hasProperty(error, "_tag") ? error._tag : error)
+}
+
+const endOf = (exit: Exit.Exit<unknown, unknown> | undefined): string => {
+  if (exit === undefined) return "waits"
+  if (Exit.isSuccess(exit)) return "ended"
+  return Exit.hasFails(exit) ? nameOf(Cause.squash(exit.cause)) : Cause.pretty(exit.cause)
+}
+
+const setUp = Effect.fnUntraced(function* (stage: Stage, isRemote: boolean) {
+  const rows = Record.filter(table, ({ isLocal }) => !(isRemote && isLocal))
+  const forRows = <R>(run: (row: Row, name: string) => Effect.Effect<unknown, unknown, R> | undefined) =>
+    Effect.forEach(Object.entries(rows), ([name, row]) => run(row, name) ?? Effect.void)
+  const other = yield* stage.healthy
+  const process = yield* isRemote ? stage.client(served) : stage.local
+  const turns = [...numbers, 4].map(() => Latch.makeUnsafe())
+  yield* forRows(({ prepare }, name) => prepare && other.run(prepare(handles[name])))
+  for (const [i, turn] of turns.entries())
+    yield* forRows(({ hold }, name) => hold && other.fork(hold(handles[name], i + 1, turn.await)))
+  yield* Effect.sleep(500)
+  const seen = Record.map(rows, (): Array<number> => [])
+  const fibers = new Map<string, Fiber.Fiber<unknown, unknown>>()
+  /** While this is closed, a handler that has seen a number does not return. */
+  const handlers = Latch.makeUnsafe(true)
+  const startRow = ({ consume, mustWaitFirst }: Row, name: string) => {
+    const see = (n: number) =>
+      Effect.andThen(
+        Effect.sync(() => seen[name]!.push(n)),
+        mustWaitFirst ? stage.untilHealed : handlers.await
+      )
+    return Effect.map(process.fork(consume(isRemote ? remote[tagOf(name)] : handles[name], see)), (fiber) =>
+      fibers.set(name, fiber)
+    )
+  }
+  return {
+    handlers,
+    other,
+    process,
+    /** Starts the consumers that are not running yet. */
+    start: (which = (_: Row): boolean => true) =>
+      forRows((row, name) => (which(row) && !fibers.has(name) ? startRow(row, name) : undefined)),
+    produce: (n: number, by = other) =>
+      Effect.all([
+        turns[n - 1]!.open,
+        forRows(({ produce }, name) => produce && by.fork(produce(handles[name], n))),
+        Effect.sleep("2 seconds")
+      ]),
+    /** Returns what each row has seen and how it has ended, if that differs from `usual`. */
+    unlike: (usual: RegExp) =>
+      Record.filter(
+        Record.map(seen, (all, name) => `${all.join("")} ${endOf(fibers.get(name)!.pollUnsafe())}`),
+        (state) => !usual.test(state)
+      )
+  }
+})
+
+const faults: Record<string, Fault> = {
+  "Unavailable reads": { read: away },
+  "Unavailable commits": { commit: away },
+  "Unavailable change streams": { changes: away },
+  "Overloaded reads": { read: busy },
+  "Overloaded commits": { commit: busy },
+  "Overloaded change streams": { changes: busy },
+  "CommitUnknown of commits that are lost": { commit: unknown, outcome: away },
+  "CommitUnknown of commits that take effect": { response: unknown, outcome: away }
+}
+
+/** A run over RPC costs three times as much. These still have each reason and each kind of call. */
+const someFaults = Object.entries(faults).filter((_, i) => [0, 2, 4, 7].includes(i))
+
+/** How the rows end whose job, position or subscription is removed. */
+const removed = (isRemote: boolean) => ({
+  "DJobs.awaitResult": "1 NoJobResult",
+  "DTopic.messages": "1 InvalidInput",
+  "Subscription.process": "1 InvalidInput",
+  ...(!isRemote && { "Subscription.take": "1 InvalidInput" })
+})
+
+/** A Layer has no caller that could get an error. */
+const layers = { "WeftWorkflow.layer": "1 waits" }
+
+describe.each([
+  ["locally", false],
+  ["over RPC", true]
+])("each wait and stream, %s", (_, isRemote) => {
+  const law = (title: string, play: (stage: Stage, rows: Effect.Success<ReturnType<typeof setUp>>) => Play) =>
+    it(
+      title,
+      onStage(function* (stage) {
+        yield* play(stage, yield* setUp(stage, isRemote))
+      })
+    )
+
+  for (const [name, fault] of isRemote && !isFullScale ? someFaults : Object.entries(faults))
+    law(
+      `outlives ${name}: at its start, at an acknowledgement, and at a wake-up`,
+      function* (stage, { handlers, produce, start, unlike }) {
+        // A server sends a commit again for 5 seconds, before it says `CommitUnknown`.
+        const longer = Effect.sleep(fault.outcome === undefined ? 0 : "4 seconds")
+        const outage = <R>(during: Effect.Effect<unknown, unknown, R>) =>
+          Effect.andThen(stage.outage(fault, Effect.andThen(during, longer)), calm)
+        yield* outage(
+          Effect.andThen(
+            start(({ mustWaitFirst }) => !mustWaitFirst),
+            Effect.sleep("2 seconds")
+          )
+        )
+        yield* Effect.all([start(), handlers.close, produce(1)])
+        yield* outage(Effect.andThen(handlers.open, Effect.sleep("2 seconds")))
+        yield* outage(produce(2))
+        yield* produce(3)
+        expect(unlike(/^123 waits$/)).toEqual({})
+        if (isRemote) return expect(unsentWaits(stage.sent)).toEqual([])
+        // A workflow that stalls logs the failure of its job.
+        const logs = stage.logs.filter((line) => !line.startsWith('Job queue "workflow/'))
+        expect(logs.map((line) => line.split(".")[0])).toEqual(
+          numbers.flatMap(() => ["Calls to the store fail", "Calls to the store succeed again"])
+        )
+      }
+    )
+
+  for (const [name, fault] of Object.entries({
+    "is away": everywhere(away),
+    "answers no commit": { response: unknown, outcome: away }
+  }))
+    law(
+      `outlives a store that ${name} for longer than a lease and a call's timeout`,
+      function* (stage, { produce, start, unlike }) {
+        yield* Effect.all([start(), calm, produce(1)])
+        yield* stage.outage(fault, Effect.andThen(produce(2), Effect.sleep("32 seconds")))
+        yield* Effect.all([Effect.sleep("15 seconds"), produce(3)])
+        const {
+          "AnyLock.withLock, with a timeout": timed,
+          "Barrier.await": barrier,
+          "Held.upgrade": upgrade,
+          ...rest
+        } = unlike(/^123 waits$/)
+        // These end with their session.
+        for (const state of [timed, barrier, upgrade]) expect.soft(state ?? "").toMatch(/LockLost$|^$/)
+        expect(rest).toEqual({})
+      }
+    )
+
+  law("goes on after a reset, unless what it waits for is gone", function* (_, { other, produce, start, unlike }) {
+    yield* Effect.all([start(), calm, produce(1), other.run(Migrations.reset()), calm, produce(2), produce(3)])
+    // The reset has made room for one more offer.
+    expect(unlike(/^123 waits$/)).toEqual({
+      ...removed(isRemote),
+      "DQueue.offer": "1234 ended",
+      "DQueue.offerAll": "1234 ended"
+    })
+  })
+
+  law("goes on after a drop, or fails by type", function* (_, { other, produce, start, unlike }) {
+    yield* Effect.all([start(), calm, produce(1)])
+    const dropAll = Effect.flatMap(
+      Catalog.list,
+      Effect.forEach(({ name }) => (name.startsWith("weft.") ? Effect.void : Migrations.drop(name)))
+    )
+    yield* Effect.all([other.run(dropAll), calm, produce(2), produce(3)])
+    expect(unlike(/^123 waits$| SchemaMismatch$/)).toEqual({ ...removed(isRemote), ...(!isRemote && layers) })
+  })
+
+  for (const [when, fault] of Object.entries({ "at rest": {}, "in an outage": everywhere(away) }))
+    law(
+      `fails with Closed if its store or client closes ${when}`,
+      function* (stage, { process, produce, start, unlike }) {
+        yield* Effect.all([start(), calm, produce(1)])
+        yield* stage.outage(fault, Effect.all([calm, process.close, calm]))
+        expect(unlike(/^1 Closed$/)).toEqual(isRemote ? { "Held.upgrade": "1 LockLost" } : layers)
+      }
+    )
+})
+
+/** Returns the operations of the RPC tables that wait or stream, and that no member of their kind was sent. */
+const unsentWaits = (sent: ReadonlySet<string>): ReadonlyArray<string> => {
+  const all = planOf(served).served.flatMap(([tag, member]) =>
+    Object.entries(member.table)
+      // The twin of a read only splits its result.
+      .filter(([name, { mode }]) => waits(mode) && !name.startsWith(inChunks("")))
+      // The first operations of a table tell its kind.
+      .map(([name]) => ({ call: `${tag}.${name}`, operation: [...Object.keys(member.table).slice(0, 5), name].join() }))
+  )
+  const covered = new Set(all.filter(({ call }) => sent.has(call)).map(({ operation }) => operation))
+  return all.filter(({ operation }) => !covered.has(operation)).map(({ call }) => call)
+}

@@ -1,0 +1,131 @@
+/** A store whose calls can fail, and a process that uses it directly or through a real server, in simulated time. */
+import { type Context, Deferred, Effect, Exit, Latch, Layer, Logger, Redacted, Scope, Stream } from "effect"
+import { Backend, Store, type StoreError } from "@weft/domain"
+import { commitUnknown, overloaded, unavailable } from "@weft/domain/internal/errors"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import { Prng } from "@weft/domain/testing/Prng"
+import * as Sim from "@weft/domain/testing/Sim"
+import { Collections } from "@weft/server"
+import * as StoreServer from "@weft/server/StoreServer"
+import { OpenPort } from "../../packages/server/src/serve/net/listen.ts"
+import { tokenOf } from "../../packages/server/test/client/simulation/Cluster.ts"
+import { layerConnection } from "../../packages/server/test/client/simulation/connection.ts"
+import { Network } from "../../packages/server/test/client/simulation/Network.ts"
+import { World } from "../../packages/server/test/client/simulation/World.ts"
+
+/** The error of each kind of call. `response`: a commit takes effect, and then fails. */
+export type Fault = Partial<Record<"read" | "commit" | "response" | "outcome" | "changes", StoreError>>
+
+export const away = unavailable("The store is away.")
+export const busy = overloaded("The store is busy.", { limit: "maxQueueMillis", max: 1 })
+export const unknown = commitUnknown("No response came.", { client: "", sequence: 0 })
+
+export const everywhere = (error: StoreError): Fault => ({ read: error, commit: error, outcome: error, changes: error })
+
+export class Stage {
+  readonly logs: Array<string> = []
+  /** The tags of the calls that clients have sent. */
+  readonly sent = new Set<string>()
+  readonly #sim = Sim.make({ idleTurns: 1 })
+  readonly #store = MemoryBackend.make()
+  #fault: Fault = {}
+  readonly #healed = Latch.makeUnsafe(true)
+  /** Waits until a server, too, has noticed the end of an outage. */
+  readonly untilHealed = Effect.andThen(this.#healed.await, Effect.sleep(500))
+  #broken = Deferred.makeUnsafe<never, StoreError>()
+
+  #unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
+    return Effect.suspend(() => (this.#fault[call] === undefined ? run() : Effect.fail(this.#fault[call])))
+  }
+
+  readonly faulty = Layer.succeed(
+    Backend,
+    FarStore.remote({
+      ...this.#store,
+      read: (request) => this.#unless("read", () => this.#store.read(request)),
+      commit: (requests) =>
+        Effect.tap(
+          this.#unless("commit", () => this.#store.commit(requests)),
+          this.#unless("response", () => Effect.void)
+        ),
+      outcome: (id) => this.#unless("outcome", () => this.#store.outcome(id)),
+      changes: (request) =>
+        Stream.unwrap(
+          this.#unless("changes", () =>
+            Effect.succeed(Stream.interruptWhen(this.#store.changes(request), Deferred.await(this.#broken)))
+          )
+        )
+    })
+  )
+
+  /** Runs `during` while the store has a fault. */
+  outage<A, E, R>(fault: Fault, during: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    return Effect.suspend(() => {
+      this.#fault = fault
+      this.#healed.closeUnsafe()
+      if (fault.changes !== undefined) {
+        Deferred.doneUnsafe(this.#broken, Effect.fail(fault.changes))
+        this.#broken = Deferred.makeUnsafe()
+      }
+      return Effect.ensuring(
+        during,
+        Effect.andThen(
+          Effect.sync(() => (this.#fault = {})),
+          this.#healed.open
+        )
+      )
+    })
+  }
+
+  /** Opens a process that no fault reaches. */
+  readonly healthy = open(Store.layer(Layer.succeed(Backend, FarStore.remote(this.#store))))
+
+  /** Batches without a response wait for each other. With a short grace, each of them ends in `CommitUnknown`. */
+  readonly local = open(Store.layer(this.faulty, { commitGraceMillis: 300 }))
+
+  /** Starts a server on the faulty store, and opens a client. */
+  client(record: object, options?: Collections.RemoteOptions) {
+    return Effect.gen({ self: this }, function* () {
+      const world = new World(this.#sim, new Prng(1), yield* Effect.context())
+      const network = new Network(world, { delay: 0, loss: 0 })
+      const server = Layer.provide(
+        StoreServer.layerWith<{}>(record, { token: Redacted.make(tokenOf("client")) }),
+        this.faulty
+      )
+      yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(world.addHost("server")))
+      const connection = layerConnection(network, world.addHost("client"), ["server"], ({ tag }) => this.sent.add(tag))
+      return yield* open(Layer.provide(Collections.layerRemote<{}>(record, options), connection))
+    })
+  }
+
+  run<A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> {
+    const logger = Logger.make(({ message }) => this.logs.push(String(message)))
+    return this.#sim.run(Effect.provide(Effect.scoped(Effect.timeout(program, "5 minutes")), Logger.layer([logger])))
+  }
+
+  countLogs(text: string): number {
+    return this.logs.filter((line) => line.includes(text)).length
+  }
+}
+
+/** Opens a process. Its fibers outlive `close`. */
+export const open = Effect.fnUntraced(function* <S, X>(layer: Layer.Layer<S, X>) {
+  const scope = yield* Scope.fork(yield* Effect.scope)
+  // The rows of the table don't say which services they need.
+  const context = (yield* Layer.buildWithScope(Layer.fresh(layer), scope)) as Context.Context<any>
+  const run = <A, E>(self: Effect.Effect<A, E, any>) => Effect.provideContext(Effect.scoped(self), context)
+  return {
+    run,
+    fork: <A, E>(self: Effect.Effect<A, E, any>) => Effect.forkScoped(run(self)),
+    close: Scope.close(scope, Exit.void)
+  }
+})
+
+export type Play = Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, any>
+
+/** Makes the body of a test. */
+export const onStage = (play: (stage: Stage) => Play) => (): Promise<void> => {
+  const stage = new Stage()
+  return stage.run(Effect.gen(() => play(stage)))
+}
