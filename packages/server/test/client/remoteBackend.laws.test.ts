@@ -118,11 +118,11 @@ describe("a remote store without answers", () => {
   })
 })
 
-const busy = { message: "too many calls", limit: "maxCalls", max: 1, actual: 2 }
+const busy = { message: "too many calls", limit: "maxCalls", max: 1 }
 
 it.for([
   ["the store is unavailable", Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "no leader" })))],
-  ["the server has no room for more calls", Effect.fail(StoreError.make(new StoreError.LimitExceeded(busy)))],
+  ["the server has no room for more calls", Effect.fail(StoreError.make(new StoreError.Overloaded(busy)))],
   ["the server is overloaded", Effect.fail(StoreError.make(new StoreError.Overloaded(busy)))],
   ["the store has forgotten it", Effect.succeed([{ _tag: "TooOld", versionWatermark: 0, version: 0 } as const])]
 ] as const)("a commit whose response was lost counts once, even if %s when it is retried", async ([, answer]) => {
