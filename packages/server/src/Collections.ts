@@ -16,7 +16,7 @@ import type * as Layer from "effect/Layer"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
-import { handlesOf, layerRemoteOf } from "./collections/caller.ts"
+import { handlesOf, layerRemoteOf } from "./collections/stubs.ts"
 import type { Check, Client, Rpcs } from "./collections/kinds.ts"
 import { planOf } from "./collections/plan.ts"
 

@@ -181,7 +181,7 @@ type PartsOf<O> = O extends Call<infer P, infer A, infer E> | Feed<infer P, infe
 type NamesOf<T, O> = { [N in keyof T]: T[N] extends O ? N : never }[keyof T] & string
 
 /** Calls the operations of a table `T`. */
-export interface Caller<T> {
+export interface Stub<T> {
   /** The name of the member. */
   readonly name: string
   /** The key of its store. */
@@ -218,7 +218,7 @@ export interface Member {
   /** Only for a query. On a client, it has no body. */
   readonly query?: QueryBody<unknown, unknown, unknown> | undefined
   /** Makes the handle of a client. `tag` is the name of the member in the record. */
-  readonly client: (caller: Caller<any>, tag: string) => unknown
+  readonly client: (stub: Stub<any>, tag: string) => unknown
 }
 
 /** Stands for the handle `H` on a client. `Api.ts` makes declarations. */

@@ -4,7 +4,7 @@ import type { DBytes } from "@weft/domain/DBytes"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const bytesTable = (h: DBytes<any>) => {
   const bytes = Schema.Uint8ArrayFromBase64
@@ -21,7 +21,7 @@ const bytesTable = (h: DBytes<any>) => {
 
 type BytesTable = ReturnType<typeof bytesTable>
 
-const bytesHandle = ({ listen, name, send }: Caller<BytesTable>): DBytes<Remote> => ({
+const bytesHandle = ({ listen, name, send }: Stub<BytesTable>): DBytes<Remote> => ({
   name,
   size: send("size", {}),
   read: (part = {}) => send("read", part),

@@ -4,7 +4,7 @@ import type { DCounter } from "@weft/domain/DCounter"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const counterTable = (h: DCounter<any>) => ({
   get: rpc("read", {}, Schema.Number, () => h.get),
@@ -17,7 +17,7 @@ const counterTable = (h: DCounter<any>) => ({
 
 type CounterTable = ReturnType<typeof counterTable>
 
-const counterHandle = ({ listen, name, send }: Caller<CounterTable>): DCounter<Remote> => ({
+const counterHandle = ({ listen, name, send }: Stub<CounterTable>): DCounter<Remote> => ({
   name,
   get: send("get", {}),
   add: (delta) => send("add", { delta }),

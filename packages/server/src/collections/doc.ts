@@ -16,7 +16,7 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 import { decodeNoticing, wouldDrop } from "./sentFields.ts"
@@ -129,15 +129,15 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
 type DocTable = ReturnType<typeof docTable>
 
 /** `local` is the same part on the server's side, which knows the parts that there are. */
-const docHandle = (caller: Caller<DocTable>, local: AnyDoc, parts: PartCodec): DDoc<any, Remote> => {
-  const { listen, name, send } = caller
+const docHandle = (stub: Stub<DocTable>, local: AnyDoc, parts: PartCodec): DDoc<any, Remote> => {
+  const { listen, name, send } = stub
   const { path: keys } = local
   const get = send("get", { path: keys })
   const sent = (value: unknown) => Effect.map(parts.toJson(keys, value), (json) => ({ path: keys, ...json }))
   return {
     name,
     path: keys,
-    at: (key) => docHandle(caller, local.at(key), parts),
+    at: (key) => docHandle(stub, local.at(key), parts),
     get: Effect.flatMap(get, (json) => parts.fromJson(keys, json)),
     set: (value) => Effect.flatMap(sent(value), (payload) => send("set", payload)),
     update: (f) =>
@@ -159,5 +159,5 @@ export interface DocKind extends KindTypes {
 
 export const docKind = collectionKind<DocKind>(["DDoc"], (handle, { value }) => {
   const parts = new PartCodec(value!)
-  return { table: docTable(handle, parts), client: (caller) => docHandle(caller, handle, parts) }
+  return { table: docTable(handle, parts), client: (stub) => docHandle(stub, handle, parts) }
 })

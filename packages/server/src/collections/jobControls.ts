@@ -4,7 +4,7 @@ import * as Schema from "effect/Schema"
 import type { DJobs, JobGroup, Limits } from "@weft/domain/DJobs"
 import { Controls, inMillis, JobSchemas, type QueueControls } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
-import { type Caller, rpc } from "./Kind.ts"
+import { type Stub, rpc } from "./Kind.ts"
 
 const maybe = <S extends Schema.Constraint>(schema: S) => Schema.optional(Schema.NullOr(schema))
 
@@ -34,7 +34,7 @@ export const controlsTable = (h: QueueControls<any> & Pick<DJobs<unknown, unknow
   }
 }
 
-type Send = Caller<ReturnType<typeof controlsTable>>["send"]
+type Send = Stub<ReturnType<typeof controlsTable>>["send"]
 
 const controlsOf = (send: Send, group: string | undefined): QueueControls<Remote> => ({
   pause: send("pause", { group }),

@@ -47,7 +47,7 @@ import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { addingHandle, addingTable } from "./jobs/adding.ts"
 import { bulkHandle, bulkTable, sentCriteria } from "./jobs/bulk.ts"
 import {
-  type Caller,
+  type Stub,
   collectionKind,
   type CollectionSchemas,
   type KindTypes,
@@ -239,7 +239,7 @@ const ofConnection = {
 }
 
 const workersOf = <A, B>(
-  { name, send, store }: Caller<JobsTable<A, B>>,
+  { name, send, store }: Stub<JobsTable<A, B>>,
   { checkpoint = Dropped, error }: CollectionSchemas
 ): Pick<RemoteJobs<A, B>, "batchWorker" | "process" | "worker"> => {
   const label = `Job queue ${JSON.stringify(name)}`
@@ -310,7 +310,7 @@ const workersOf = <A, B>(
 }
 
 const jobsHandle = <A, B>(
-  { listen, name, send, store }: Caller<JobsTable<A, B>>,
+  { listen, name, send, store }: Stub<JobsTable<A, B>>,
   schemas: CollectionSchemas
 ): RemoteJobs<A, B> => ({
   ...workersOf({ listen, name, send, store }, schemas),
@@ -343,5 +343,5 @@ export interface JobsKind extends KindTypes {
 
 export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, schemas) => ({
   table: jobsTable(handle, schemas),
-  client: (caller: Caller<JobsTable<any, any>>) => jobsHandle(caller, schemas)
+  client: (stub: Stub<JobsTable<any, any>>) => jobsHandle(stub, schemas)
 }))

@@ -5,7 +5,7 @@ import type { DList } from "@weft/domain/DList"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
@@ -34,7 +34,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
 
 type ListTable<A> = ReturnType<typeof listTable<A>>
 
-const listHandle = <A>({ listen, name, send }: Caller<ListTable<A>>, { known }: KnownFields): DList<A, Remote> => {
+const listHandle = <A>({ listen, name, send }: Stub<ListTable<A>>, { known }: KnownFields): DList<A, Remote> => {
   const appendAll = (values: Iterable<A>) => send("appendAll", { values: Array.from(values) })
   const prependAll = (values: Iterable<A>) => send("prependAll", { values: Array.from(values) })
   const remove = (index: number) => send("remove", { index })
@@ -68,5 +68,5 @@ export interface ListKind extends KindTypes {
 
 export const listKind = collectionKind<ListKind>(["DList"], (handle, { value }) => ({
   table: listTable(handle, wire(value!)),
-  client: (caller) => listHandle(caller, new KnownFields(value!))
+  client: (stub) => listHandle(stub, new KnownFields(value!))
 }))

@@ -21,7 +21,7 @@ import {
 import { changesFeed, withoutStart } from "./changes.ts"
 import * as Fields from "./fields.ts"
 import {
-  type Caller,
+  type Stub,
   collectionKind,
   type CollectionSchemas,
   feed,
@@ -126,10 +126,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
 
 type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
 
-const mapHandle = <K, V>(
-  { listen, name, send }: Caller<MapTable<K, V>>,
-  { known }: KnownFields
-): DMap<K, V, Remote> => {
+const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }: KnownFields): DMap<K, V, Remote> => {
   const getVersioned = (key: K) => send("getVersioned", { key })
   const entries = (range?: Range<K>) => send("entries", { range })
   /** Returns the value that `f` has replaced. */
@@ -196,7 +193,7 @@ const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, 
 
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
 
-const indexHandle = <I, K, V>({ listen, send }: Caller<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
+const indexHandle = <I, K, V>({ listen, send }: Stub<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
   entries: (range) => send("by", { range }),
   get: (key) => send("by", { range: { from: key, through: key } }),
   results: (range) => send("resultsBy", { range }),
@@ -228,7 +225,7 @@ const totalTable = <I>(h: MapTotal<I, any>, i: Wire<I>) => {
 
 type TotalTable<I> = ReturnType<typeof totalTable<I>>
 
-const totalHandle = <I>({ send }: Caller<TotalTable<I>>): MapTotal<I, Remote> => ({
+const totalHandle = <I>({ send }: Stub<TotalTable<I>>): MapTotal<I, Remote> => ({
   get: (key) => Effect.map(send("totalsAt", { keys: [key] }), ([total]) => total!),
   getMany: (keys) => send("totalsAt", { keys: Array.from(keys) }),
   entries: (range) => send("totals", { range })
@@ -265,20 +262,20 @@ export interface MapKind extends KindTypes {
 const partsOf = (
   keys: CollectionSchemas["indexes"] = {},
   tableOf: (name: string, key: Wire<unknown>) => Table,
-  handleOf: (caller: Caller<any>) => unknown
+  handleOf: (stub: Stub<any>) => unknown
 ) => {
   const calls = Object.entries(keys).flatMap(([name, key]) =>
     Object.entries(tableOf(name, wire(key))).map(([operation, call]) => [`${operation}.${name}`, call] as const)
   )
-  const handle = (caller: Caller<any>, name: string) =>
+  const handle = (stub: Stub<any>, name: string) =>
     handleOf({
-      ...caller,
-      send: (operation, payload): Effect.Effect<any, any, Remote> => caller.send(`${operation}.${name}`, payload),
-      listen: (operation, payload): Stream.Stream<any, any, Remote> => caller.listen(`${operation}.${name}`, payload)
+      ...stub,
+      send: (operation, payload): Effect.Effect<any, any, Remote> => stub.send(`${operation}.${name}`, payload),
+      listen: (operation, payload): Stream.Stream<any, any, Remote> => stub.listen(`${operation}.${name}`, payload)
     })
   return {
     table: Object.fromEntries(calls),
-    client: (caller: Caller<any>) => Object.fromEntries(Object.keys(keys).map((name) => [name, handle(caller, name)]))
+    client: (stub: Stub<any>) => Object.fromEntries(Object.keys(keys).map((name) => [name, handle(stub, name)]))
   }
 }
 
@@ -286,11 +283,11 @@ export const mapKind = collectionKind<MapKind>(["DMap"], (handle, schemas) => {
   const [k, v] = [wire(schemas.key!), wire(schemas.value!)]
   const table = mapTable(handle, k, v)
   const fields = new KnownFields(v)
-  if ((schemas.indexes ?? schemas.totals) === undefined) return { table, client: (caller) => mapHandle(caller, fields) }
+  if ((schemas.indexes ?? schemas.totals) === undefined) return { table, client: (stub) => mapHandle(stub, fields) }
   const by = partsOf(schemas.indexes, (name, i) => indexTable(handle?.by[name], i, k, v), indexHandle)
   const totals = partsOf(schemas.totals, (name, i) => totalTable(handle?.totals[name], i), totalHandle)
   return {
     table: { ...table, ...by.table, ...totals.table },
-    client: (caller) => ({ ...mapHandle(caller, fields), by: by.client(caller), totals: totals.client(caller) })
+    client: (stub) => ({ ...mapHandle(stub, fields), by: by.client(stub), totals: totals.client(stub) })
   }
 })

@@ -13,7 +13,7 @@ import { currentRemote, type Remote } from "../client/Remote.ts"
 import { valueMark } from "../protocol/liveFrames.ts"
 import { failuresOf, protocolError, ServerDefect } from "../protocol/protocolError.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
-import { type Caller, kind, type KindTypes, type Member, type QueryBody, rpc, type Types } from "./Kind.ts"
+import { type Stub, kind, type KindTypes, type Member, type QueryBody, rpc, type Types } from "./Kind.ts"
 import type { Declaration } from "./serverFunction.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
@@ -73,7 +73,7 @@ const liveQueriesOf = <P, A, E>(tag: string, { error, payload, store, success }:
 }
 
 const queryHandle = <P, A, E>(
-  { send }: Caller<QueryTable<P, A, E>>,
+  { send }: Stub<QueryTable<P, A, E>>,
   tag: string,
   declaration: Declaration
 ): RemoteQuery<P, A, E> => {
@@ -103,7 +103,7 @@ export const queryMember = (declaration: Declaration, local?: AnyQuery): Member 
   store: declaration.store,
   table: queryTable(local!, declaration),
   query: { ...declaration, body: (payload) => local!["~serverQuery"].body(payload) },
-  client: (caller, tag) => queryHandle(caller, tag, declaration)
+  client: (stub, tag) => queryHandle(stub, tag, declaration)
 })
 
 export const queryKind = /* @__PURE__ */ kind<QueryKind>((local: AnyQuery) =>

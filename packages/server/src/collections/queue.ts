@@ -20,7 +20,7 @@ import { RequestId } from "./locks/fields.ts"
 import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
 import { withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
@@ -103,7 +103,7 @@ const untilDone = <A>(
     return done.value
   })
 
-const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): DPriorityQueue<A, Remote> => {
+const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPriorityQueue<A, Remote> => {
   const { handle, scoped } = remoteHandlers<Delivery<A>, unknown>(
     { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`

@@ -8,7 +8,7 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { type Known, KnownFields, knownField } from "./KnownFields.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
@@ -39,7 +39,7 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
 
 type RefTable<A> = ReturnType<typeof refTable<A>>
 
-const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>, { known }: KnownFields): DRef<A, Remote> => {
+const refHandle = <A>({ listen, name, send }: Stub<RefTable<A>>, { known }: KnownFields): DRef<A, Remote> => {
   const modify = <B>(f: (value: A) => readonly [B, A]) => {
     const read = Effect.map(send("getVersioned", {}), ({ value, version }) => [...f(value), version] as const)
     const written = retryUntilWritten(name, read, ([, value, version]) => send("replace", { version, value, known }))
@@ -71,5 +71,5 @@ export interface RefKind extends KindTypes {
 
 export const refKind = collectionKind<RefKind>(["DRef"], (handle, { value }) => ({
   table: refTable(handle, wire(value!)),
-  client: (caller) => refHandle(caller, new KnownFields(value!))
+  client: (stub) => refHandle(stub, new KnownFields(value!))
 }))

@@ -7,7 +7,7 @@ import { JsonCodec } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { wire } from "../protocol/Wire.ts"
-import { type Call, type Caller, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
+import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
 import { patiently } from "../client/patiently.ts"
 
 /** The options of `ServerFunction.make` and of `ServerQuery.make`. */
@@ -73,7 +73,7 @@ type RemoteFunction<P, A, E> = (payload: P, options?: CallOptions) => Effect.Eff
 
 /** `hasLease`: the payload has a `JobLease`. */
 const functionHandle =
-  <P, A, E>({ send }: Caller<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
+  <P, A, E>({ send }: Stub<FunctionTable<P, A, E>>, hasLease: boolean): RemoteFunction<P, A, E> =>
   (args, { idempotencyKey } = {}) => {
     const call = idempotencyKey === undefined ? send("call", args) : send("callWithKey", { idempotencyKey, args })
     // A refusal would fail the handler of a job, whose work would then be done again. The handler ends with its lease.
@@ -107,7 +107,7 @@ export const functionMember = ({ error, name, payload, store, success }: Declara
       })
     }
   }
-  return { name, need: "function", store, table, client: (caller) => functionHandle(caller, hasLease) }
+  return { name, need: "function", store, table, client: (stub) => functionHandle(stub, hasLease) }
 }
 
 export const functionKind = kind<FunctionKind>((local: AnyFunction) =>

@@ -8,7 +8,7 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { firstPayload, fromStart, limitField, optionsOf, requeueCall } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
   const range = { range: omittable(rangeOf(value)) }
@@ -33,7 +33,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
 
 type SetTable<A> = ReturnType<typeof setTable<A>>
 
-const setHandle = <A>({ listen, name, send }: Caller<SetTable<A>>): DSet<A, Remote> => ({
+const setHandle = <A>({ listen, name, send }: Stub<SetTable<A>>): DSet<A, Remote> => ({
   name,
   has: (value) => send("has", { value }),
   add: (value, options?: SetOptions) => send("add", { value }, options),

@@ -9,7 +9,7 @@ import type { Remote } from "../client/Remote.ts"
 import { changeOf, mapValues, wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { onlyIf } from "./fields.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { KnownFields, knownField } from "./KnownFields.ts"
 import { retryUntilWritten } from "./retryUntilWritten.ts"
 
@@ -42,7 +42,7 @@ const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct
 type StructTable<A extends object> = ReturnType<typeof structTable<A>>
 
 const structHandle = <A extends object>(
-  { listen, name, send }: Caller<StructTable<A>>,
+  { listen, name, send }: Stub<StructTable<A>>,
   schemas: Schema.Struct.Fields
 ): DStruct<A, Remote> => {
   const names = Object.keys(schemas)
@@ -87,5 +87,5 @@ export interface StructKind extends KindTypes {
 
 export const structKind = collectionKind<StructKind>(["DStruct"], (handle, { fields }) => ({
   table: structTable(handle, fields!),
-  client: (caller: Caller<StructTable<any>>) => structHandle(caller, fields!)
+  client: (stub: Stub<StructTable<any>>) => structHandle(stub, fields!)
 }))

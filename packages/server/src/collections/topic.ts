@@ -7,7 +7,7 @@ import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/
 import type { StoreError } from "@weft/domain/StoreError"
 import { currentRemote, type Remote } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { withoutPromise } from "@weft/domain/internal/client"
 import { beginWait } from "../client/patiently.ts"
 import { isOutage } from "@weft/domain/internal/errors"
@@ -77,7 +77,7 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>
 }
 
-const topicHandle = <A>({ listen, name, send }: Caller<TopicTable<A>>): RemoteTopic<A> => {
+const topicHandle = <A>({ listen, name, send }: Stub<TopicTable<A>>): RemoteTopic<A> => {
   const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
   const subscription = (name: string): RemoteSubscription<A> => ({
     name,

@@ -9,7 +9,7 @@ import { expect, expectTypeOf, it } from "vitest"
 import { DCounter, DMap, DPriorityQueue, DQueue, type Tx } from "@weft/domain"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type Caller, feed, rpc } from "../../src/collections/Kind.ts"
+import { type Stub, feed, rpc } from "../../src/collections/Kind.ts"
 import * as Api from "../../src/Api.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -32,7 +32,7 @@ it("refuses an operation that does not fit its Schemas, and a call that does not
   const table = {
     add: rpc("write", { delta: Schema.Int }, Schema.Number, () => Effect.fail(new Negative()), { error: Negative })
   }
-  const handle = ({ listen, send }: Caller<typeof table>) => {
+  const handle = ({ listen, send }: Stub<typeof table>) => {
     // @ts-expect-error The field is missing.
     void send("add", {})
     // @ts-expect-error It is no stream.

@@ -15,7 +15,7 @@ import type { Remote } from "../../client/Remote.ts"
 import type { Wire } from "../../protocol/Wire.ts"
 import { limitField } from "../fields.ts"
 import { SentRate, sentRate } from "../jobControls.ts"
-import { type Caller, rpc, type ServerCall } from "../Kind.ts"
+import { type Stub, rpc, type ServerCall } from "../Kind.ts"
 
 const maybeNumber = Schema.optional(Schema.Number)
 const maybeString = Schema.optional(Schema.String)
@@ -172,7 +172,7 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
 
 export const addingHandle = <A, B>(
   queue: string,
-  send: Caller<ReturnType<typeof addingTable<A, B>>>["send"]
+  send: Stub<ReturnType<typeof addingTable<A, B>>>["send"]
 ): Pick<DJobs<A, B, Remote>, "add" | "addMany" | "declareSchedules" | "repeat" | "schedules" | "submit" | "toSql"> => {
   const submit = (value: A, options?: AddOptions) => Effect.flatMap(addPayload(value, options), (p) => send("add", p))
   return {

@@ -10,7 +10,7 @@ import { BulkAction, bulkActions, BulkStep, Criteria, type Search } from "@weft/
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
-import { type Caller, rpc, type ServerCall } from "../Kind.ts"
+import { type Stub, rpc, type ServerCall } from "../Kind.ts"
 
 /** A flow may reach into other queues. The error does not name a queue of which the caller may not know. */
 const requireFlow = (server: ServerCall) => (queues: ReadonlyArray<string>) =>
@@ -41,7 +41,7 @@ export const sentCriteria = ({ criteria, where }: Search<never>): Effect.Effect<
 }
 
 export const bulkHandle = <A>(
-  send: Caller<ReturnType<typeof bulkTable>>["send"]
+  send: Stub<ReturnType<typeof bulkTable>>["send"]
 ): Pick<DJobs<A, unknown, Remote>, "cancelAll" | "removeAll" | "retryAll"> =>
   bulkActions<A, Remote>((action, search, cursor) =>
     Effect.flatMap(sentCriteria(search), (criteria) => send("bulk", { action, criteria, cursor }))

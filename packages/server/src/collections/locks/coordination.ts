@@ -18,7 +18,7 @@ import {
 } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type { Remote } from "../../client/Remote.ts"
-import { type Caller, kind, type KindTypes, type Member, type Types } from "../Kind.ts"
+import { type Stub, kind, type KindTypes, type Member, type Types } from "../Kind.ts"
 import { type CoordinationTable, coordinationTable } from "./coordinationTable.ts"
 import type { Grant } from "./fields.ts"
 import { type Answer, answer } from "./modeAnswers.ts"
@@ -26,7 +26,7 @@ import { acquire, afterReleases, anyLock, type Ask, type Queue, release, request
 import { beginWait, stepsOfStream } from "../../client/patiently.ts"
 
 /** The calls of a member, and its queues. */
-interface Calls extends Pick<Caller<CoordinationTable>, "send"> {
+interface Calls extends Pick<Stub<CoordinationTable>, "send"> {
   readonly queue: (kind: Queue["kind"], label: string) => Queue
 }
 
@@ -188,7 +188,7 @@ export const coordinationMember = (description: CoordinationDescription): Member
     name: tool?.name ?? "coordination",
     store,
     table: coordinationTable(description),
-    client: ({ send }: Caller<CoordinationTable>) => {
+    client: ({ send }: Stub<CoordinationTable>) => {
       const all = coordinationHandle({
         send,
         queue: (kind, label) => ({ store: store.key, kind, label, release: (payload) => send("release", payload) })

@@ -19,7 +19,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import { withinGrace } from "../../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import { Remote } from "../../client/Remote.ts"
-import { type Caller, kind, type KindTypes, type Member, rpc, type Types } from "../Kind.ts"
+import { type Stub, kind, type KindTypes, type Member, rpc, type Types } from "../Kind.ts"
 import type { CallId } from "../../protocol/callId.ts"
 import { RequestStamp } from "../../protocol/sessionHeaders.ts"
 import { omittable } from "../../protocol/Wire.ts"
@@ -73,14 +73,14 @@ const isRefusal = (error: unknown): boolean =>
 class Changes {
   token: number
   readonly #held: RemoteHold
-  readonly #send: Caller<TreeTable>["send"]
+  readonly #send: Stub<TreeTable>["send"]
   readonly #turn = Semaphore.makeUnsafe(1)
   /** What the holder relies on. */
   #claims: WirePaths
   /** The last downgrade. It goes on if its caller is interrupted. */
   #last: Effect.Effect<unknown> = Effect.void
 
-  constructor(held: RemoteHold, claims: WirePaths, send: Caller<TreeTable>["send"]) {
+  constructor(held: RemoteHold, claims: WirePaths, send: Stub<TreeTable>["send"]) {
     this.token = held.grant.token
     this.#held = held
     this.#claims = claims
@@ -138,7 +138,7 @@ class Changes {
   }
 }
 
-const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeDescription): Lock.Tree<P, Remote> => {
+const treeHandle = <P>({ send }: Stub<TreeTable>, { name, path, store }: TreeDescription): Lock.Tree<P, Remote> => {
   const queue: Queue = {
     store: store.key,
     kind: "lock",
@@ -196,7 +196,7 @@ export const treeMember = (description: TreeDescription): Member => ({
   name: description.name,
   store: description.store,
   table: treeTable(description),
-  client: (caller) => treeHandle(caller, description)
+  client: (stub) => treeHandle(stub, description)
 })
 
 export const treeKind = /* @__PURE__ */ kind<TreeKind>((handle) => {

@@ -10,7 +10,7 @@ import type { LocalTupleSpace, TupleSpace } from "@weft/tuplespace/TupleSpace"
 import type { Remote } from "../../client/Remote.ts"
 import { timeToLive, wire } from "../../protocol/Wire.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
-import { type Caller, type Done, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
+import { type Stub, type Done, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { noticeOf, templateField, type Templates, templatesOf } from "./templates.ts"
 import { beginWait } from "../../client/patiently.ts"
 
@@ -53,7 +53,7 @@ export type RemoteTupleSpace<T extends ReadonlyArray<unknown>, Ps> = Omit<
 type TupleTable<T extends ReadonlyArray<unknown>> = ReturnType<typeof tupleTable<T>>
 
 const tupleHandle = (
-  { listen, name, send }: Caller<TupleTable<any>>,
+  { listen, name, send }: Stub<TupleTable<any>>,
   { method: ask }: Templates
 ): RemoteTupleSpace<any, any> => {
   const takeIfPresent = ask((p) => send("takeUpTo", { ...p, max: 1 }))
@@ -85,6 +85,6 @@ export const localTuplesKind = kind<LocalTuplesKind>((handle) => {
     name,
     store: undefined,
     table: tupleTable(handle, templates),
-    client: (caller) => tupleHandle(caller, templates)
+    client: (stub) => tupleHandle(stub, templates)
   }
 })

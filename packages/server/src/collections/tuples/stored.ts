@@ -23,7 +23,7 @@ import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
 import { optionsOf, requeueCall } from "../fields.ts"
-import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
+import { type Stub, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { acquire, type LeaseCalls, leasing } from "../leases.ts"
 import { noticeOf, templateField, type Templates, templatesOf, type WithTemplate } from "./templates.ts"
 import { beginWait, patiently } from "../../client/patiently.ts"
@@ -158,7 +158,7 @@ const leaseLost = (name: string): StoreError =>
     `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
   )
 
-const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => {
+const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
   const leases = (p: WithTemplate): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
     store,
     take: (id) => send("lease", { ...p, id }),
@@ -203,11 +203,11 @@ const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => 
 }
 
 const storedTuplesHandle = (
-  caller: Caller<StoredTuplesTable<any>>,
+  stub: Stub<StoredTuplesTable<any>>,
   { method }: Templates
 ): TupleSpace<any, any, Remote> => {
-  const { listen, name, send } = caller
-  const { takeLeased, waitAndTake } = waitingTakes(caller)
+  const { listen, name, send } = stub
+  const { takeLeased, waitAndTake } = waitingTakes(stub)
   const notices = (p: WithTemplate) => Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice))
   return {
     name,
@@ -253,7 +253,7 @@ export const storedTuplesMember = (
   // and each slows its writers. So a user who may only read adds none.
   const templates = templatesOf(name, tuple, (template, _, server) => server.ifWriter(local!.prepare(template)))
   const table = storedTuplesTable(local!, wire(byLength(tuple)), templates)
-  return { name, store, table, client: (caller) => storedTuplesHandle(caller, templates) }
+  return { name, store, table, client: (stub) => storedTuplesHandle(stub, templates) }
 }
 
 export const storedTuplesKind = /* @__PURE__ */ kind<StoredTuplesKind>((handle) => {

@@ -10,7 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { currentRemote, isTooLong, make as makeRemote, Remote, type RemoteOptions } from "../client/Remote.ts"
 import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/readChunks.ts"
-import type { Caller, Member } from "./Kind.ts"
+import type { Stub, Member } from "./Kind.ts"
 import type { Plan } from "./plan.ts"
 
 const withTimes = (payload: object, { delay, timeToLive }: OfferOptions): Effect.Effect<object, StoreError> =>
@@ -31,8 +31,8 @@ const remotely = (tag: string, payload: unknown) => {
   return Effect.catchIf(called, isServerDefect, Effect.die)
 }
 
-/** Returns the caller of a member whose calls are tagged `tag.operation`. */
-const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => ({
+/** Returns the stub of a member whose calls are tagged `tag.operation`. */
+const stubOf = (tag: string, { name, store, table }: Member): Stub<any> => ({
   name,
   store: store?.key,
   send: (operation, payload: any, options) => {
@@ -53,7 +53,7 @@ const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => (
 })
 
 export const handlesOf = ({ members }: Plan): Readonly<Record<string, unknown>> =>
-  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(callerOf(tag, member), tag)]))
+  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(stubOf(tag, member), tag)]))
 
 export const layerRemoteOf = (
   plan: () => Plan,
