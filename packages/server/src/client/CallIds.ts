@@ -1,4 +1,5 @@
 /** Makes the ids by which a server recognizes a retried call or request (`protocol/callId.ts`). */
+import * as Context from "effect/Context"
 import type { CallId } from "../protocol/callId.ts"
 
 /**
@@ -10,12 +11,22 @@ export const randomName = (): string =>
     .replaceAll("+", "-")
     .replaceAll("/", "_")
 
+/** Makes the names that become keys of the store. Their order affects timing, so a simulation takes them from its seed. */
+export const RandomNames = Context.Reference<() => string>("@weft/server/RandomNames", {
+  defaultValue: () => randomName
+})
+
 /** Numbers the calls of one client. As many series are open as calls were ever in flight at once. */
 export class CallIds {
   readonly #ended: Array<CallId> = []
+  readonly #randomName: () => string
+
+  constructor(randomName: () => string) {
+    this.#randomName = randomName
+  }
 
   next(): CallId {
-    const last = this.#ended.pop() ?? { series: randomName(), sequence: 0 }
+    const last = this.#ended.pop() ?? { series: this.#randomName(), sequence: 0 }
     return { series: last.series, sequence: last.sequence + 1 }
   }
 

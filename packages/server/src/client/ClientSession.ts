@@ -17,7 +17,7 @@ import { closed, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
 import { background, type Fork } from "./background.ts"
-import { CallIds, randomName } from "./CallIds.ts"
+import { CallIds, RandomNames } from "./CallIds.ts"
 import { steadyMillis } from "./callTimeouts.ts"
 
 /** The session whose name the calls of a fiber carry. */
@@ -36,6 +36,7 @@ export interface Connection {
   readonly call: (tag: string, payload: object) => Effect.Effect<any, StoreError>
   readonly retry: Schedule.Schedule<unknown>
   readonly clock: Clock.Clock
+  readonly randomName: () => string
   /** Runs an effect until the connection closes, without the locks and the transaction of the caller. */
   readonly fork: Fork
 }
@@ -46,7 +47,7 @@ export class ClientSession extends SessionEnd {
   readonly connection: Connection
   readonly name: SessionName
   /** Ids for the requests that wait in the store under this session. */
-  readonly requests = new CallIds()
+  readonly requests: CallIds
   /** In milliseconds. The server tells it when the session opens. */
   leaseMillis = timeoutsOf().leaseMillis
   /** Whether a server has confirmed the session. */
@@ -61,9 +62,11 @@ export class ClientSession extends SessionEnd {
   readonly #opened = Deferred.makeUnsafe<void, StoreError>()
 
   constructor(connection: Connection, store: string) {
+    const { randomName } = connection
     // The name is a secret, but others see its beginning as the owner of a lock. The rest must be long enough by itself.
     super(randomName() + randomName())
     this.connection = connection
+    this.requests = new CallIds(randomName)
     this.name = { store, session: this.id }
   }
 
@@ -196,7 +199,12 @@ export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect
  */
 export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connection, "call" | "retry">) {
   const context = yield* Effect.context()
-  const connection: Connection = { ...options, clock: yield* Clock.Clock, fork: yield* background }
+  const connection: Connection = {
+    ...options,
+    clock: yield* Clock.Clock,
+    randomName: yield* RandomNames,
+    fork: yield* background
+  }
   const sessions = new Map<string, ClientSession>()
   const closedError = closed("its connection was closed")
   let isClosed = false

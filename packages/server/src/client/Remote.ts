@@ -244,7 +244,7 @@ const writer = (
   routes: ReadonlyMap<string, Route>,
   outages: Outages
 ) => {
-  const ids = new CallIds()
+  const ids = new CallIds(connection.randomName)
   const { ask } = client
   const { requeue, undoUnknown } = undoing(client, connection, ids, outages)
 

@@ -6,7 +6,6 @@
 import * as Effect from "effect/Effect"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import { orderToText } from "../protocol/callOrder.ts"
-import { randomName } from "./CallIds.ts"
 import { SendWindow } from "./SendWindow.ts"
 
 interface Pipeline {
@@ -46,6 +45,7 @@ const hasPassed = (call: QueuedCall, earlier: QueuedCall | undefined): boolean =
 
 export interface Options {
   readonly isConnected: () => boolean
+  readonly randomName: () => string
   /** Runs a task in a later turn. */
   readonly later: (task: () => void) => void
   /** Sends a probe for this window. */
@@ -73,7 +73,10 @@ export class SendQueue {
   add(bytes = 0, pipelineKey?: string): QueuedCall {
     let pipeline = pipelineKey === undefined ? undefined : this.#pipelines.get(pipelineKey)
     if (pipelineKey !== undefined && pipeline === undefined)
-      this.#pipelines.set(pipelineKey, (pipeline = { name: randomName(), last: undefined, followsUnknown: false }))
+      this.#pipelines.set(
+        pipelineKey,
+        (pipeline = { name: this.#options.randomName(), last: undefined, followsUnknown: false })
+      )
     const number = ++this.#count
     const call: QueuedCall = {
       number,

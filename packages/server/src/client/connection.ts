@@ -31,6 +31,7 @@ import { SendQueue, type QueuedCall } from "./SendQueue.ts"
 import { type Resumption, resuming } from "./resume.ts"
 import * as Retry from "./retry.ts"
 import { Servers } from "./Servers.ts"
+import { RandomNames } from "./CallIds.ts"
 
 export type Headers = Readonly<Record<string, string>>
 
@@ -100,6 +101,7 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
   const dispatcher = yield* Effect.withFiber((fiber) => Effect.succeed(fiber.currentDispatcher))
   const sendQueue: SendQueue = new SendQueue({
     isConnected: servers.isConnected,
+    randomName: yield* RandomNames,
     later: (task) => dispatcher.scheduleTask(task, 0),
     probe: (window) => {
       const ended = window.probe(steadyMillis(clock))

@@ -200,7 +200,6 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
       const taken = yield* Effect.exit(restore(orIfLost(session.run(take), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
         // A refusal would fail the handler, whose work would then be done again.
-
         const call = <C>(call: Calling<C>, ifLost: C) => orIfLost(session.run(provided(patiently(call))), ifLost)
         return { item: taken.value.value, id, session, call, end, refusedResult: () => refused }
       }

@@ -3,7 +3,12 @@ import { expect, it } from "vitest"
 import { SendQueue, type QueuedCall } from "../../src/client/SendQueue.ts"
 
 const twoCalls = () => {
-  const sendQueue = new SendQueue({ isConnected: () => true, later: () => {}, probe: () => {} })
+  const sendQueue = new SendQueue({
+    isConnected: () => true,
+    randomName: () => "name",
+    later: () => {},
+    probe: () => {}
+  })
   /** Sends a copy, and returns whether it is in the pipeline. */
   const send = (queued: QueuedCall): boolean => {
     const header = sendQueue.start(queued)

@@ -29,6 +29,7 @@ import { type Cell, type Hold, Ledger } from "./Ledger.ts"
 import { Network } from "./Network.ts"
 import { type Activity, leaseMillis, User } from "./User.ts"
 import { World } from "./World.ts"
+import { RandomNames } from "../../../src/client/CallIds.ts"
 
 /** Faults begin within this time, in milliseconds. */
 const stormMillis = 1500
@@ -263,5 +264,13 @@ export const play = (seed: number): Promise<World> => {
     if (cluster.faults.total > 0) world.counts.set("fault: call to the store", cluster.faults.total)
     return world
   })
-  return sim.run(played.pipe(Effect.provide(Logger.layer([])), Effect.provideService(Metric.MetricRegistry, new Map())))
+  const names = new Prng(seed)
+  const nextName = () => Array.from({ length: 16 }, () => names.below(36).toString(36)).join("")
+  return sim.run(
+    played.pipe(
+      Effect.provideService(RandomNames, nextName),
+      Effect.provide(Logger.layer([])),
+      Effect.provideService(Metric.MetricRegistry, new Map())
+    )
+  )
 }
