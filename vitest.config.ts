@@ -22,10 +22,9 @@ export default defineConfig({
     experimental: { viteModuleRunner: false, nodeLoader: false },
     env: {
       // The many processes that tests start compile each module once.
-      NODE_COMPILE_CACHE: join(import.meta.dirname, "node_modules", ".cache", "node"),
-      // A report comes by the wall clock, so a test that counts commits or cells would depend on the machine's speed.
-      WEFT_REPORT_MILLIS: process.env["WEFT_REPORT_MILLIS"] ?? "0"
+      NODE_COMPILE_CACHE: join(import.meta.dirname, "node_modules", ".cache", "node")
     },
+    coverage: { include: ["packages/*/src/**/*.ts"], reporter: ["text-summary", "html", "json"], reportOnFailure: true },
     // More than ten times as long as the slowest test without a limit of its own, because a machine can be busy.
     testTimeout: 180_000,
     hookTimeout: 180_000

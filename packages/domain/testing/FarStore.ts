@@ -8,6 +8,7 @@ import * as StoreError from "../src/backend/StoreError.ts"
 import type { CommitRequest } from "../src/core/commits/Commit.ts"
 import { priorityPrefix } from "../src/core/commits/Footprint.ts"
 import { Store, type StoreOptions } from "../src/transaction/Store.ts"
+import { withStoreClock } from "./internal/withStoreClock.ts"
 
 type Service = Backend["Service"]
 
@@ -38,9 +39,14 @@ export const remote = (server: Service, route?: Route): Service => {
   return { capabilities: { ...capabilities, reach: "network", history: false }, read, commit, outcome, changes }
 }
 
-/** Starts a process on a store, until the scope closes. `run` runs an effect in that process. */
+/**
+ * Starts a process on a store, until the scope closes. `run` runs an effect in that process. A store on a network gets a
+ * clock, unless its capabilities name one, or say `clock: undefined`.
+ */
 export const openProcess = Effect.fnUntraced(function* (backend: Service, options?: StoreOptions) {
-  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend), options))
+  const needsClock = backend.capabilities.reach === "network" && !("clock" in backend.capabilities)
+  const connection = needsClock ? yield* withStoreClock(backend) : backend
+  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, connection), options))
   const store = Context.get(context, Store)
   const run = <A, E, R = Store>(self: Effect.Effect<A, E, R>) => Effect.provideContext(self, context)
   return { store, engine: store.engine, stats: store.engine.stats, run }

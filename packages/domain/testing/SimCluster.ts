@@ -30,6 +30,7 @@ import { Backend } from "../src/backend/Backend.ts"
 import * as MemoryBackend from "../src/backend/MemoryBackend.ts"
 import { Store } from "../src/transaction/Store.ts"
 import { badNetwork, type Fault, Faults } from "./FaultyBackend.ts"
+import { withStoreClock } from "./internal/withStoreClock.ts"
 import { Prng } from "./Prng.ts"
 import { Sim } from "./Sim.ts"
 
@@ -202,7 +203,7 @@ class Node {
       for (;;) {
         const connection = (this.#connection = new Connection())
         const layerOf = (name: string) =>
-          this.#faults.layer(Layer.succeed(Backend, connection.wrap(this.#backendOf(name))))
+          this.#faults.layer(Layer.effect(Backend, withStoreClock(connection.wrap(this.#backendOf(name)))))
         // A killed program can't release anything, so nobody waits for its finalizers.
         const running = (this.#running = yield* Effect.forkDetach(withStores(this.#program, layerOf)))
         const exit = yield* Effect.raceFirst(Fiber.await(running), connection.death)

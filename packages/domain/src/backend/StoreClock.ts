@@ -16,7 +16,7 @@ const jumpMillis = 1_000
 const maxAgeMillis = 600_000
 
 /** Whether a clock is a `TestClock`, or a copy of one. */
-const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
+export const isTestClock = (clock: Clock.Clock): boolean => "adjust" in clock
 
 /**
  * What a process knows of the clock of its store. A store puts it into `capabilities.clock`. Before each call it takes a

@@ -157,7 +157,7 @@ export const SimulatedTurns = Context.Reference<Turns | undefined>("@weft/domain
   defaultValue: () => undefined
 })
 
-/** Returns `undefined` under the clock of a test. Its leases don't pass in real time, and it must be repeatable. */
+/** Returns `undefined` under a `TestClock`. Its leases don't pass in real time, and it must be repeatable. */
 export const turnsOf = (fiber: AnyFiber): Turns | undefined => {
   const clock = fiber.getRef(Clock.Clock)
   return hasHostTimers(clock) ? hostTurns : fiber.getRef(SimulatedTurns)

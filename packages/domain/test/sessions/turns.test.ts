@@ -12,7 +12,7 @@ import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { isHeartbeat } from "../../src/core/sessions/upkeep.ts"
 import { type Backend, DCounter, DJobs, DQueue, Lock, type Store } from "../../src/index.ts"
-import { inTurns, SimulatedTurns, Turns } from "../../src/sessions/Turns.ts"
+import { inTurns } from "../../src/sessions/Turns.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 
@@ -45,20 +45,10 @@ class World {
   }
 
   run<A, E>(program: Effect.Effect<A, E, Scope.Scope | Store>): Promise<A> {
-    const { sim } = this
-    const turns = new Turns({
-      nowMillis: () => sim.elapsedMillis,
-      afterTurn: (task) => sim.makeDispatcher().scheduleTask(task, 0),
-      after: (millis, task) => {
-        const timer = Effect.runFork(sim.provide(Effect.delay(Effect.sync(task), millis)))
-        return () => timer.interruptUnsafe()
-      }
-    })
     return Effect.flatMap(this.open, ({ run }) => run<A, E, Scope.Scope | Store>(program)).pipe(
       Effect.scoped,
-      Effect.provideService(SimulatedTurns, turns),
       Effect.provide(Logger.layer([Logger.make(({ message }) => this.warnings.push(message))])),
-      (self) => sim.run(self)
+      (self) => this.sim.run(self)
     )
   }
 }

@@ -13,7 +13,7 @@ import * as Latch from "effect/Latch"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
 import { skewInWords } from "../../backend/clockWarnings.ts"
-import { hasHostTimers } from "../../backend/hostClock.ts"
+import { isTestClock } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Journal } from "../../core/commits/Journal.ts"
 import { placeholderStamp } from "../../core/keys/KeyCodec.ts"
@@ -183,9 +183,9 @@ export class Reporter {
   })
 }
 
-/** Simulated time leaps, and a test that closes a store does not let it pass. So tests report only if they ask for it. */
+/** A `TestClock` stands still while a store closes, so the wait for the last report might never end. */
 const defaultOf = ({ clock }: Engine): Effect.Effect<number> =>
-  !hasHostTimers(clock)
+  isTestClock(clock)
     ? Effect.succeed(0)
     : Config.Int("WEFT_REPORT_MILLIS").pipe(
         Config.withDefault(defaultReportMillis),

@@ -51,6 +51,12 @@ const withClock = Effect.fnUntraced(function* (server: Backend["Service"], route
   return yield* Effect.as(Effect.orDie(askForTime(backend)), backend)
 })
 
+/** Makes a store as Ceph is one: each process uses its own time. */
+const withoutClock = (server: Backend["Service"], route: FarStore.Route): Backend["Service"] => {
+  const remote = FarStore.remote(server, route)
+  return { ...remote, capabilities: { ...remote.capabilities, clock: undefined } }
+}
+
 export const makeProcesses = ({ oneWayMillis = 1, storeClock, ...options }: Options = {}) => {
   const server = MemoryBackend.make(options)
   const isOver = Deferred.makeUnsafe<void>()
@@ -64,7 +70,7 @@ export const makeProcesses = ({ oneWayMillis = 1, storeClock, ...options }: Opti
     const clock = wrongClock((trueClock ??= yield* Clock.Clock), () => state.aheadMillis)
     const onMachine = Effect.provideService(Clock.Clock, clock)
     const backend =
-      storeClock === undefined ? FarStore.remote(server, route) : yield* onMachine(withClock(server, route, storeClock))
+      storeClock === undefined ? withoutClock(server, route) : yield* onMachine(withClock(server, route, storeClock))
     const process = yield* onMachine(FarStore.openProcess(backend))
     const run: typeof process.run = (self) => onMachine(process.run(self))
     return { state, run }
