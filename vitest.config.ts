@@ -24,7 +24,11 @@ export default defineConfig({
       // The many processes that tests start compile each module once.
       NODE_COMPILE_CACHE: join(import.meta.dirname, "node_modules", ".cache", "node")
     },
-    coverage: { include: ["packages/*/src/**/*.ts"], reporter: ["text-summary", "html", "json"], reportOnFailure: true },
+    coverage: {
+      include: ["packages/*/src/**/*.ts"],
+      reporter: ["text-summary", "html", "json"],
+      reportOnFailure: true
+    },
     // More than ten times as long as the slowest test without a limit of its own, because a machine can be busy.
     testTimeout: 180_000,
     hookTimeout: 180_000

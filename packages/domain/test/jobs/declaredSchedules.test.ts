@@ -5,7 +5,9 @@ import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
+import { unavailable } from "../../src/backend/errors.ts"
 import { DJobs } from "../../src/index.ts"
+import { keepDeclared, type Look, maxUnansweredLooks } from "../../src/jobs/operations/keepDeclared.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { makeProcesses } from "./model/processes.ts"
 
@@ -70,4 +72,19 @@ test("a rollback takes effect five minutes after the last new process, and lasts
     yield* Effect.andThen(Effect.sleep("1 minute"), expectFor("v1", 10))
     yield* Effect.andThen(start("v2"), expectFor("v1", 360))
     yield* Effect.andThen(start("v3"), expectFor("v3", 360))
+  }))
+
+test("after an outage, the other processes have five minutes again to answer a challenge", () =>
+  Effect.gen(function* () {
+    const failingLook = 15
+    const overdue: Array<boolean> = []
+    const look = (last: Look | undefined) =>
+      Effect.suspend(() => {
+        const fails = overdue.length === failingLook
+        overdue.push(last?.isOverdue === true)
+        return fails ? Effect.fail(unavailable("The store is down")) : Effect.succeed({ digest: "v1", challenge: 1 })
+      })
+    yield* keepDeclared("jobs", look, (loop) => loop)
+    yield* Effect.sleep("15 minutes")
+    expect(overdue.indexOf(true)).toBeGreaterThanOrEqual(failingLook + maxUnansweredLooks)
   }))

@@ -232,7 +232,8 @@ it("finds a Redacted wherever a Schema has one", () => {
     const tree: Schema.Codec<any, any> = Schema.Union([leaf, Schema.Array(Schema.suspend(() => tree))])
     return tree
   }
-  for (const schema of [Login, Schema.Option(secret), Schema.Record(Schema.String, secret), treeOf(secret)])
+  const lists = [Schema.Array(secret), Schema.Tuple([Schema.Int, secret])]
+  for (const schema of [Login, Schema.Option(secret), Schema.Record(Schema.String, secret), treeOf(secret), ...lists])
     expect(hasRedacted(schema.ast)).toBe(true)
   expect(hasRedacted(treeOf(Schema.String).ast)).toBe(false)
 })

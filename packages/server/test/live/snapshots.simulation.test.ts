@@ -202,7 +202,7 @@ it("quiet queries agree, and then rest, although the version rises with each loo
     })
   ))
 
-it("an entry expires in all queries at once", () =>
+it.each(["commit", "subscription"])("an entry expires in all queries at once, if a %s shows it", (event) =>
   run(
     Effect.gen(function* () {
       const real = yield* Clock.Clock
@@ -214,15 +214,16 @@ it("an entry expires in all queries at once", () =>
       const { follow, live, valueOf } = yield* client()
       yield* local(accounts.set("ada", 1, { timeToLive: "1 hour" }))
       const again = remote.slowBalance.with({ name: "ada" })
-      yield* follow(ada, again)
+      yield* event === "commit" ? follow(ada, again) : follow(ada)
       const seen = new Set<string>()
       live.onSnapshot(() => seen.add(`${valueOf(ada)} ${valueOf(again)}`))
       skipped = 7_200_000
-      yield* local(detour.add(1))
+      yield* event === "commit" ? local(detour.add(1)) : follow(again)
       yield* until(() => valueOf(again) === 0)
       expect([...seen]).toEqual(["0 0"])
     })
-  ))
+  )
+)
 
 it("a new subscriber of a failed query leaves no old error in the snapshot", () =>
   run(

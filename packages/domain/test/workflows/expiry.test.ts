@@ -1,0 +1,35 @@
+/** Several processes delete the executions that have expired, in simulated time. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Latch } from "effect"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { expire } from "../../src/workflows/expiry.ts"
+import { openProcess, remote } from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { executions } from "../../testing/workflows/support.ts"
+
+const { ended, journal, results } = executions
+const start = ["Order", "a", "start", ""] as const
+const keepMillis = 1_000
+
+it("a late expiry keeps the journal of a new execution with the same id", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const fast = yield* openProcess(remote(server))
+    yield* fast.run(journal.set(start, { at: 1, value: "old" }))
+    yield* fast.run(results.set(["Order", "a"], { at: 2, value: null }))
+    yield* fast.run(ended.set(["Order", 2, "a"], "success"))
+
+    const [hasSent, arrives] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const commit: typeof server.commit = (requests) =>
+      Effect.andThen(hasSent.open, arrives.whenOpen(server.commit(requests)))
+    const late = yield* openProcess(remote({ ...server, commit }))
+    const overtake = Effect.gen(function* () {
+      yield* hasSent.await
+      yield* fast.run(expire(executions, keepMillis))
+      assert.isFalse(yield* fast.run(journal.has(start)))
+      yield* fast.run(journal.set(start, { at: 3, value: "new" }))
+      yield* arrives.open
+    })
+    yield* Effect.all([late.run(expire(executions, keepMillis)), overtake], { concurrency: 2 })
+    assert.deepStrictEqual(yield* fast.run(journal.values()), [{ at: 3, value: "new" }])
+  }).pipe(Effect.scoped, (test) => new Sim().run(test)))
