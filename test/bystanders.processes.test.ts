@@ -200,7 +200,7 @@ onPgBouncer("bystanders behind PgBouncer", (on) => register(onPostgresAt(on, tru
 
 describe("bystanders on a server", () =>
   register(
-    Effect.map(serve({ maxQueueMillis: 600_000 }), (port) => ({
+    Effect.map(serve({}), (port) => ({
       url: `weft://127.0.0.1:${port}`,
       layer: (url) => RemoteStore.layer({ url })
     }))

@@ -157,5 +157,4 @@ onRedis("calls in flight on Redis", ({ address }) => register(Effect.sync(addres
 
 onPostgres("calls in flight on PostgreSQL", ({ address }) => register(Effect.sync(address)))
 
-describe("calls in flight on a server", () =>
-  register(Effect.map(serve({ maxQueueMillis: 600_000 }), (port) => `weft://127.0.0.1:${port}`)))
+describe("calls in flight on a server", () => register(Effect.map(serve({}), (port) => `weft://127.0.0.1:${port}`)))

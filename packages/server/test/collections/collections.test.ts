@@ -18,6 +18,7 @@ import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import { lastCallsOf } from "../../src/serve/calls/storedCalls.ts"
 import { type Format, protocol, proxy, serve, throughCuts } from "../support/connection.ts"
+import { patient } from "../support/patient.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/server/test/collections/collections.test.ts`
@@ -36,7 +37,7 @@ const collections = {
 }
 const group = Collections.rpcs(collections)
 const client = Collections.remote(collections)
-const handlers = Collections.layerHandlers(collections)
+const handlers = Collections.layerHandlers(collections, patient)
 const quick = { retry: Schedule.spaced("5 millis") }
 
 /** Runs a program of a client in the scope of a server and a store, through a proxy. */
@@ -215,7 +216,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
   const cases = ways.map((way, i) => ({ way, i, name: way.name }))
   it.each(cases)("$name", { timeout: 600_000 }, ({ i, way }) =>
     Effect.gen(function* () {
-      const port = yield* serve(Collections.rpcs(taken), Collections.layerHandlers(taken))
+      const port = yield* serve(Collections.rpcs(taken), Collections.layerHandlers(taken, patient))
       const between = yield* proxy(() => port)
       const remote = Collections.layerRemote(taken, quick).pipe(Layer.provide(protocol(between.port)))
       // Responses that cross a cut connection are lost as well.

@@ -26,6 +26,7 @@ import { hasRedacted } from "../../src/serve/calls/secrets.ts"
 import { protocol, proxy, serve } from "../support/connection.ts"
 import { run } from "../support/served.ts"
 import { twoServers } from "../support/twoServers.ts"
+import { patient } from "../support/patient.ts"
 
 class Closed extends Schema.TaggedError<Closed>()("Closed", {}) {}
 
@@ -76,7 +77,7 @@ const machine = Effect.map(Clock.Clock, (real) => {
 
 /** A server of the store in the context, with a raw client, and typed ones whose responses can be lost. */
 const served = Effect.gen(function* () {
-  const port = yield* serve(Collections.rpcs(shop), Collections.layerHandlers(shop))
+  const port = yield* serve(Collections.rpcs(shop), Collections.layerHandlers(shop, patient))
   const raw = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(shop)), yield* Layer.build(protocol(port)))
   const client = Effect.gen(function* () {
     const link = yield* proxy(() => port)

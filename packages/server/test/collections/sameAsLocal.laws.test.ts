@@ -28,6 +28,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Collections from "../../src/Collections.ts"
 import { protocol, serve } from "../support/connection.ts"
 import { type Call, effectOf, endOf, kept, spoilt } from "../support/spoiltCalls.ts"
+import { patient } from "../support/patient.ts"
 
 interface Kind {
   readonly make: () => object
@@ -230,7 +231,7 @@ it.each(Object.entries(kinds))("%s", (_, kind) =>
     const record = { it: kind.make() as DRef.DRef<number> }
     const ofServer = yield* Layer.build(Layer.fresh(Store.layer(MemoryBackend.layer())))
     const port = yield* Effect.provideContext(
-      serve(Collections.rpcs(record), Collections.layerHandlers(record)),
+      serve(Collections.rpcs(record), Collections.layerHandlers(record, patient)),
       ofServer
     )
     const connection = yield* TestClock.withLive(

@@ -18,6 +18,7 @@ import * as TupleSpace from "@weft/tuplespace/TupleSpace"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import { listen, protocol, proxy, throughCuts } from "../support/connection.ts"
+import { patient } from "../support/patient.ts"
 
 const seed = Prng.chooseSeed()
 
@@ -37,7 +38,10 @@ const shifted = Effect.map(Clock.Clock, (clock) => {
 const connected = (spaces: Readonly<Record<string, TupleSpace.LocalTupleSpace<any, any>>>) =>
   Effect.gen(function* () {
     const server = RpcServer.layer(Collections.rpcs(spaces), { disableTracing: true })
-    const serving = listen(server.pipe(Layer.provide(Collections.layerHandlers(spaces) as Layer.Layer<any>)), "binary")
+    const serving = listen(
+      server.pipe(Layer.provide(Collections.layerHandlers(spaces, patient) as Layer.Layer<any>)),
+      "binary"
+    )
     const port = yield* Effect.provideServiceEffect(serving, Clock.Clock, shifted)
     const between = yield* proxy(() => port)
     const connection = Collections.layerRemote(spaces, { retry: Schedule.spaced("5 millis") })

@@ -10,13 +10,17 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { patient } from "./patient.ts"
 
 /** Serves a store until the scope ends; the port. */
 export const serve = (options: StoreServer.Options, backend: Layer.Layer<Backend> = MemoryBackend.layer()) =>
-  Effect.map(Layer.build(StoreServer.layer({ port: 0, ...options }).pipe(Layer.provide(backend))), (context) => {
-    const { address } = Context.get(context, SocketServer)
-    return "port" in address ? address.port : 0
-  })
+  Effect.map(
+    Layer.build(StoreServer.layer({ port: 0, ...patient, ...options }).pipe(Layer.provide(backend))),
+    (context) => {
+      const { address } = Context.get(context, SocketServer)
+      return "port" in address ? address.port : 0
+    }
+  )
 
 /** Runs a test without logs. */
 export const run = <A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>

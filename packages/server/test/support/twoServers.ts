@@ -9,11 +9,12 @@ import * as Sessions from "@weft/domain/Sessions"
 import * as Client from "../../src/Client.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { proxy } from "./connection.ts"
+import { patient } from "./patient.ts"
 
 export const twoServers = Effect.fnUntraced(function* (collections: object, options: StoreServer.Options = {}) {
   const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
   const start = Effect.gen(function* () {
-    const server = StoreServer.layerWith(collections as {}, { port: 0, ...options })
+    const server = StoreServer.layerWith(collections as {}, { port: 0, ...patient, ...options })
     const { address } = Context.get(yield* Layer.build(Layer.fresh(Layer.provide(server, backend))), SocketServer)
     return "port" in address ? address.port : 0
   })

@@ -1,0 +1,2 @@
+/** Options of a server in a test that is not about overload. On a busy machine, the default would refuse its calls. */
+export const patient = { maxQueueMillis: 600_000 }
