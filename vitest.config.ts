@@ -1,6 +1,6 @@
 import { availableParallelism } from "node:os"
 import { join } from "node:path"
-import { configDefaults, defineConfig } from "vitest/config"
+import { defineConfig } from "vitest/config"
 import { NotRunReporter } from "./scripts/tests/notRun.ts"
 import { projects } from "./scripts/tests/projects.ts"
 import { SuitesFirst } from "./scripts/tests/SuitesFirst.ts"
@@ -8,7 +8,7 @@ import { SuitesFirst } from "./scripts/tests/SuitesFirst.ts"
 export default defineConfig({
   test: {
     projects: projects.map((test) => ({ test })),
-    reporters: [...configDefaults.reporters, new NotRunReporter()],
+    reporters: ["minimal", new NotRunReporter()],
     sequence: { sequencer: SuitesFirst },
     silent: "passed-only",
     globalSetup: "scripts/tests/temporaryDirectory.ts",

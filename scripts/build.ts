@@ -148,7 +148,7 @@ export const build = async (): Promise<boolean> => {
   rmSync(join(root, "dist"), { recursive: true, force: true })
   const names = packageNames()
   for (const name of names) project(name, names)
-  const { status } = spawnSync("tsc", ["-b", ...names.map((name) => join(projects, name))], {
+  const { status } = spawnSync("tsc", ["-b", "--checkers", "1", ...names.map((name) => join(projects, name))], {
     cwd: root,
     stdio: "inherit",
     shell: process.platform === "win32"

@@ -22,6 +22,7 @@ const checks: ReadonlyArray<Check> = [
   { name: "effect", hint: "Effect diagnostics (effect-tsgo)" },
   { name: "conventions", hint: "paths of one machine, casts without a reason, tests that change globals" },
   { name: "api", hint: "the public names equal the report in api/; npm run api renews it" },
+  { name: "mutants", hint: "each mutant of test/mutants still finds its code and its test" },
   { name: "unused", hint: "knip: unused exports, files and dependencies" },
   { name: "site", hint: "the documentation site builds, and each of its links finds its page and section" },
   { name: "publish", hint: "build, publint and attw over the packages as published to npm" }
@@ -48,6 +49,7 @@ const runInTurn = async (some: ReadonlyArray<Check>) => {
 }
 
 // The slow checks mostly use one core, so the others run beside them.
+// For the same reason, tsc has one checker: each further one would compute Effect's types again.
 const slowChecks = process.argv.includes("--fast") ? [] : checks.filter(({ name }) => slow.has(name))
 const results = (await Promise.all([checks.filter(({ name }) => !slow.has(name)), slowChecks].map(runInTurn))).flat()
 

@@ -1,8 +1,12 @@
 /** The last lines of a CI run and of a test run. */
+import { existsSync, readFileSync } from "node:fs"
+import { join } from "node:path"
 import { assert, describe, it } from "@effect/vitest"
-import { count, describeFailures, type Report, type TestRun } from "../scripts/ciCount.ts"
+import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "../scripts/ciCount.ts"
+import { root } from "../scripts/files.ts"
 import { notRun } from "../scripts/tests/notRun.ts"
 import { projects, slowProjects } from "../scripts/tests/projects.ts"
+import { leftOut, sampled } from "../scripts/tests/shortRun.ts"
 
 const report = (more: Partial<Report> = {}): Report => ({
   numPassedTests: 5,
@@ -11,6 +15,7 @@ const report = (more: Partial<Report> = {}): Report => ({
   ...more
 })
 const unloadable = { name: "a.test.ts", status: "failed", message: "no such module", assertionResults: [] }
+const notReached = { name: "c.test.ts", status: "failed", message: "", assertionResults: [] }
 const withFailure = {
   name: "b.test.ts",
   status: "failed",
@@ -29,7 +34,7 @@ describe("the count of a CI run", () => {
     [
       "tests failed",
       0,
-      { exit: 1, report: report({ numFailedTests: 2, testResults: [withFailure] }) },
+      { exit: 1, report: report({ numFailedTests: 2, testResults: [withFailure, notReached] }) },
       "11 passed, 2 failed"
     ],
     [
@@ -44,27 +49,47 @@ describe("the count of a CI run", () => {
   ]
   for (const [name, checkExit, run, want] of rows) {
     it(name, () => {
-      const { failed, passed } = count(checkExit, [good, run])
+      const { failed, passed } = count([checkRun(checkExit), good, run])
       assert.strictEqual(`${passed} passed, ${failed} failed`, want)
     })
   }
 })
 
 it("the end of a CI run names what has failed, and why", () => {
-  const run = { exit: 1, report: report({ testResults: [unloadable, withFailure] }) }
+  const run = { exit: 1, report: report({ testResults: [unloadable, withFailure, notReached] }) }
   const named = ["FAILED a.test.ts\n    no such module", "FAILED b.test.ts > adds\n    expected 3"]
   assert.deepStrictEqual([describeFailures("test", run), describeFailures("test", good)], [named, []])
-  assert.include(describeFailures("test", { exit: 1, report: report() })[0], "FAILED npm run test, outside its tests")
+  assert.include(describeFailures("test", { exit: 1, report: report() })[0], "FAILED test, outside its tests")
 })
+
+it("the end of a CI run names the 20 slowest files of all steps", () => {
+  const runs = Array.from({ length: 30 }, (_, i) => ({
+    exit: 0,
+    report: report({ testResults: [{ ...withFailure, name: `${i}.test.ts`, startTime: 500, endTime: 1000 * i }] })
+  }))
+  const [, ...lines] = slowestFiles(runs)
+  assert.deepStrictEqual([lines[0], lines.at(-1)], ["   28.5 s  29.test.ts", "    9.5 s  10.test.ts"])
+})
+
+it("the lists of a short run name only files that exist", () => {
+  const missing = [...sampled, ...leftOut].filter((file) => !existsSync(join(root, file)))
+  assert.deepStrictEqual(missing, [])
+})
+
+it("GitHub has a job for each project", () =>
+  assert.include(
+    readFileSync(join(root, ".github/workflows/ci.yaml"), "utf8"),
+    `step: [check, ${projects.map(({ name }) => name).join(", ")}]`
+  ))
 
 describe("the end of a test run", () => {
   const all = projects.map(({ name }) => name)
 
   it("says nothing if everything ran", () => assert.deepStrictEqual(notRun(all, []), []))
 
-  it("names each project that `npm test` leaves out, with its command", () => {
+  it("names each project that `npm test` leaves out, and their command", () => {
     const text = notRun(["quick"], []).join("\n")
-    for (const name of Object.keys(slowProjects)) assert.include(text, `npx vitest run --project ${name}`)
+    for (const name of [...slowProjects, "npm run test:slow"]) assert.include(text, name)
   })
 
   it("names a skipped suite, what it lacks, and its command", () =>

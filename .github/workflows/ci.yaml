@@ -4,26 +4,71 @@ on:
   push:
     branches: [main]
   pull_request:
+  # These two run `.ci/run --all`.
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
   ci:
+    name: ${{ matrix.step }}
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [check, quick, browser, ceph, chaos, laws, processes, simulation]
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 45
     # `.ci/run` needs Debian and root. Some tests make network namespaces and trace processes.
     container:
       image: node:24-bookworm
       options: --init --privileged --shm-size 4g
+    env:
+      ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       # The checks ask git for the files, and the clone belongs to another user than root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: .ci/run ${{ env.ALL }} ${{ matrix.step }}
+      - if: ${{ !cancelled() && env.ALL != '' && matrix.step == 'quick' }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: coverage
+          path: coverage
+
+  # The quick tests with what else users may have. Suites that need a missing server are skipped.
+  compatibility:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { name: oldest Node, os: ubuntu-latest, node: "22.19" }
+          - { name: macOS, os: macos-latest, node: "24" }
+          - { name: newest Effect, os: ubuntu-latest, node: "24", effect: "4" }
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: ${{ matrix.node }}
+      - run: npm ci
+      # Each workspace pins Effect's packages. All must move together, or the tests would load two copies.
+      - if: matrix.effect
+        run: |
+          sed -i -E 's#("(effect|@effect/[a-z-]+)": ")(${{ matrix.effect }}\.)#\1^\3#g' package.json {apps,packages}/*/package.json
+          npm update effect @effect/{atom-react,platform-node,platform-node-shared,sql-pg,vitest}
+          npm ls effect
+          npm run check:types
+      - run: npm test -- --bail=3

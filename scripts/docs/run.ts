@@ -30,7 +30,7 @@ export const write = (blocks: ReadonlyArray<Block>, folder: string): void => {
 /** Returns tsc's errors for each block, with the lines of the document. The list is empty if there are none. */
 export const compile = (blocks: ReadonlyArray<Block>, folder: string): ReadonlyMap<Block, ReadonlyArray<string>> => {
   if (blocks.length === 0) return new Map()
-  const { stderr, stdout } = spawnSync("tsc", ["-p", folder, "--pretty", "false"], {
+  const { stderr, stdout } = spawnSync("tsc", ["-p", folder, "--checkers", "1", "--pretty", "false"], {
     cwd: root,
     encoding: "utf8",
     shell: process.platform === "win32"

@@ -24,11 +24,9 @@ export const notRun = (projectsRun: ReadonlyArray<string>, skipped: ReadonlyArra
     lines.push(`Skipped, because ${lacking}:`)
     for (const { file, suite } of suites) lines.push(`  npx vitest run ${file}   # ${suite}`)
   }
-  const leftOut = Object.entries(slowProjects).filter(([name]) => !projectsRun.includes(name))
-  if (projectsRun.includes("quick") && leftOut.length > 0) {
-    lines.push("Left out, because they are slow. `npm run test:slow` runs them all:")
-    for (const [name, contents] of leftOut) lines.push(`  npx vitest run --project ${name.padEnd(10)}   # ${contents}`)
-  }
+  const leftOut = slowProjects.filter((name) => !projectsRun.includes(name))
+  if (projectsRun.includes("quick") && leftOut.length > 0)
+    lines.push(`\`npm run test:slow\` runs the other projects: ${leftOut.join(", ")}`)
   return lines
 }
 

@@ -101,9 +101,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     const tally: Tally = { run: 0, notApplicable: [] }
     afterAll(() => {
       const skippedLaws = tally.notApplicable.map((law) => `\n  ${law}`).join("")
-      process.stderr.write(
-        `${name}: ${tally.run} laws run, ${tally.notApplicable.length} not applicable${skippedLaws}\n`
-      )
+      console.info(`${name}: ${tally.run} laws run, ${tally.notApplicable.length} not applicable${skippedLaws}`)
     })
     for (const methods of options.methods ?? (["effect", "sync"] as const)) {
       describe(methods === "effect" ? "Effect methods" : "synchronous methods", () => {

@@ -1,11 +1,5 @@
-/** A changed history on PostgreSQL. `WEFT_SUITES=all`: all suites of the domain, also behind PgBouncer. */
-import * as HistorySuite from "@weft/domain/testing/HistorySuite"
-import * as Backends from "../../src/Backends.ts"
-import { onBothWays, runsAllSuites } from "../services/onPostgres.ts"
+/** The suites of the domain on PostgreSQL. `WEFT_SUITES=all`: also behind PgBouncer. */
+import { onBothWays } from "../services/onPostgres.ts"
 import { storeSuites } from "../services/storeSuites.ts"
 
-onBothWays("on PostgreSQL", (address) =>
-  runsAllSuites
-    ? storeSuites(address)
-    : HistorySuite.suite("a changed history", { layer: () => Backends.layer(address()) })
-)
+onBothWays("on PostgreSQL", (address) => storeSuites(address))

@@ -14,8 +14,8 @@ import { encodeCreate, encodeRaiseEpoch, StoreMachine } from "../../src/internal
 import { chooseSeed } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 
-const given = process.env["WEFT_SEED"]
-const histories = given === undefined ? (isFullScale ? 10_000 : 100) : 1
+const given = process.env["WEFT_HISTORIES"]
+const histories = Number(given ?? (isFullScale ? 10_000 : 100))
 
 const commit = (replica: StoreMachine, batch: ReadonlyArray<CommitRequest>) => {
   const ticket = replica.addBatch(batch)
@@ -96,7 +96,9 @@ describe("replicas of a Raft store", () => {
       try {
         run(seed)
       } catch (error) {
-        process.stderr.write(`replay: WEFT_SEED=${seed} npx vitest run packages/backends/test/raft/machine.test.ts\n`)
+        process.stderr.write(
+          `replay: WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run packages/backends/test/raft/machine.test.ts\n`
+        )
         throw error
       }
     }

@@ -18,8 +18,8 @@ import * as Prng from "../../testing/Prng.ts"
 import { chooseSeed } from "../../testing/Prng.ts"
 import { isFullScale } from "../../testing/scale.ts"
 
-const given = process.env["WEFT_SEED"]
-const histories = given === undefined ? (isFullScale ? 20_000 : 600) : 1
+const given = process.env["WEFT_HISTORIES"]
+const histories = Number(given ?? (isFullScale ? 20_000 : 600))
 const everything = { start: "", end: "\xff\xff" }
 
 /** The state of a version as it was when the version was new. */
@@ -224,7 +224,7 @@ describe("Machine", () => {
         run(seed)
       } catch (error) {
         throw new Error(
-          `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/machine.simulation.test.ts`,
+          `replay: WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run packages/domain/test/core/machine.simulation.test.ts`,
           {
             cause: error
           }
