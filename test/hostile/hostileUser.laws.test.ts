@@ -28,6 +28,7 @@ import { endSessionWith } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
+import { withoutReports } from "@weft/domain/testing/withoutReports"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { rights } from "@weft/server/Rights"
@@ -200,7 +201,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
 const test = (name: string, address: () => string) =>
   it(
     `a hostile user learns and changes nothing of others, whose work goes on: ${name} (WEFT_SEED=${seed})`,
-    () => run(Effect.provideService(hostileRun(address()), Sessions.Lease, "10 minutes")),
+    () => run(Effect.provideService(withoutReports(hostileRun(address())), Sessions.Lease, "10 minutes")),
     isFullScale ? 7_200_000 : undefined
   )
 

@@ -60,7 +60,9 @@ withPostgres("what PostgreSQL does for Weft", () => {
         [1500, 3500]
       ] as const) {
         const stores = yield* Effect.forEach([1, 2], () =>
-          Layer.build(Store.layer(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` }))))
+          Layer.build(
+            Store.layer(PostgresBackend.layer(apart(server.url, { namespace: `${bytes}` })), { reportMillis: 0 })
+          )
         )
         // A job with a given id has a further cell.
         const jobs = Array.from({ length: count }, (_, i) => ({

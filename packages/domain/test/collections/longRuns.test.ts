@@ -30,7 +30,12 @@ const makeStore = () => {
       return backend.read(request)
     })
   return {
-    process: Layer.fresh(Store.layer(Layer.sync(Backend, () => Backend.of({ ...backend, sync: undefined, read })))),
+    process: Layer.fresh(
+      Store.layer(
+        Layer.sync(Backend, () => Backend.of({ ...backend, sync: undefined, read })),
+        { reportMillis: 0 }
+      )
+    ),
     countReads: () => reads,
     // The capacity is counted in a fixed number of cells, of which each process draws one.
     countCells: () =>

@@ -158,6 +158,8 @@ describe("the age of a view", () => {
   it("an idle view sends nothing, and a view that is cut off fails its readers until the store answers", () =>
     Effect.gen(function* () {
       const { link, outcome } = yield* viewOf(0)
+      // The process reports the first run of the view.
+      yield* Effect.sleep("1 minute")
       const { calls } = link
       yield* Effect.sleep("1 hour")
       expect(link.calls).toBe(calls)

@@ -13,6 +13,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import * as Prng from "@weft/domain/testing/Prng"
 import { until } from "@weft/domain/testing/until"
+import { withoutReports } from "@weft/domain/testing/withoutReports"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
@@ -192,7 +193,7 @@ it("quiet queries agree, and then rest, although the version rises with each loo
         ...deaf(store),
         read: (request) => Effect.andThen(before, store.read(request))
       })
-      const { client, local } = yield* world(bank, { viewOf })
+      const { client, local } = yield* withoutReports(world(bank, { viewOf }))
       commit = local(detour.add(1))
       const { follow, use } = yield* client()
       for (const name of ["a", "b", "c", "d"]) yield* follow(remote.balance.with({ name }))
