@@ -1,6 +1,6 @@
 /** The relay of the inbox in simulated time. Its rows come as from a restore. `inbox.laws.test.ts` adds them by SQL. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Latch, Schema, type Scope } from "effect"
+import { Effect, Latch, Logger, Schema, type Scope } from "effect"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
 import * as InboxCells from "../../src/core/InboxCells.ts"
@@ -13,7 +13,7 @@ import { Sim } from "../../testing/Sim.ts"
 const mails = DJobs.make("mails", { value: Schema.String })
 const rowKey = InboxCells.rowKey("mails", "waiting", encodePart(1))
 
-const addRow = (value: string) =>
+const addRow = (value: unknown) =>
   Operation.make(Store, "addRow", (tx) => {
     tx.set(rowKey, InboxCells.rowValue(JSON.stringify({ id: "row", addedMillis: 0, options: {}, value })))
   })
@@ -42,4 +42,20 @@ it("a late relay adds no second job, although the first one has ended and its id
     yield* arrives.open
     yield* Effect.sleep("5 seconds")
     assert.deepStrictEqual(sent, ["hello"])
+  }).pipe(simulated))
+
+it("a row that is too large to be refused stays, and does not end the worker", () =>
+  Effect.gen(function* () {
+    const valueBytes = 20_000
+    const { run } = yield* openProcess(remote(MemoryBackend.make({ limits: { valueBytes } })))
+    yield* run(addRow({ noString: "x".repeat(valueBytes - 80) }))
+    const logs: Array<string> = []
+    const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
+    const sent: Array<string> = []
+    yield* Effect.forkScoped(Effect.provide(run(mails.worker((mail) => Effect.sync(() => sent.push(mail)))), logger))
+    yield* Effect.delay(run(mails.add("later")), "1 minute")
+    yield* Effect.sleep("10 seconds")
+    assert.include(logs.join(), "can neither add nor refuse")
+    assert.deepStrictEqual(sent, ["later"])
+    assert.isDefined(yield* run(Operation.make(Store, "getRow", (tx) => tx.get(rowKey))))
   }).pipe(simulated))

@@ -7,13 +7,13 @@ import { TestClock } from "effect/testing"
 import { makeLogin } from "../../src/admin/login.ts"
 import { Authenticator } from "../../src/auth/Authenticator.ts"
 
-const start = () => {
+const start = (host = "localhost") => {
   const { guard, login, logout } = makeLogin(new Authenticator({ token: Redacted.make("right") }), {})
   const request = (cookie: string, token = "", address?: string) =>
     HttpServerRequest.fromWeb(
       new Request("http://localhost/", {
         method: "POST",
-        headers: { host: "localhost", cookie },
+        headers: { host, cookie },
         body: new URLSearchParams({ token })
       })
     ).modify({ remoteAddress: Option.fromUndefinedOr(address) })
@@ -64,4 +64,8 @@ it.effect("after ten wrong tokens, an address must wait, but other addresses and
     yield* TestClock.adjust("1 minute")
     assert.strictEqual(yield* send("right", "192.0.2.1"), 303)
   }).pipe(Effect.provide(Logger.layer([])))
+)
+
+it.effect("a request whose host is malformed gets no login, even with the right token", () =>
+  Effect.map(start("[localhost").send("right"), (status) => assert.strictEqual(status, 403))
 )

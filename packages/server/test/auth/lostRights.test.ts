@@ -122,6 +122,31 @@ describe("a user who loses its right while it holds something", () => {
       })
     ))
 
+  it("loses an item at once on a store server, however much other users hold", () =>
+    run(
+      Effect.gen(function* () {
+        const users = { ada, zoe: Redacted.make("zoe's") }
+        const servers = yield* twoServers(local, { token, users })
+        const hold = Effect.fnUntraced(function* (user: keyof typeof users, count: number) {
+          const { use } = yield* servers.client({ token: users[user], leaseMillis: 600_000 })
+          yield* servers.local(rights.set(user, { read: [], write: ["*"] }))
+          yield* servers.local(local.queue.offerAll(Array.from({ length: count }, () => user)))
+          let held = 0
+          const keep = queue.process(() =>
+            Effect.andThen(
+              Effect.sync(() => held++),
+              Effect.never
+            )
+          )
+          yield* Effect.replicateEffect(Effect.forkScoped(use(keep)), count)
+          yield* until(() => held === count)
+        })
+        yield* Effect.andThen(hold("ada", 260), hold("zoe", 1))
+        yield* servers.local(rights.remove("zoe"))
+        expect(yield* servers.local(local.queue.take)).toBe("zoe")
+      })
+    ))
+
   it("loses its lock with its next renewal", () =>
     run(
       Effect.gen(function* () {

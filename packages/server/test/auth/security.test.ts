@@ -13,7 +13,7 @@ import { DCounter, DRef, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { Value } from "@weft/domain/core/values/Value"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-import { ada, authority, bob, eve, server } from "../support/certificates.ts"
+import { ada, authority, bob, eve, nameless, server } from "../support/certificates.ts"
 import { attack, memory, prng, random } from "../support/hostile.ts"
 import { connect, recorder, run, serve, slowLink, version } from "../support/served.ts"
 
@@ -87,6 +87,17 @@ describe("who may use a served store", () => {
         yield* Effect.provide(motto.set("hello"), as(ada))
         const error = yield* Effect.flip(Effect.provide(motto.get, as(bob)))
         expect(error.reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining(`"bob"`) })
+      })
+    ))
+
+  it("a trusted certificate without a common name is neither a user nor the administrator", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ tls: { ...server, ca: nameless.cert }, admin: "ada" })
+        const error = yield* Effect.flip(
+          version({ url: `wefts://localhost:${port}`, tls: { ca: authority, ...nameless } })
+        )
+        expect(error.message).toContain("needs a certificate with a common name")
       })
     ))
 

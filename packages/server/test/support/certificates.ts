@@ -1,7 +1,7 @@
 /** Certificates that are valid for a century. Only for tests: their keys are public. */
 import { Redacted } from "effect"
 
-/** Has signed all certificates here but that of Eve. */
+/** Has signed all certificates here that name no other signer. */
 export const authority = `-----BEGIN CERTIFICATE-----
 MIIBcTCCARigAwIBAgIUPI/LkH2aqjf3tEbMq7BulOAeNQwwCgYIKoZIzj0EAwIw
 HjEcMBoGA1UEAwwTV2VmdCB0ZXN0IGF1dGhvcml0eTAgFw0yMDAxMDEwMDAwMDBa
@@ -95,6 +95,28 @@ SGyL5Q==
 MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgPuikbTZpgwXKBKo4
 +1nZpbQUt0SUoh01pMeK+Vp0H/WhRANCAAQNLFBS0BhwCsJK975j9NCKah7qQOOr
 kVq1dIYuCdDG+JPMCYukWxgTbVU6uS/LU/jF1iilxQ42QHgfbVOVlUaf
+-----END PRIVATE KEY-----
+`)
+}
+
+/** Has no common name, and is its own authority. */
+export const nameless = {
+  cert: `-----BEGIN CERTIFICATE-----
+MIIBgDCCASWgAwIBAgIURqqSN00z/kniIc9niqPVevRNlB8wCgYIKoZIzj0EAwIw
+FDESMBAGA1UECgwJV2VmdCB0ZXN0MCAXDTIwMDEwMTAwMDAwMFoYDzIxMjAwMTAx
+MDAwMDAwWjAUMRIwEAYDVQQKDAlXZWZ0IHRlc3QwWTATBgcqhkjOPQIBBggqhkjO
+PQMBBwNCAATecdU49UBa44BUGbVwqMw5jX2NL7qw8eMR1qI4DEPQr17HaR/msTIN
+HUHO65QBYiz46oB2Hi9ffe6ZZR6qWgF1o1MwUTAdBgNVHQ4EFgQUNxTaYkgjxWhY
+ev0ClXuplYmaY9wwHwYDVR0jBBgwFoAUNxTaYkgjxWhYev0ClXuplYmaY9wwDwYD
+VR0TAQH/BAUwAwEB/zAKBggqhkjOPQQDAgNJADBGAiEAx6OmhjRpBzpBtv22LWKg
+2U8FvAbORoXypB80bTQiMt0CIQCg+sOKRYHuWvsWCf3iK2FNdUW/p2qhS0aXkv/L
+HYoZzA==
+-----END CERTIFICATE-----
+`,
+  key: Redacted.make(`-----BEGIN PRIVATE KEY-----
+MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgdcgycbeR3QA+c2iD
+XsxyFwaQcFLMrDGOZRwyKqaWFlahRANCAATecdU49UBa44BUGbVwqMw5jX2NL7qw
+8eMR1qI4DEPQr17HaR/msTINHUHO65QBYiz46oB2Hi9ffe6ZZR6qWgF1
 -----END PRIVATE KEY-----
 `)
 }

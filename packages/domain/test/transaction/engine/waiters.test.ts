@@ -39,3 +39,16 @@ it("a commit costs O(log n) if n wait for other ranges", () => {
   assert.strictEqual(waiters.wakeUps, 1)
   assert.isAtMost(waiters.byRange.comparisons, 4 * Math.log2(10_000))
 })
+
+it("a waiter is still woken after the keys of many others were cleaned up", () => {
+  const waiters = new Waiters()
+  const waiterOf = (key: string): Waiter => ({ keys: [key], ranges: [], version: 0, wake: () => {} })
+  waiters.add(waiterOf("kept"))
+  for (let i = 0; i < 20_000; i++) {
+    const waiter = waiterOf(`key ${i}`)
+    waiters.add(waiter)
+    waiters.remove(waiter)
+  }
+  waiters.notify(1, "kept")
+  assert.deepStrictEqual([waiters.wakeUps, waiters.size], [1, 0])
+})
