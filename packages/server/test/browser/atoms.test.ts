@@ -228,7 +228,7 @@ it.live("a refresh of the runtime logs in again, and forgets what the previous u
     yield* me.shows(`"ada"`)
     logIn("")
     yield* connection.shows("denied")
-    yield* me.shows("Denied")
+    yield* me.shows("Unauthenticated")
     logIn("bob")
     yield* me.shows(`"bob"`)
     yield* connection.shows("connected")
@@ -242,7 +242,7 @@ it.live("queries come back when the same user has logged in again", () =>
     yield* me.shows(`"ada"`)
     user.token = ""
     link.cut()
-    yield* me.shows("Denied")
+    yield* me.shows("Unauthenticated")
     user.token = "ada"
     yield* me.shows(`"ada"`)
     assert.deepStrictEqual(connection.texts, ["connecting", "connected", "reconnecting", "denied", "connected"])

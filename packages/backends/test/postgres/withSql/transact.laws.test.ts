@@ -392,7 +392,7 @@ onPostgres("PostgresTx", (on) => {
     const { key } = CurrentSqlTransaction
     const rename = (to: string) => Effect.sync(() => Object.assign(CurrentSqlTransaction, { key: to }))
     const open = Effect.andThen(rename("renamed"), Layer.build(Layer.fresh(storeLayer(t.place))))
-    assert.include(yield* refusal(Effect.ensuring(open, rename(key))), "this version of Effect")
+    assert.include((yield* Effect.flip(Effect.ensuring(open, rename(key)))).message, "UnsupportedEffect")
   })
 
   test("reads, locks, caches and later writes are not refused there", function* (t) {
