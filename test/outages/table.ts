@@ -79,14 +79,17 @@ const streaming = <H, A>(
   )
 
 /** `follow` of a client begins with a new snapshot after a lost connection. */
-const following = <H extends { readonly follow: () => Stream.Stream<Changes.Followed<number, unknown>, unknown, any> }>(
-  of: Subject<H>
+const following = <H>(
+  of: Subject<H>,
+  open: (
+    handle: H
+  ) => Stream.Stream<Changes.Followed<number, unknown> | Changes.Difference<number, unknown>, unknown, any>
 ) =>
   streaming(
     of,
     (h) =>
       Stream.changes(
-        Stream.map(h.follow(), (each) => (each._tag === "Snapshot" ? each.entries.at(-1)?.[0] : keyOf(each)))
+        Stream.map(open(h), (each) => (each._tag === "Snapshot" ? each.entries.at(-1)?.[0] : keyOf(each)))
       ),
     Number
   )
@@ -176,7 +179,7 @@ export const table: Readonly<Record<string, Row>> = {
   "DQueue.stream": streaming(queue, (h) => h.stream, Number),
   "DQueue.changes": streaming(queue, (h) => h.changes(), valueOf),
   "DMap.changes": streaming(map, (h) => h.changes(), valueOf),
-  "DMap.follow": following(map),
+  "DMap.follow": following(map, (h) => h.follow()),
   "DMap.stream": row(map, (h, see) =>
     inTurn((n) =>
       Effect.andThen(
@@ -187,9 +190,9 @@ export const table: Readonly<Record<string, Row>> = {
       )
     )
   ),
-  "MapIndex.follow": streaming(indexed, (h) => h.by.n.follow(), valueOf),
+  "MapIndex.follow": following(indexed, (h) => h.by.n.follow()),
   "DSet.changes": streaming(set, (h) => h.changes(), keyOf),
-  "DSet.follow": following(set),
+  "DSet.follow": following(set, (h) => h.follow()),
   "DRef.changes": streaming(ref, (h) => h.changes(), valueOf),
   "DCounter.changes": streaming(counter, (h) => h.changes(), valueOf),
   "DList.changes": streaming(list, (h) => h.changes(), valueOf),
