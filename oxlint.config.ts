@@ -212,6 +212,7 @@ export default defineConfig({
   rules: {
     "no-unused-vars": ["error", { argsIgnorePattern: "^_", varsIgnorePattern: "^_", caughtErrorsIgnorePattern: "^_" }],
     eqeqeq: "error",
+    "no-sequences": ["error", { allowInParentheses: false }],
     "no-var": "error",
     "prefer-const": "error",
     "arrow-body-style": "error",

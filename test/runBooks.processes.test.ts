@@ -47,7 +47,11 @@ const shop = Effect.fnUntraced(function* (url: string) {
   const ship = (order: number) =>
     Effect.suspend(() => (order === 0 && ++seen.slowDeliveries === 1 ? Effect.never : shipped.add(order)))
   yield* start(shipments.worker(ship, { concurrency: 4 }))
-  const hold = (token: number) => Effect.suspend(() => (seen.tokens.push(token), Effect.never))
+  const hold = (token: number) =>
+    Effect.suspend(() => {
+      seen.tokens.push(token)
+      return Effect.never
+    })
   yield* start(nightly.withLock(leader.lead(({ token }) => hold(token))))
   const unread = Stream.suspend(() => news.messages({ from: seen.read.at(-1)?.position ?? "start" }))
   yield* start(Stream.runForEach(unread, (message) => Effect.sync(() => seen.read.push(message))))

@@ -24,7 +24,10 @@ export const chat: Chat = {
     let runs = 0
     const latest = ServerQuery.make("latest", {
       ...api.latest.options,
-      run: ({ room }) => (runs++, messages.values({ prefix: [room], reverse: true, limit: shown }))
+      run: ({ room }) => {
+        runs++
+        return messages.values({ prefix: [room], reverse: true, limit: shown })
+      }
     })
     const backend = MemoryBackend.layer()
     const server = Layer.provide(StoreServer.layerWith({ latest }, { port: 0, maxConnections: readers + 24 }), backend)

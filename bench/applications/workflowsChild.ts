@@ -12,7 +12,10 @@ const WAIT_MILLIS = 50
 
 /** Is called with the name of each step, by the id of its order. */
 const listeners = new Map<string, (name: string) => void>()
-const step = async (id: string, name: string): Promise<string> => (listeners.get(id)!(name), `${name} ${id}`)
+const step = async (id: string, name: string): Promise<string> => {
+  listeners.get(id)!(name)
+  return `${name} ${id}`
+}
 
 interface Engine {
   readonly run: (id: string) => Promise<string>
@@ -84,7 +87,10 @@ const order = async (): Promise<void> => {
   const id = crypto.randomUUID()
   const steps: Array<string> = []
   const packed = new Promise<void>((resolve) =>
-    listeners.set(id, (name) => (steps.push(name), name === "pack" && resolve()))
+    listeners.set(id, (name) => {
+      steps.push(name)
+      return name === "pack" && resolve()
+    })
   )
   const approved = packed.then(() => sleep(WAIT_MILLIS)).then(() => engine.approve(id))
   const [result] = await Promise.all([engine.run(id), approved])

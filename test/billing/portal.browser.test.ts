@@ -75,10 +75,17 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     const child = spawn(process.execPath, [join(app, "src", "main.ts")], { cwd: home, env })
     const closed = once(child, "close")
     let own = ""
-    for (const output of [child.stdout, child.stderr]) output.on("data", (text) => ((own += text), (log += text)))
+    for (const output of [child.stdout, child.stderr])
+      output.on("data", (text) => {
+        own += text
+        return (log += text)
+      })
     const listening = /Listening on http:\/\/[\d.]+:(\d+)\D/
     return {
-      kill: async () => void (child.kill("SIGKILL"), await closed),
+      kill: async () => {
+        child.kill("SIGKILL")
+        await closed
+      },
       port: async () => {
         await expect.poll(() => listening.test(own) || child.exitCode !== null, patience).toBe(true)
         expect(own).toMatch(listening)
@@ -119,7 +126,10 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
     const page = await browser.newPage()
     const errors: Array<Error> = []
     page.on("pageerror", (error) => errors.push(error)).setDefaultTimeout(patience.timeout)
-    onTestFinished(async () => (await page.close(), expect(errors).toEqual([])))
+    onTestFinished(async () => {
+      await page.close()
+      return expect(errors).toEqual([])
+    })
     return page
   }
 

@@ -55,7 +55,10 @@ const start = async (project: "half" | "whole", store: string) => {
   }
   const child = spawn(process.execPath, [inHome(`${project}.cjs`)], { env })
   const closed = once(child, "close")
-  const stop = async () => void (child.kill(), await closed)
+  const stop = async () => {
+    child.kill()
+    await closed
+  }
   onTestFinished(stop)
   let log = ""
   for (const output of [child.stdout, child.stderr]) output.on("data", (text) => (log += text))

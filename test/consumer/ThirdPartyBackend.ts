@@ -16,7 +16,11 @@ export const layer = (log: Array<CommitRequest> = []): Layer.Layer<Backend> =>
       Backend.of({
         capabilities: { ...inner.capabilities, name: "third party" },
         read: inner.read,
-        commit: (requests) => Effect.suspend(() => (log.push(...requests), inner.commit(requests))),
+        commit: (requests) =>
+          Effect.suspend(() => {
+            log.push(...requests)
+            return inner.commit(requests)
+          }),
         changes: inner.changes,
         outcome: inner.outcome
       })

@@ -72,7 +72,10 @@ const serve = (order: number, random: Prng) => {
 /** Each fault comes while new orders are running. */
 const underFaults = Effect.fnUntraced(function* (running: Workers, outage: Effect.Effect<unknown>) {
   const random = new Prng(seed)
-  const kill = Effect.sync(() => (running.kill(random.below(running.all.length)), running.start()))
+  const kill = Effect.sync(() => {
+    running.kill(random.below(running.all.length))
+    return running.start()
+  })
   const pause = Effect.suspend(() => {
     const { child } = random.pick(running.all)
     child.kill("SIGSTOP")
@@ -206,7 +209,10 @@ if (isFullScale) {
               server.url,
               outageOf(
                 () => server.stop(),
-                () => (repairLog(server), server.start())
+                () => {
+                  repairLog(server)
+                  return server.start()
+                }
               )
             ),
           (server) => Effect.promise(() => server.stop().then(() => server.remove()))

@@ -19,7 +19,13 @@ export const provideStore = <T extends ReadonlyArray<unknown>, Ps, S = Store>(
   beforeEach?: (fiber: Fiber.Fiber<unknown, unknown>) => void
 ): TupleSpace<T, Ps> => {
   const provide = <A, E>(self: Effect.Effect<A, E, any>) => {
-    const observed = beforeEach === undefined ? self : Effect.withFiber((fiber) => (beforeEach(fiber), self))
+    const observed =
+      beforeEach === undefined
+        ? self
+        : Effect.withFiber((fiber) => {
+            beforeEach(fiber)
+            return self
+          })
     return Effect.provideContext(observed, context) as Effect.Effect<A, E>
   }
   // The methods are called without their object, to check that users may do so.

@@ -25,7 +25,11 @@ it.effect("a new stream misses no commit that an earlier, slow read of the log p
           const page = () => ({ version: log.length, upTo: log.length, records: log.slice(from).filter(isAsked) })
           Queue.offerUnsafe(calls, () => resume(Effect.succeed({ ...page(), logStart: 0 })))
         }),
-      listen: (listener) => Effect.sync(() => ((wake = listener.wake), () => Effect.void)),
+      listen: (listener) =>
+        Effect.sync(() => {
+          wake = listener.wake
+          return () => Effect.void
+        }),
       isTransient: () => false
     })
     const answerNext = Effect.map(Queue.take(calls), (answer) => answer())

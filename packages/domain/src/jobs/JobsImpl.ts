@@ -291,7 +291,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       tx.waitInQueue(cells)
     }
     const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
-    if (late.length > 0) return (cells.endLate(tx, late), [{ isPrepared: true }])
+    if (late.length > 0) {
+      cells.endLate(tx, late)
+      return [{ isPrepared: true }]
+    }
     const activeList = cells.lists.active
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
       Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.name })
@@ -468,7 +471,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   ) => {
     const run = (stopRelay: () => void) =>
       this.#handlers.handle(
-        (job) => (stopRelay(), this.#cancels.runOrFail(job, () => this.#handle(job, handler))),
+        (job) => {
+          stopRelay()
+          return this.#cancels.runOrFail(job, () => this.#handle(job, handler))
+        },
         this.#endRun,
         ({ refusal }) => refusal
       )

@@ -84,7 +84,11 @@ export const open = <Id, R>(
     return Effect.acquireUseRelease(
       Effect.sync(() => opening.set(id, done)),
       () => Effect.andThen(permit, write(store, shape, id, givenMillis)),
-      () => Effect.suspend(() => (opening.delete(id), Deferred.succeed(done, undefined)))
+      () =>
+        Effect.suspend(() => {
+          opening.delete(id)
+          return Deferred.succeed(done, undefined)
+        })
     )
   })
 

@@ -75,7 +75,11 @@ export class ArrivalOrder {
     return Effect.acquireUseRelease(
       Effect.sync(() => this.#asking.push(label)),
       () => self,
-      () => Effect.sync(() => (this.#asking.splice(this.#asking.indexOf(label), 1), this.touch()))
+      () =>
+        Effect.sync(() => {
+          this.#asking.splice(this.#asking.indexOf(label), 1)
+          this.touch()
+        })
     )
   }
 

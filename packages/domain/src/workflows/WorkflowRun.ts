@@ -173,7 +173,10 @@ export class WorkflowRun {
   noteName(kind: "step" | "clock", name: string, shown: string): Effect.Effect<void> {
     const label = labelOf(kind, name)
     this.order.touch()
-    if (!this.#asked.has(label)) return (this.#asked.add(label), Effect.void)
+    if (!this.#asked.has(label)) {
+      this.#asked.add(label)
+      return Effect.void
+    }
     const { reported } = this.shared
     const key = `${this.ref[0]} ${label}`
     if (reported.has(key)) return Effect.void
@@ -231,7 +234,10 @@ export class WorkflowRun {
 
   asStepInFlight<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.acquireUseRelease(
-      Effect.sync(() => (this.#stepsInFlight++, this.#noSteps.closeUnsafe())),
+      Effect.sync(() => {
+        this.#stepsInFlight++
+        this.#noSteps.closeUnsafe()
+      }),
       () => self,
       () => Effect.sync(() => --this.#stepsInFlight === 0 && this.#noSteps.openUnsafe())
     )

@@ -24,7 +24,10 @@ const watchFinalizers = (run: WorkflowRun): void => {
   }
   const watched = (finalizer: Finalizer) => (exit: AnyExit) =>
     Effect.onError(
-      Effect.suspend(() => (run.failures.clear(), finalizer(exit))),
+      Effect.suspend(() => {
+        run.failures.clear()
+        return finalizer(exit)
+      }),
       (cause) => Effect.sync(() => note(cause))
     )
   wrapFinalizers(run.instance, watched)

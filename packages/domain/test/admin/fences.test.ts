@@ -407,8 +407,14 @@ it("the fence costs a blind write no read, and one short key in its commit", () 
       const calls: Array<CommitRequest["reads"] | "read"> = []
       const { run } = yield* FarStore.openProcess({
         ...far,
-        read: (request) => (calls.push("read"), far.read(request)),
-        commit: (requests) => (calls.push(requests[0]!.reads), far.commit(requests))
+        read: (request) => {
+          calls.push("read")
+          return far.read(request)
+        },
+        commit: (requests) => {
+          calls.push(requests[0]!.reads)
+          return far.commit(requests)
+        }
       })
       const hits = DCounter.make("hits")
       yield* run(Effect.repeat(hits.increment, { times: 1 }))
@@ -425,7 +431,10 @@ it("the fence costs a read of keys no further round trip, and a read of a value 
       const keyCounts: Array<number> = []
       const { run } = yield* FarStore.openProcess({
         ...far,
-        read: (request) => (keyCounts.push(request.keys.length), far.read(request))
+        read: (request) => {
+          keyCounts.push(request.keys.length)
+          return far.read(request)
+        }
       })
       const map = DMap.make("map", older)
       yield* run(Effect.repeat(map.set("a", one), { times: 1 }))

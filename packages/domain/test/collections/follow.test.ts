@@ -159,7 +159,10 @@ it("a copy loses an entry at its expiry time, although its process may not write
   Effect.gen(function* () {
     const server = MemoryBackend.make()
     let refusals = 0
-    const commit = () => (refusals++, Effect.fail(denied("This user may only read")))
+    const commit = () => {
+      refusals++
+      return Effect.fail(denied("This user may only read"))
+    }
     const { run: read } = yield* FarStore.openProcess({ ...FarStore.remote(server), commit })
     /** Writes in a process that ends at once, and so evicts nothing. */
     const write = <A>(self: Effect.Effect<A, StoreError, Store>) =>
@@ -167,7 +170,10 @@ it("a copy loses an entry at its expiry time, although its process may not write
     yield* write(Effect.forEach([1, 2, 3], (key) => map.set(key, 0, { timeToLive: key * 1_000 })))
     const copy = new Map<number, number>()
     const tags: Array<string> = []
-    const handle = (element: Followed<number, number>) => (applyChange(copy, element), tags.push(element._tag))
+    const handle = (element: Followed<number, number>) => {
+      applyChange(copy, element)
+      return tags.push(element._tag)
+    }
     yield* Effect.forkScoped(read(Stream.runForEach(map.follow(), (element) => Effect.succeed(handle(element)))))
     const keysAfter = (millis: number) => Effect.map(Effect.sleep(millis), () => [...copy.keys()].sort())
     expect(yield* keysAfter(500)).toEqual([1, 2, 3])

@@ -209,7 +209,13 @@ describe("read set of taking a job", () => {
     const spying = Layer.effect(
       Backend,
       Effect.map(Backend, (backend) =>
-        Backend.of({ ...backend, commit: (requests) => (seen.push(...requests), backend.commit(requests)) })
+        Backend.of({
+          ...backend,
+          commit: (requests) => {
+            seen.push(...requests)
+            return backend.commit(requests)
+          }
+        })
       )
     ).pipe(Layer.provide(withoutSyncMethods(MemoryBackend.layer())))
     const requestOf = (op: Op) =>

@@ -14,7 +14,10 @@ const options = { key: Schema.Int, value: Schema.Array(Schema.Int) }
 const pair = Schema.Tuple([Schema.Int, Schema.Int])
 
 const feedOf = (onCall = () => {}) => {
-  const of = (readers: ReadonlyArray<number>, id: number) => (onCall(), readers.map((each) => [each, id] as const))
+  const of = (readers: ReadonlyArray<number>, id: number) => {
+    onCall()
+    return readers.map((each) => [each, id] as const)
+  }
   return DMap.indexed("feed", { ...options, indexes: { reader: { key: pair, of } } })
 }
 
@@ -25,7 +28,13 @@ it("a page takes one round trip for its index cells, and one for its entries", (
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())
       let reads = 0
-      const { run } = yield* FarStore.openProcess({ ...far, read: (request) => (reads++, far.read(request)) })
+      const { run } = yield* FarStore.openProcess({
+        ...far,
+        read: (request) => {
+          reads++
+          return far.read(request)
+        }
+      })
       const feed = feedOf()
       yield* run(feed.setMany(numbers(9).map((id) => [id, [1, 2]])))
       const { next } = yield* run(feed.by.reader.page({ prefix: [1], limit: 4 }))

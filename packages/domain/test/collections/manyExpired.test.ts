@@ -23,7 +23,11 @@ const makeStore = (limits?: Partial<Limits>) => {
   const memory = MemoryBackend.make({ limits })
   const inner = withShortAnswers(memory)
   const reads = { count: 0 }
-  const read: typeof inner.read = (request) => Effect.suspend(() => (reads.count++, inner.read(request)))
+  const read: typeof inner.read = (request) =>
+    Effect.suspend(() => {
+      reads.count++
+      return inner.read(request)
+    })
   const store = Store.layer(Layer.succeed(Backend, Backend.of({ ...inner, read })))
   const run = <A, E>(self: Effect.Effect<A, E, Store>): Promise<A> =>
     Effect.runPromise(Effect.provide(self, Layer.provideMerge(store, TestClock.layer())))

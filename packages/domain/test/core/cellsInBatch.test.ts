@@ -39,7 +39,15 @@ it("a search in an empty range looks at no changed key of another", () => {
   let looks = 0
   for (const { key } of queue) {
     // Each comparison with a string turns this key into one.
-    cells.set({ toString: () => (looks++, key) } as string, cell)
+    cells.set(
+      {
+        toString: () => {
+          looks++
+          return key
+        }
+      } as string,
+      cell
+    )
     assert.isEmpty(cells.entries("idle", "idlf", 1))
   }
   assert.isAtMost(looks, 8 * length * Math.log2(length))

@@ -27,7 +27,12 @@ it("a process runs one step for each failure, and catches up on those of others 
   const logged: Array<unknown> = []
   let steps = 0
   const backoffs = new Backoffs(
-    Schedule.tap(Schedule.exponential(1), ({ attempt }) => Effect.suspend(() => (steps++, Effect.log(attempt))))
+    Schedule.tap(Schedule.exponential(1), ({ attempt }) =>
+      Effect.suspend(() => {
+        steps++
+        return Effect.log(attempt)
+      })
+    )
   )
   const after = (count: number, run = `run ${count}`, firstFailed = 0) =>
     backoffs.after({ id: "job", run, error: "no", ...failures(count), firstFailed })

@@ -17,8 +17,10 @@ const many = (length: number, options: DJobs.AddOptions) =>
 /** Starts a worker whose handlers fail for the values that `fails` selects. Returns the values that it has got. */
 const work = (fails = (_value: string, _run: DJobs.Run) => false, millis = 0) => {
   const log: Array<string> = []
-  const handler = (value: string, run: DJobs.Run) =>
-    Effect.delay((log.push(value), fails(value, run) ? Effect.fail("no") : Effect.void), millis)
+  const handler = (value: string, run: DJobs.Run) => {
+    log.push(value)
+    return Effect.delay(fails(value, run) ? Effect.fail("no") : Effect.void, millis)
+  }
   return Effect.as(Effect.forkScoped(jobs.worker(handler, { concurrency: 4, grace: 0 })), log)
 }
 

@@ -26,7 +26,10 @@ const start = Effect.fnUntraced(function* (workers: number, concurrency: number,
   const starts = new Map<string, Array<number>>()
   const startsOf = (group: string) => starts.get(group) ?? starts.set(group, []).get(group)!
   const handler = (group: string) =>
-    Effect.flatMap(Clock.currentTimeMillis, (now) => (startsOf(group).push(now), Effect.sleep(runMillis)))
+    Effect.flatMap(Clock.currentTimeMillis, (now) => {
+      startsOf(group).push(now)
+      return Effect.sleep(runMillis)
+    })
   for (const { run } of yield* Effect.replicateEffect(open, workers))
     yield* Effect.forkScoped(run(jobs.worker(handler, { concurrency, grace: 0 })))
   const { run } = yield* open

@@ -29,7 +29,11 @@ const start = Effect.fnUntraced(function* (count: number, { hidesTaken = false }
   const started: Array<number> = []
   const open = Effect.gen(function* () {
     const calls = { roundTrips: 0, isDead: false }
-    const there = Effect.suspend(() => (calls.isDead ? Effect.never : (calls.roundTrips++, Effect.sleep(1))))
+    const there = Effect.suspend(() => {
+      if (calls.isDead) return Effect.never
+      calls.roundTrips++
+      return Effect.sleep(1)
+    })
     const far = FarStore.delayed(server, { there })
     const process = yield* FarStore.openProcess({
       ...far,
@@ -41,7 +45,11 @@ const start = Effect.fnUntraced(function* (count: number, { hidesTaken = false }
     return { calls, ...process }
   })
   const producer = yield* open
-  const handler = (n: number) => Effect.suspend(() => (started.push(n), Effect.sleep(20)))
+  const handler = (n: number) =>
+    Effect.suspend(() => {
+      started.push(n)
+      return Effect.sleep(20)
+    })
   const workers = yield* Effect.forEach(upTo(count), () =>
     Effect.gen(function* () {
       const process = yield* open
@@ -346,7 +354,11 @@ it("a take whose outcome was unknown is undone, also if the read cache is older"
       const { network, run, server } = yield* withLostReplies()
       const started: Array<number> = []
       for (const n of upTo(2)) yield* run(jobs.add(n))
-      const handler = (n: number) => Effect.suspend(() => (started.push(n), Effect.sleep(100)))
+      const handler = (n: number) =>
+        Effect.suspend(() => {
+          started.push(n)
+          return Effect.sleep(100)
+        })
       yield* Effect.forkScoped(run(jobs.worker(handler)))
       yield* Effect.sleep(50)
       network.cachedVersion = (yield* server.read({ keys: [], ranges: [] })).version

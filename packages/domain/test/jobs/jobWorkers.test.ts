@@ -156,7 +156,11 @@ it("an idle worker sleeps until it has something to do, so that tests can skip d
   Effect.gen(function* () {
     const clock = yield* Clock.Clock
     let sleeps = 0
-    const sleep: Clock.Clock["sleep"] = (duration) => Effect.suspend(() => (sleeps++, clock.sleep(duration)))
+    const sleep: Clock.Clock["sleep"] = (duration) =>
+      Effect.suspend(() => {
+        sleeps++
+        return clock.sleep(duration)
+      })
     const counting: Clock.Clock = Object.assign(Object.create(clock) as Clock.Clock, { sleep })
     const program = Effect.gen(function* () {
       yield* Effect.forkScoped(jobs.worker(() => Effect.void))

@@ -27,7 +27,11 @@ const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurrency =
   const backend = Backend.of({
     ...server,
     sync: undefined,
-    read: (request) => Effect.suspend(() => (reads++, Effect.delay(server.read(request), 1))),
+    read: (request) =>
+      Effect.suspend(() => {
+        reads++
+        return Effect.delay(server.read(request), 1)
+      }),
     commit: (requests) =>
       Effect.suspend(() => {
         for (const { ranges, writes } of requests) {
@@ -93,7 +97,10 @@ const setsOf = async <E>(steps: Effect.Effect<unknown, E, Store>) => {
   const server = MemoryBackend.make()
   const writes: Array<Write> = []
   const commit: typeof server.commit = (requests) =>
-    Effect.suspend(() => (writes.push(...requests.flatMap(({ writes }) => writes)), server.commit(requests)))
+    Effect.suspend(() => {
+      writes.push(...requests.flatMap(({ writes }) => writes))
+      return server.commit(requests)
+    })
   const first = Effect.map(Effect.flatMap(jobs.add(0), jobs.remove), () => writes.splice(0))
   const store = Store.layer(Layer.succeed(Backend, { ...server, sync: undefined, commit }))
   await Effect.runPromise(Effect.provide(Effect.andThen(first, steps), [store, Logger.layer([])]))

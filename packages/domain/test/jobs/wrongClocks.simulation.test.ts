@@ -55,7 +55,11 @@ const work = Effect.fnUntraced(function* (
   end: Effect.Effect<void, string> = Effect.sleep(20)
 ) {
   const starts: Array<number> = []
-  const handler = () => Effect.flatMap(seconds, (now) => (starts.push(now), end))
+  const handler = () =>
+    Effect.flatMap(seconds, (now) => {
+      starts.push(now)
+      return end
+    })
   for (const { run } of processes) {
     yield* Effect.forkScoped(run(jobs.worker(handler, { concurrency: 2, grace: 0 })))
     yield* Effect.sleep(100)

@@ -62,7 +62,13 @@ const runJobs = (count: number, handler: Effect.Effect<unknown, unknown, Store>,
     const queues = upTo(queueCount).map((i) => DJobs.make(`q${i}`, { value: Schema.Int, keepCompleted: "1 day" }))
     for (const jobs of queues) yield* jobs.addMany(upTo(count / queueCount).map((value) => ({ value })))
     const options = { concurrency: 16 / queueCount }
-    for (const jobs of queues) yield* Effect.forkScoped(jobs.worker(() => (starts++, handler), options))
+    for (const jobs of queues)
+      yield* Effect.forkScoped(
+        jobs.worker(() => {
+          starts++
+          return handler
+        }, options)
+      )
     for (const jobs of queues) {
       const until = ({ completed }: { completed: number }) => completed === count / queueCount || starts > count
       yield* Effect.repeat(jobs.counts, { schedule: Schedule.spaced(1_000), until })

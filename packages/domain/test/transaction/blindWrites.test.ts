@@ -26,7 +26,10 @@ const opener = () => {
     let keysRead = 0
     const { run, stats } = yield* FarStore.openProcess({
       ...far,
-      read: (request) => ((keysRead += request.keys.length), far.read(request))
+      read: (request) => {
+        keysRead += request.keys.length
+        return far.read(request)
+      }
     })
     // The first two writes register the Schema.
     yield* run(Effect.repeat(map.set(0, 0), { times: 1 }))

@@ -55,7 +55,11 @@ it.effect("counts the round trips that a remote store gets from a real run", () 
   Effect.gen(function* () {
     const { capabilities, changes, commit, outcome, read } = yield* Backend
     let calls = 0
-    const counted = <A, E>(call: Effect.Effect<A, E>) => Effect.suspend(() => (calls++, call))
+    const counted = <A, E>(call: Effect.Effect<A, E>) =>
+      Effect.suspend(() => {
+        calls++
+        return call
+      })
     const remote = Backend.of({
       capabilities: { ...capabilities, reach: "network" },
       changes,

@@ -144,7 +144,10 @@ describe("the age of a view", () => {
   const viewOf = Effect.fnUntraced(function* (readMillis: number) {
     const server = MemoryBackend.make()
     const link = { isCut: false, calls: 0 }
-    const there = Effect.suspend(() => (link.calls++, Effect.repeat(Effect.sleep(100), { while: () => link.isCut })))
+    const there = Effect.suspend(() => {
+      link.calls++
+      return Effect.repeat(Effect.sleep(100), { while: () => link.isCut })
+    })
     const reader = yield* FarStore.openProcess(FarStore.remote(server, { there }))
     const writer = yield* FarStore.openProcess(server)
     const view = yield* reader.run(View.make(Effect.tap(raw.keys("a", "b"), Effect.sleep(readMillis))))

@@ -113,7 +113,10 @@ describe("an execution that has failed", () => {
     const tries = (name: string) =>
       step(
         name,
-        Effect.suspend(() => (log.push(name), isRepaired ? Effect.succeed(name) : Effect.fail("declined")))
+        Effect.suspend(() => {
+          log.push(name)
+          return isRepaired ? Effect.succeed(name) : Effect.fail("declined")
+        })
       )
     const invoice = Activity.retry(tries("invoice"), { schedule: Schedule.recurs(1) })
     const it = yield* scenario(() => Effect.catch(Activity.retry(tries("card"), { times: 1 }), () => invoice), {
@@ -181,7 +184,10 @@ describe("compensations", () => {
   const tries = (log: Array<string>, name: string, works: () => boolean) =>
     step(
       name,
-      Effect.suspend(() => (log.push(name), works() ? Effect.void : Effect.fail(`no ${name}`)))
+      Effect.suspend(() => {
+        log.push(name)
+        return works() ? Effect.void : Effect.fail(`no ${name}`)
+      })
     )
 
   const cases = [
@@ -269,7 +275,13 @@ describe("steps that wait for data", () => {
 
   law("one item wakes one of many executions", function* () {
     let runs = 0
-    const it = yield* scenario(() => (runs++, takes), { concurrency: 4 })
+    const it = yield* scenario(
+      () => {
+        runs++
+        return takes
+      },
+      { concurrency: 4 }
+    )
     const has = (delayed: number) =>
       waitUntil(
         `${delayed} wait`,
@@ -474,7 +486,10 @@ describe("steps", () => {
 
   law("a sleep of up to a second needs no replay", function* () {
     let runs = 0
-    const it = yield* scenario(() => (runs++, Effect.andThen(sleep("short", 1_000), sleep("long", 1_200))))
+    const it = yield* scenario(() => {
+      runs++
+      return Effect.andThen(sleep("short", 1_000), sleep("long", 1_200))
+    })
     yield* Effect.all([it.work, asTimePasses(it.result)])
     assert.deepStrictEqual([runs, (yield* Effect.clockWith((clock) => clock.currentTimeMillis)) >= 2_200], [2, true])
   })

@@ -27,8 +27,14 @@ for (const [what, count, body] of kinds)
     const counts = { calls: 0, runs: 0 }
     const counting = Effect.map(Backend, (inner): Backend["Service"] => ({
       ...inner,
-      read: (request) => (counts.calls++, inner.read(request)),
-      commit: (requests) => (counts.calls++, inner.commit(requests))
+      read: (request) => {
+        counts.calls++
+        return inner.read(request)
+      },
+      commit: (requests) => {
+        counts.calls++
+        return inner.commit(requests)
+      }
     }))
     const settle = Effect.replicateEffect(Effect.yieldNow, 50, { discard: true })
     const callsInTwoMinutes = Effect.gen(function* () {
@@ -37,7 +43,10 @@ for (const [what, count, body] of kinds)
       return counts.calls - before
     })
     return Effect.gen(function* () {
-      const it = yield* scenario((key) => (counts.runs++, body(key)))
+      const it = yield* scenario((key) => {
+        counts.runs++
+        return body(key)
+      })
       const allWait = (total: number) =>
         waitUntil(
           "all are suspended",

@@ -215,10 +215,10 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       const running = before()
       yield* running.setMany(Array.from({ length: 560 }, (_, i) => [i, { email: i === 530 ? "Ada" : `${i}` }] as const))
       const cursors: Array<string> = []
-      const stop = ({ compared, cursor, size }: Migrations.IndexProgress) => (
-        cursors.push(cursor),
-        Effect.fail([compared, size])
-      )
+      const stop = ({ compared, cursor, size }: Migrations.IndexProgress) => {
+        cursors.push(cursor)
+        return Effect.fail([compared, size])
+      }
       assert.deepEqual(yield* Effect.flip(Migrations.check([after()], { onIndexProgress: stop })), [500, 560])
       assert.deepEqual(
         yield* Effect.flip(Migrations.check([before()], { onIndexProgress: stop, resumeAt: [...cursors] })),
@@ -246,7 +246,13 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const name = "changed-text"
       let calls = 0
-      const reworded = () => usersOf(name, { of: ({ email }) => (calls++, [email]) })
+      const reworded = () =>
+        usersOf(name, {
+          of: ({ email }) => {
+            calls++
+            return [email]
+          }
+        })
       yield* usersOf(name).setMany(Array.from({ length: 510 }, (_, i) => [i, { email: `${i}` }] as const))
       // Before its verification, a process only leaves a note.
       yield* reworded().set(1_000, { email: "new" })

@@ -43,7 +43,11 @@ export const staysIdle = (name: string, waiter: Effect.Effect<unknown, unknown, 
       ...backend,
       read: (request) => count(TestClock.withLive(backend.read(request))),
       commit: (requests) => count(TestClock.withLive(backend.commit(requests))),
-      changes: (request) => Stream.suspend(() => (calls++, backend.changes(request)))
+      changes: (request) =>
+        Stream.suspend(() => {
+          calls++
+          return backend.changes(request)
+        })
     })
     const step = Effect.gen(function* () {
       yield* TestClock.adjust(stepMillis)

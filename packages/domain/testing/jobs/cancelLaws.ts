@@ -30,7 +30,10 @@ const slowToEnd = () => {
   const mayEnd = Deferred.makeUnsafe<void>()
   const handler = (value: number, { id }: DJobs.Run) => {
     events.push(`${id} starts`)
-    const end = Effect.suspend(() => (events.push(`${id} is interrupted`), Deferred.await(mayEnd)))
+    const end = Effect.suspend(() => {
+      events.push(`${id} is interrupted`)
+      return Deferred.await(mayEnd)
+    })
     return value > 0 ? Effect.void : Effect.onInterrupt(Effect.never, () => end)
   }
   const waitFor = (event: string) =>

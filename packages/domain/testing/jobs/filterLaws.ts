@@ -83,7 +83,10 @@ export const filterLaws: ReadonlyArray<Law> = [
       yield* jobs.add(6, { id: "j6", group: "b", delay: 1_000 })
       assert.equal(yield* jobs.cancelAll({ state: ["waiting", "delayed"], where: (n) => n < 3 }), 1)
       const whileOneRuns = Effect.flatMap(jobs.cancelAll({ group: "b" }), (count) =>
-        Effect.sync(() => (assert.equal(count, 4), 0))
+        Effect.sync(() => {
+          assert.equal(count, 4)
+          return 0
+        })
       )
       yield* Effect.ignore(jobs.process(() => whileOneRuns))
       assert.equal(yield* idsOf(jobs, { state: "cancelled" }), "j0 j3 j4 j5 j6")

@@ -39,7 +39,10 @@ const make = (
     runAll: Effect.suspend(() => {
       const ran: Array<string> = []
       return Effect.map(
-        drain(jobs, (value) => (ran.push(value), value)),
+        drain(jobs, (value) => {
+          ran.push(value)
+          return value
+        }),
         () => ran.join(" ")
       )
     })

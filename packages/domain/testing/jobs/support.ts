@@ -30,7 +30,12 @@ export const drain = <A>(jobs: Jobs<A>, resultOf: (value: A) => unknown = () => 
   Effect.gen(function* () {
     const ids: Array<string> = []
     while ((yield* jobs.counts).waiting > 0)
-      yield* jobs.process((value, { id }) => Effect.sync(() => (ids.push(id), resultOf(value))))
+      yield* jobs.process((value, { id }) =>
+        Effect.sync(() => {
+          ids.push(id)
+          return resultOf(value)
+        })
+      )
     return ids
   })
 

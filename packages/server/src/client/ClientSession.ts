@@ -173,9 +173,15 @@ export class ClientSession extends SessionEnd {
   readonly #renew: Effect.Effect<boolean> = Effect.suspend(() => {
     const renewal = Effect.suspend(() => this.#call("renew", { version: this.#version }))
     return Effect.match(Effect.retry(renewal, { schedule: this.connection.retry, while: isRetryable }), {
-      onFailure: (error) => (this.abandon(error), false),
+      onFailure: (error) => {
+        this.abandon(error)
+        return false
+      },
       onSuccess: (state) => {
-        if (state === "open") return (this.#confirm(), true)
+        if (state === "open") {
+          this.#confirm()
+          return true
+        }
         this.#isOutdated = state === "outdated"
         this.#endByStore()
         return false

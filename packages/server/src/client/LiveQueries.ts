@@ -146,7 +146,10 @@ export class LiveQueries implements LiveClient {
     if (this.#isClosed || call.arrived.isOpen()) return Effect.succeed(!this.#isClosed)
     feed.answered(call)
     let isInTime = true
-    const giveUp = Effect.sync(() => ((isInTime = false), feed.giveUp(call)))
+    const giveUp = Effect.sync(() => {
+      isInTime = false
+      feed.giveUp(call)
+    })
     const timer = this.#client.fork(Effect.delay(giveUp, this.#client.timeoutMillis()))
     const arrived = Effect.map(call.arrived.await, () => isInTime)
     return Effect.onExitPrimitive(arrived, () => void timer.interruptUnsafe())

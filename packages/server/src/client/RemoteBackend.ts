@@ -126,7 +126,10 @@ const committer = <E>(
         tag: "Store.commit",
         maxMillis: unanswered.has(requests) ? resendMillis : undefined,
         onLoss: () => void (wasLost = true),
-        unknown: (loss) => (unanswered.add(requests), unknownOutcome(requests, loss))
+        unknown: (loss) => {
+          unanswered.add(requests)
+          return unknownOutcome(requests, loss)
+        }
       }
       return Effect.filterOrFail(
         ask(call, (sent) => send(requests, sent)),

@@ -105,7 +105,12 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
     later: (task) => dispatcher.scheduleTask(task, 0),
     probe: (window) => {
       const ended = window.probe(steadyMillis(clock))
-      fork(Effect.map(Effect.exit(probe), () => (ended(steadyMillis(clock)), sendQueue.wake())))
+      fork(
+        Effect.map(Effect.exit(probe), () => {
+          ended(steadyMillis(clock))
+          sendQueue.wake()
+        })
+      )
     }
   })
   const protocol = reporting(yield* withCallTimeouts(receivingPushes(given), timeoutMillis, waits), sendQueue)

@@ -135,7 +135,10 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
   const timed = Number.isFinite(millis)
     ? Effect.timeoutOrElse(all, { duration: Math.max(0, millis), orElse: () => again })
     : all
-  const ended = Effect.andThen(cutOff ?? Effect.void, () => ((lastLoss = "the caller's session has ended"), again))
+  const ended = Effect.andThen(cutOff ?? Effect.void, () => {
+    lastLoss = "the caller's session has ended"
+    return again
+  })
   return Effect.matchEffect(cutOff === undefined ? timed : Effect.raceFirst(timed, ended), {
     onSuccess: (result) => result,
     onFailure: () => {

@@ -59,7 +59,10 @@ const charge = (bank: Bank, order: string) =>
     if (!bank.isMended && order.startsWith("outage"))
       return Effect.die(new StoreError({ reason: new Unavailable({ message: "The ledger does not answer" }) }))
     bank.peak = Math.max(bank.peak, ++bank.active)
-    return Effect.map(Effect.replicateEffect(Effect.yieldNow, 200), () => (bank.active--, `receipt of ${order}`))
+    return Effect.map(Effect.replicateEffect(Effect.yieldNow, 200), () => {
+      bank.active--
+      return `receipt of ${order}`
+    })
   })
 
 const limit = Effect.as(DurableClock.sleep({ name: "limit", duration: "3 days" }), "nobody")

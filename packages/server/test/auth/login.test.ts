@@ -222,7 +222,10 @@ describe("other sites", () => {
     Effect.callback<boolean>((resume) => {
       const socket = new WebSocket(`ws://127.0.0.1:${port}`, { origin, headers: { host } })
       socket.on("error", () => resume(Effect.succeed(false)))
-      socket.on("open", () => (socket.terminate(), resume(Effect.succeed(true))))
+      socket.on("open", () => {
+        socket.terminate()
+        return resume(Effect.succeed(true))
+      })
     })
 
   it("can't use the cookies of a visitor", () =>

@@ -134,7 +134,12 @@ it("an administrator reaches the raw store, and others do with the option", () =
       ) {
         const url = `${options.tls === undefined ? "weft" : "wefts"}://${(yield* serve(options)).at}`
         const read = Effect.provide(passwords.has("ada"), Store.layer(RemoteStore.layer({ ...client, url })))
-        return yield* Effect.catch(read, (error) => Effect.sync(() => (expect(error).toMatchObject(refusal), false)))
+        return yield* Effect.catch(read, (error) =>
+          Effect.sync(() => {
+            expect(error).toMatchObject(refusal)
+            return false
+          })
+        )
       })
       const tls = { ...ofServer, ca: authority }
       expect(yield* reads({})).toBe(false)

@@ -29,7 +29,10 @@ const layerWith = (page: EventTarget, { credentials }: BrowserClient.Options) =>
 
 const openPage = Effect.fnUntraced(function* (page?: EventTarget) {
   const attempts: Array<number> = []
-  const credentials = Effect.flatMap(Clock.currentTimeMillis, (now) => (attempts.push(now), Effect.fail("offline")))
+  const credentials = Effect.flatMap(Clock.currentTimeMillis, (now) => {
+    attempts.push(now)
+    return Effect.fail("offline")
+  })
   const layer = page ? layerWith(page, { credentials }) : BrowserClient.layer(api, "ws://127.0.0.1:1", { credentials })
   const use = Effect.provideContext(yield* Layer.build(layer))
   return { attempts, use }

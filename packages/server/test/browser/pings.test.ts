@@ -30,7 +30,10 @@ it.effect.each([
     const socket = sockets[0]!
     const send = socket.send.bind(socket)
     let [pings, answered] = [0, 0]
-    socket.send = (bytes: Uint8Array) => ((pings += Number(Buffer.from(bytes).includes("Ping"))), send(bytes))
+    socket.send = (bytes: Uint8Array) => {
+      pings += Number(Buffer.from(bytes).includes("Ping"))
+      return send(bytes)
+    }
     socket.on("message", () => (answered = pings))
     const check = TestClock.adjust(1250)
     let checks = 0

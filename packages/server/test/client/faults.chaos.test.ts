@@ -65,7 +65,12 @@ const millisOf = <E, R>(self: Effect.Effect<unknown, E, R>) =>
 /** Lets a link carry so many bytes in each direction in 100 ms, until the scope ends. */
 const slowDown = Effect.fnUntraced(function* (link: { bytesPerStep: number; step: () => void }, bytes: number) {
   link.bytesPerStep = bytes
-  yield* Effect.addFinalizer(() => Effect.sync(() => ((link.bytesPerStep = Infinity), link.step())))
+  yield* Effect.addFinalizer(() =>
+    Effect.sync(() => {
+      link.bytesPerStep = Infinity
+      return link.step()
+    })
+  )
   yield* Effect.forkScoped(Effect.forever(Effect.map(Effect.sleep(100), () => link.step())))
 })
 

@@ -110,8 +110,15 @@ it("across reconnects, lost responses and changes of the server", () =>
         calls.push(yield* start(remote.log.append(n)))
         if (n % 3 === 0) yield* Effect.sleep(20)
         if (n % 20 === 3) link.losesResponses = true
-        if (n % 20 === 8) ((link.isDown = true), link.cut())
-        if (n % 20 === 17) ((link.isDown = false), (link.target = servers.reverse()[0]!), yield* Effect.sleep(600))
+        if (n % 20 === 8) {
+          link.isDown = true
+          link.cut()
+        }
+        if (n % 20 === 17) {
+          link.isDown = false
+          link.target = servers.reverse()[0]!
+          yield* Effect.sleep(600)
+        }
       }
       yield* Fiber.joinAll(calls)
       expect(yield* local(log.values())).toEqual(Array.range(0, 59))
@@ -213,7 +220,10 @@ it("if the store fails at one call, later ones do not pass it while it is retrie
       link.isSilent = true
       const calls = yield* Effect.forEach([1, 2, 3], (n) => start(remote.step({ n })))
       yield* Effect.sleep(50)
-      state.onCommit = Effect.suspend(() => ((state.onCommit = Effect.void), Effect.fail(unavailable("no leader"))))
+      state.onCommit = Effect.suspend(() => {
+        state.onCommit = Effect.void
+        return Effect.fail(unavailable("no leader"))
+      })
       link.isSilent = false
       link.cut()
       yield* Fiber.joinAll(calls)

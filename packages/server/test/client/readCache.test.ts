@@ -39,7 +39,11 @@ const serve = Effect.fnUntraced(function* (
   const served = Backend.of({
     ...store,
     capabilities: { ...store.capabilities, identity: undefined },
-    read: (request) => Effect.tap(store.read(request), () => (calls.push(request), afterRead(request)))
+    read: (request) =>
+      Effect.tap(store.read(request), () => {
+        calls.push(request)
+        return afterRead(request)
+      })
   })
   return { store, calls, port: yield* Effect.provideService(listen(storeServer), Backend, served) }
 })

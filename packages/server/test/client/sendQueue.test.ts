@@ -17,7 +17,10 @@ const twoCalls = () => {
   }
   const [first, second] = [sendQueue.add(100, "pay"), sendQueue.add(100, "pay")]
   expect([send(first), send(second)]).toEqual([true, true])
-  const retryFirst = () => (sendQueue.hold(first), send(first))
+  const retryFirst = () => {
+    sendQueue.hold(first)
+    return send(first)
+  }
   return { retryFirst, succeedSecond: () => sendQueue.remove(second, "succeeded") }
 }
 

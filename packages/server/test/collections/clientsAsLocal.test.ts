@@ -36,7 +36,10 @@ it("callers of one client take turns on a key, and an interrupted one passes its
       const { use } = yield* (yield* twoServers(shop)).client()
       yield* use(stock.set(["tea"], 0))
       let attempts = 0
-      const next = (n: number) => (attempts++, n + 1)
+      const next = (n: number) => {
+        attempts++
+        return n + 1
+      }
       const updates = Array.from({ length: 20 }, () => [Effect.asVoid(stock.modify(["tea"], next)), total.update(next)])
       const fibers = yield* Effect.forEach(updates.flat(), (each) =>
         Effect.forkChild(use(each), { startImmediately: true })

@@ -47,7 +47,10 @@ const withBadInput = (subject: Subject, local: object): Subject => ({
     const recorder = new Proxy(remote, {
       get: (_, name: string) =>
         typeof remote[name] === "function"
-          ? (...args: Array<unknown>) => (calls.push([name, ...args]), remote[name](...args))
+          ? (...args: Array<unknown>) => {
+              calls.push([name, ...args])
+              return remote[name](...args)
+            }
           : remote[name]
     })
     const step = subject.step(recorder, model, prng, now)

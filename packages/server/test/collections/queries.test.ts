@@ -158,7 +158,10 @@ const twoServers = Effect.gen(function* () {
   const member = Effect.gen(function* () {
     const memory = MemoryBackend.make()
     const capabilities = { ...memory.capabilities, reads: "local", identity: "the one store" } as const
-    const read: typeof memory.read = (request) => (reads++, memory.read(request))
+    const read: typeof memory.read = (request) => {
+      reads++
+      return memory.read(request)
+    }
     const backend = Layer.succeed(Backend, { ...memory, capabilities, read })
     const store = yield* Layer.build(Store.layer(backend))
     const port = yield* Effect.provideContext(serveAs(), store)

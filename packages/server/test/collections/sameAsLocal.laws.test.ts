@@ -216,7 +216,12 @@ const observe = Effect.fnUntraced(function* (handle: object, { content, prepare 
   for (const call of prepare) yield* effectOf(handle, call)
   const called: Array<unknown> = []
   const recorded = args.map((arg) =>
-    typeof arg === "function" ? (input: unknown) => (called.push(input), arg(input)) : arg
+    typeof arg === "function"
+      ? (input: unknown) => {
+          called.push(input)
+          return arg(input)
+        }
+      : arg
   )
   const end = endOf(yield* Effect.exit(effectOf(handle, [method, ...recorded])))
   return inspect(

@@ -69,7 +69,12 @@ beforeAll(async () => {
 
 afterAll(async () => {
   await Effect.runPromise(disconnect)
-  await Promise.all(servers.map(({ process }) => (process.kill("SIGKILL"), once(process, "exit"))))
+  await Promise.all(
+    servers.map(({ process }) => {
+      process.kill("SIGKILL")
+      return once(process, "exit")
+    })
+  )
   await Effect.runPromise(Scope.close(scope, Exit.void))
   if (tests >= 2 * testsPerKill) expect(kills).toBeGreaterThan(0)
 })

@@ -86,7 +86,12 @@ it(`a list that keeps the texts of its items has the text of a fresh one (WEFT_S
 
 it("only the new items of a list pass through its Schema, and a defect names the position of a wrong one", () => {
   let checks = 0
-  const n = Schema.Number.check(Schema.makeFilter((value) => (checks++, value >= 0)))
+  const n = Schema.Number.check(
+    Schema.makeFilter((value) => {
+      checks++
+      return value >= 0
+    })
+  )
   const encode = encoderOf("result", "v", Schema.Array(Schema.Struct({ n, text: Schema.String })))
   const list = rows.map((each) => Object.freeze({ ...each }))
   const earlier = Effect.runSync(encode(list))

@@ -32,14 +32,20 @@ const users = { ada: Redacted.make("a"), bob: Redacted.make("b") }
 
 const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] = {}) {
   const counts = { runs: 0, encodings: 0 }
-  const encode = SchemaGetter.transform((list: ReadonlyArray<typeof Message.Type>) => (counts.encodings++, list))
+  const encode = SchemaGetter.transform((list: ReadonlyArray<typeof Message.Type>) => {
+    counts.encodings++
+    return list
+  })
   const List = Schema.Array(Message)
   const success = List.pipe(Schema.decodeTo(List, { decode: SchemaGetter.passthrough(), encode }))
   const all = {
     latest: ServerQuery.make("latest", {
       payload: { room: Schema.String },
       success,
-      run: ({ room }) => (counts.runs++, last(room))
+      run: ({ room }) => {
+        counts.runs++
+        return last(room)
+      }
     }),
     /** It reads the identity only once the lobby has a message, and hides what goes wrong there. */
     mine: ServerQuery.make("mine", {

@@ -188,7 +188,10 @@ it("quiet queries agree, and then rest, although the version rises with each loo
     Effect.gen(function* () {
       let commit: Effect.Effect<unknown, unknown> = Effect.void
       let reads = 0
-      const before = Effect.promise(() => (reads++, Effect.runPromise(commit)))
+      const before = Effect.promise(() => {
+        reads++
+        return Effect.runPromise(commit)
+      })
       const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
         ...deaf(store),
         read: (request) => Effect.andThen(before, store.read(request))
@@ -254,7 +257,14 @@ it("a stream has a write when its call returns, and the call waits for no consum
       const balances = remote.balance.live({ name: "ada" })
       let [shown, stuck] = [-1, 0]
       yield* Effect.forkScoped(use(Stream.runForEach(balances, (n) => Effect.sync(() => (shown = n)))))
-      yield* Effect.forkScoped(use(Stream.runForEach(balances, () => (stuck++, Effect.never))))
+      yield* Effect.forkScoped(
+        use(
+          Stream.runForEach(balances, () => {
+            stuck++
+            return Effect.never
+          })
+        )
+      )
       yield* until(() => shown === 0 && stuck === 1)
       for (let n = 1; n <= 20; n++) {
         yield* use(remote.deposit({ name: "ada" }))
@@ -410,7 +420,10 @@ it("a write that one server has answered is in the snapshot, although the next s
       const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
         ...(server === 0 ? store : behind),
         capabilities: { ...store.capabilities, reads: "local" },
-        commit: (requests) => ((asked += server), store.commit(requests))
+        commit: (requests) => {
+          asked += server
+          return store.commit(requests)
+        }
       })
       const run = () => Effect.tap(balanceOf("ada"), (n) => (n === 2 && asked < 0 ? Effect.never : Effect.void))
       const all = { ...bank, held: ServerQuery.make("held", { payload: {}, success: Schema.Int, run }) }
@@ -454,7 +467,10 @@ it("after a lost response, the next server shows an optimistic call only togethe
       yield* follow(ada)
       let pending = 1
       const [shown, states] = [new Set<number>(), new Array<string>()]
-      live.onSnapshot(({ connection }) => (shown.add(valueOf(ada)! + pending), states.push(connection)))
+      live.onSnapshot(({ connection }) => {
+        shown.add(valueOf(ada)! + pending)
+        return states.push(connection)
+      })
       link.losesResponses = true
       const call = yield* Effect.forkChild(live.optimistic(use(remote.deposit({ name: "ada" })), () => pending--))
       yield* until(local(balanceOf("ada")), (n) => n === 1)

@@ -28,11 +28,19 @@ const linkTo = Effect.fnUntraced(function* (first: number) {
   const link = { target: first, received: 0, losesResponses: false, upstreams: new Set<net.Socket>() }
   const server = net.createServer({ noDelay: true }, (client) => {
     const upstream = net.connect({ port: link.target, host: "127.0.0.1", noDelay: true })
-    const end = () => void (link.upstreams.delete(upstream), client.destroy(), upstream.destroy())
+    const end = () => {
+      link.upstreams.delete(upstream)
+      client.destroy()
+      upstream.destroy()
+    }
     link.upstreams.add(upstream)
     client.on("close", end).on("error", end).pipe(upstream)
     upstream.on("close", end).on("error", end)
-    upstream.on("data", (bytes) => void (link.losesResponses || ((link.received += bytes.length), client.write(bytes))))
+    upstream.on("data", (bytes) => {
+      if (link.losesResponses) return
+      link.received += bytes.length
+      client.write(bytes)
+    })
   })
   yield* Effect.addFinalizer(() => Effect.sync(() => server.close()))
   yield* Effect.callback<void>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.void)))

@@ -66,7 +66,10 @@ const servers: Record<string, (port: number) => Effect.Effect<number, unknown, S
 const statusOf = (url: string, origin?: string) =>
   Effect.callback<number>((resume) => {
     const socket = new WebSocket(url, origin === undefined ? {} : { origin }).on("error", () => {})
-    const end = (status: number) => (socket.terminate(), resume(Effect.succeed(status)))
+    const end = (status: number) => {
+      socket.terminate()
+      return resume(Effect.succeed(status))
+    }
     socket.on("open", () => end(101)).on("unexpected-response", (_, { statusCode }) => end(statusCode!))
   })
 

@@ -85,7 +85,11 @@ describe("typed calls", () => {
     const device = makeDevice(sim)
     const guard = guards(limits)
     const started: Array<unknown> = []
-    const handler = (payload: unknown) => Effect.suspend(() => (started.push(payload), device.work(1)))
+    const handler = (payload: unknown) =>
+      Effect.suspend(() => {
+        started.push(payload)
+        return device.work(1)
+      })
     const connect = (user: string | undefined) => {
       const call = { client: new ServerClient(0), headers: Headers.empty }
       const send = (more: object) => (payload: unknown) =>

@@ -23,7 +23,11 @@ it("live queries run only as many at once as calls would", () =>
       const slow = ServerQuery.make("slow", {
         payload: { n: Schema.Int },
         success: Schema.Int,
-        run: () => Effect.suspend(() => (begun++, Effect.andThen(Deferred.await(gate), counter.get)))
+        run: () =>
+          Effect.suspend(() => {
+            begun++
+            return Effect.andThen(Deferred.await(gate), counter.get)
+          })
       })
       const all = { counter, slow }
       const remote = Collections.remote(all)

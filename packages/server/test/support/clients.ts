@@ -130,16 +130,29 @@ export const linkTo = Effect.fnUntraced(function* (target: { readonly port: numb
     open.add(client)
     const upstream = net.connect({ port: link.target.port, host: "127.0.0.1", noDelay: true })
     const [up, down] = [slowed(upstream, link), slowed(client, link)]
-    link.step = () => (up.step(), down.step())
+    link.step = () => {
+      up.step()
+      return down.step()
+    }
     client.on("data", (bytes: Buffer) => void (link.isSilent || up.write(bytes)))
     upstream.on("data", (bytes: Buffer) => {
       link.responseBytes += bytes.length
       if (!link.isSilent && !link.losesResponses) down.write(bytes)
     })
-    client.on("error", () => {}).on("close", () => (open.delete(client), upstream.destroy()))
+    client
+      .on("error", () => {})
+      .on("close", () => {
+        open.delete(client)
+        return upstream.destroy()
+      })
     upstream.on("error", () => {}).on("close", () => client.destroy())
   })
-  yield* Effect.addFinalizer(() => Effect.sync(() => (link.cut(), server.close())))
+  yield* Effect.addFinalizer(() =>
+    Effect.sync(() => {
+      link.cut()
+      return server.close()
+    })
+  )
   yield* Effect.callback<void>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.void)))
   return Object.assign(link, { port: (server.address() as net.AddressInfo).port })
 })

@@ -103,7 +103,10 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
   it.live("keeps the error of its body at ROLLBACK", () =>
     Effect.gen(function* () {
       const { proxy, run } = yield* setUp
-      const fail = Effect.suspend(() => (proxy.silenceAt("ROLLBACK"), Effect.fail("own")))
+      const fail = Effect.suspend(() => {
+        proxy.silenceAt("ROLLBACK")
+        return Effect.fail("own")
+      })
       assert.strictEqual(
         yield* Effect.flip(Effect.retry(run(fail), { ...again, while: (error) => error !== "own" })),
         "own"

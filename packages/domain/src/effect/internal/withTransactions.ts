@@ -66,7 +66,10 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
   const run = Effect.scoped(handler).pipe(
     Effect.provideService(CurrentSaved, saved),
     Effect.provideService(AfterCommit, later),
-    Effect.flatMap((result) => ((value = result), saved.setback === undefined ? Effect.void : Effect.fail(saved)))
+    Effect.flatMap((result) => {
+      value = result
+      return saved.setback === undefined ? Effect.void : Effect.fail(saved)
+    })
   )
   yield* Effect.catchIf(
     Tx.transact(run),

@@ -266,7 +266,10 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
       })
       return Effect.flatMap(
         Effect.catchCause(succeeded, (cause) => endingOf(codecs.error, cause)),
-        (ending) => ((hasEnded = true), runner.send(port, ending))
+        (ending) => {
+          hasEnded = true
+          return runner.send(port, ending)
+        }
       )
     }
     yield* runner.run((port, message) => {

@@ -113,7 +113,10 @@ export class Maintenance {
    * large for one commit, uses a transaction for each step. Returns whether more may be due.
    */
   #doDue(first?: (tx: TxView) => void): Effect.Effect<boolean, StoreError, any> {
-    const start = (tx: TxView, max: number) => (first?.(tx), this.#cells.makeDueJobsReady(tx, max).isMore)
+    const start = (tx: TxView, max: number) => {
+      first?.(tx)
+      return this.#cells.makeDueJobsReady(tx, max).isMore
+    }
     const removals = this.#kept.map((kept) => (tx: TxView, max: number) => this.#removeOld(tx, kept, max))
     const together = this.#base.operation("keep", (tx) =>
       [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)

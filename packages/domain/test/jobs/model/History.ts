@@ -327,7 +327,11 @@ export class History {
       yield* Effect.sleep(script === "hangs" ? 60_000 : this.#random.pick([0, 3, 10, 30]))
       yield* unlessKilled
       if (script === "postpones") return yield* Effect.as(this.#postpone(job, run), -1)
-      if (script !== "succeeds") return yield* Effect.suspend(() => (job.failures++, Effect.fail("no")))
+      if (script !== "succeeds")
+        return yield* Effect.suspend(() => {
+          job.failures++
+          return Effect.fail("no")
+        })
       const children = yield* Effect.forEach(job.children.length > 0 ? this.#queues : [], (jobs) =>
         jobs.childrenOf(run)
       )

@@ -79,7 +79,11 @@ export class Table {
 
   add(given: Given, onDuplicate: OnDuplicate): Added["outcome"] {
     const [first, next] = this.#jobsOf(given.id)
-    if (first === undefined || isDone(first)) return first?.isUnique ? "kept" : (this.addNew(given, [], false), "added")
+    if (first === undefined || isDone(first)) {
+      if (first?.isUnique) return "kept"
+      this.addNew(given, [], false)
+      return "added"
+    }
     const newest = next ?? first
     newest.keepsResult ||= given.keepsResult
     const follows = first.phase === "active" || (next !== undefined && onDuplicate === "keep")
@@ -229,7 +233,10 @@ export class Table {
 
   retry(id: string): boolean {
     const job = this.first(id)
-    if (job?.mark === "putOff" || job?.mark === "woken") return ((job.mark = "woken"), true)
+    if (job?.mark === "putOff" || job?.mark === "woken") {
+      job.mark = "woken"
+      return true
+    }
     if (job === undefined || job.isGone || job.phase === "ready" || job.phase === "active") return false
     for (const link of this.#links) {
       const { child, parent, seen } = link

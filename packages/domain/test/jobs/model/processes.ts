@@ -38,7 +38,10 @@ const withClock = Effect.fnUntraced(function* (server: Backend["Service"], route
       const stamped = Effect.zipWith(call, trueMillis, (reply, now) => [reply, now + skew.aheadMillis] as const)
       return Effect.map(
         FarStore.send(() => stamped, route),
-        ([reply, millis]) => (clock.observe(millis, mark), reply)
+        ([reply, millis]) => {
+          clock.observe(millis, mark)
+          return reply
+        }
       )
     })
   const remote = FarStore.remote(server, route)

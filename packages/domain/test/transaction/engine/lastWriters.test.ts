@@ -120,7 +120,13 @@ it("many transactions on different keys commit at once without being compared wi
       take("idle/")
     ]
     const pending = commit(reads, writes)
-    for (const name of ["writes", "effects"]) Object.defineProperty(pending, name, { get: () => (looks++, writes) })
+    for (const name of ["writes", "effects"])
+      Object.defineProperty(pending, name, {
+        get: () => {
+          looks++
+          return writes
+        }
+      })
   }
   assert.isBelow(looks, 10 * transactions)
 })
@@ -135,7 +141,12 @@ it("rows that were fetched many commits ago are cached unless one of these has w
     const pending = commit(reads, writes)
     pending.resolve({ _tag: "Committed", version: i + 2 })
     reads.committed(pending, i + 2)
-    Object.defineProperty(pending, "effects", { get: () => (looks++, writes) })
+    Object.defineProperty(pending, "effects", {
+      get: () => {
+        looks++
+        return writes
+      }
+    })
   }
   // The store at this version has the first 500 commits.
   for (let i = 0; i < count; i++) {

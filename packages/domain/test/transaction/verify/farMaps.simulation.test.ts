@@ -36,7 +36,10 @@ const workload = (random: Prng, report: (problem: string) => void) => {
   const count = Effect.map(items.keys(), (keys) => keys.length)
   const operation = (): Work => {
     const [key, pair] = [random.below(6), 2 * random.below(3)]
-    const setPair = Effect.suspend(() => (unique++, pairs.setMany([pair, pair + 1].map((each) => [each, unique]))))
+    const setPair = Effect.suspend(() => {
+      unique++
+      return pairs.setMany([pair, pair + 1].map((each) => [each, unique]))
+    })
     const fromRange = Effect.map(pairs.entries(), (all) => Option.fromUndefinedOr(new Map(all).get(pair + 1)))
     return random.pick<Work>([
       items.set(key, key),

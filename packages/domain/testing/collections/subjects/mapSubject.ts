@@ -165,7 +165,10 @@ const writes = <V>(drawTimeToLive: typeof sometimesTimeToLive): ReadonlyArray<Dr
   (map, random, makeValue) => {
     const [key, newValue] = [randomKey(random), makeValue(random.below(100))]
     let isCalled = false
-    const make = () => ((isCalled = true), newValue)
+    const make = () => {
+      isCalled = true
+      return newValue
+    }
     return {
       text: `getOrSet(${show(key)}), and whether it calls its function`,
       effect: Effect.map(map.getOrSet(key, make), (found) => [found, isCalled]),

@@ -94,7 +94,10 @@ export class OwnCalls {
     // A function that waits by `Tx.retry` commits nothing until its next attempt.
     const hold = Effect.sync(() => void this.#holding.add(call))
     const held = Effect.flatMap(Effect.andThen(hold, OnWait), (onWait) =>
-      Effect.provideService(handle(hold), OnWait, () => (letGo(), onWait?.()))
+      Effect.provideService(handle(hold), OnWait, () => {
+        letGo()
+        onWait?.()
+      })
     )
     return Effect.onExitPrimitive(Effect.andThen(this.#mayStart.await, held), end)
   }

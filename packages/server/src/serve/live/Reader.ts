@@ -229,7 +229,10 @@ export class Reader implements Holder {
   /** Waits for frames, and returns the first one that `push` does not take. */
   next(push: (frame: Frame) => boolean): Effect.Effect<Frame, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      if (this.#needsGreeting) return ((this.#needsGreeting = false), [-1, [], []] as const)
+      if (this.#needsGreeting) {
+        this.#needsGreeting = false
+        return [-1, [], []] as const
+      }
       while (true) {
         yield* this.#isDue.await
         const frame = yield* this.#frame()

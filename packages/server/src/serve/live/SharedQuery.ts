@@ -94,7 +94,10 @@ export class SharedQuery {
     this.served = served
     this.setting = setting
     // The body may catch the defect, so only the flag counts.
-    const abort = Effect.suspend(() => ((this.readsIdentity = true), Effect.die("A shared query has no identity")))
+    const abort = Effect.suspend(() => {
+      this.readsIdentity = true
+      return Effect.die("A shared query has no identity")
+    })
     this.#identity = setting.personal ?? withoutIdentity(abort)
     this.body = Effect.provideContext(body, this.#identity)
   }
@@ -135,7 +138,10 @@ export class SharedQuery {
       else if (exit.value > result.until) result.from = result.until = exit.value
     }
     const answer = holdsAt(run)
-    if (Exit.isExit(answer)) return (learn(answer as Exit.Exit<number | undefined>), undefined) // it can't have failed
+    if (Exit.isExit(answer)) {
+      learn(answer as Exit.Exit<number | undefined>) // it can't have failed
+      return undefined
+    }
     const asked = (result.asked = Latch.makeUnsafe())
     this.#fork(answer).addObserver((exit) => {
       result.asked = undefined
@@ -211,7 +217,12 @@ export class SharedQuery {
       })
     })
     // A run in memory ends before the fork returns, and its readers may have begun the next one by then.
-    const fiber = this.#fork(Effect.withFiber((own) => ((this.#fiber = own), ended)))
+    const fiber = this.#fork(
+      Effect.withFiber((own) => {
+        this.#fiber = own
+        return ended
+      })
+    )
     if (this.#inTime === inTime && fiber.pollUnsafe() === undefined)
       timer = this.#fork(Effect.delay(inTime.open, maxHoldMillis))
   }

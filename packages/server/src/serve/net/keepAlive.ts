@@ -58,7 +58,10 @@ export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) 
   return (connection: Socket.Socket, socket: net.Socket, stream: MessageStream): Socket.Socket => {
     const counted = { socket, stream, read: socket.bytesRead, written: socket.bytesWritten }
     for (const set of socket.closed ? [] : [all, watched]) set.add(counted)
-    socket.once("close", () => (all.delete(counted), watched.delete(counted)))
+    socket.once("close", () => {
+      all.delete(counted)
+      watched.delete(counted)
+    })
     if (stream !== socket) {
       stream.respondAtOnce = respondAtOnce
       socket.prependListener("data", () => {

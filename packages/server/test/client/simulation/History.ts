@@ -141,7 +141,12 @@ class History implements Stage {
     }
     for (const name of serverNames) cluster.start(name)
     this.#proxy.start(
-      Effect.scoped(Effect.flatMap(FiberSet.makeRuntime(), (fork) => ((this.#forkAtProxy = fork), Effect.never)))
+      Effect.scoped(
+        Effect.flatMap(FiberSet.makeRuntime(), (fork) => {
+          this.#forkAtProxy = fork
+          return Effect.never
+        })
+      )
     )
     yield* Effect.sleep(30)
     for (const user of this.users) this.#connect(user)

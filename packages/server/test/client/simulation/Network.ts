@@ -138,7 +138,10 @@ export class Network {
       // TCP sends again after a backoff, which differs between connections.
       for (const task of this.#blocked.splice(0)) {
         this.#resending++
-        this.#world.sim.after(this.#world.prng.between(0, maxBackoffMillis), () => (this.#resending--, task()))
+        this.#world.sim.after(this.#world.prng.between(0, maxBackoffMillis), () => {
+          this.#resending--
+          return task()
+        })
       }
     }
   }

@@ -304,7 +304,10 @@ export class User {
     const shown: Array<string> = []
     this.#ledger.queries.set(this.host.name, shown)
     const show = ({ op }: { readonly op: string }) =>
-      Effect.sync(() => (shown.push(op), this.#world.note("stream: result of a query")))
+      Effect.sync(() => {
+        shown.push(op)
+        return this.#world.note("stream: result of a query")
+      })
     this.#keepOpen("the query", Stream.runForEach(remote.lastPayment.live({}), show))
   }
 }

@@ -29,7 +29,10 @@ const proofOf = (token: string, challenge: string): string => {
 const introduce = (socket: net.Socket, user: string) => {
   const lines = linesOf(socket)
   let challenge: string | undefined
-  const read = Effect.map(lines.read, (line) => (({ challenge } = JSON.parse(line)), line))
+  const read = Effect.map(lines.read, (line) => {
+    ;({ challenge } = JSON.parse(line))
+    return line
+  })
   const write = (line: string) =>
     lines.write(challenge === undefined ? line : `${JSON.stringify({ proof: proofOf(tokenOf(user), challenge) })}\n`)
   return introduceOver({ read, write }, undefined)

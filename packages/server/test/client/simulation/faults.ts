@@ -54,12 +54,18 @@ const hoursPass = (world: World): Effect.Effect<void> =>
 
 const ofServers: Record<string, Fault> = {
   "server killed": ({ cluster }, { lasts, server }) =>
-    during(lasts, () => (cluster.kill(server), () => cluster.start(server))),
+    during(lasts, () => {
+      cluster.kill(server)
+      return () => cluster.start(server)
+    }),
   "server shut down": ({ cluster }, { lasts, server }) =>
     Effect.map(Effect.andThen(cluster.stop(server), lasts), () => cluster.start(server)),
   "server paused": ({ cluster }, { lasts, server }) => {
     const { host } = cluster.servers.get(server)!
-    return during(lasts, () => (host.pause(), () => host.wake()))
+    return during(lasts, () => {
+      host.pause()
+      return () => host.wake()
+    })
   },
   "server partitioned": ({ network }, { lasts, server }) => during(lasts, () => network.partition(isolate(server))),
   "server without its store": ({ network, world }, { lasts, server }) => {
@@ -75,7 +81,11 @@ const ofUsers: Record<string, Fault> = {
     during(lasts, () => network.partition(isolate(user.host.name))),
   "client hears nothing": ({ network }, { lasts, user }) =>
     during(lasts, () => network.partition((_, to) => to === user.host.name)),
-  "client paused": (_, { lasts, user: { host } }) => during(lasts, () => (host.pause(), () => host.wake())),
+  "client paused": (_, { lasts, user: { host } }) =>
+    during(lasts, () => {
+      host.pause()
+      return () => host.wake()
+    }),
   "client sleeps for hours": ({ network, world }, { lasts, user: { host } }) => {
     const night = Effect.all([lasts, hoursPass(world), Effect.sleep(50)])
     return during(night, () => {

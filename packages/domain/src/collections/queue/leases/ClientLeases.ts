@@ -111,7 +111,10 @@ export class ClientLeases<H extends LeasedItem, B> {
       return Effect.flatMap(ending, (held) => {
         if (typeof held === "boolean") return Effect.succeed(held)
         if (exit !== undefined) return end(held, exit)
-        return provider.base.operation("lease.cancel", (tx) => (provider.cancel(tx, held), true))
+        return provider.base.operation("lease.cancel", (tx) => {
+          provider.cancel(tx, held)
+          return true
+        })
       })
     })
   }

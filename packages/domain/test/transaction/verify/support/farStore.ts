@@ -40,7 +40,10 @@ export const farStore = (server = MemoryBackend.make()) =>
     const cache = new ReadCache()
     /** Of a process with a cache: its calls, and about how many bytes it has received in responses and streams. */
     const counts = { calls: 0, bytes: 0 }
-    const received = <A>(message: A): A => ((counts.bytes += bytesOf(message)), message)
+    const received = <A>(message: A): A => {
+      counts.bytes += bytesOf(message)
+      return message
+    }
     const updateTo = (version: number, { channels, since }: CacheRequest, missedUpTo?: number) => {
       counts.calls++
       return cacheUpdateOf(channels, since < 0 ? [] : server.sync!.recentKeys!(since, version), version, missedUpTo)
