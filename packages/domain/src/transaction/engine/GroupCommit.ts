@@ -156,6 +156,18 @@ export class GroupCommit {
   }
 
   /**
+   * Waits until the speculative state has reached a version. It knows nothing of a commit that took effect without a
+   * reply, and the store does not check what a transaction has only peeked at.
+   */
+  catchUp(version: Version): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      this.noticeVersion(version)
+      const sent = this.mayHaveMade(version)
+      return sent === undefined ? Effect.void : Effect.andThen(this.awaitOutcome(sent), this.catchUp(version))
+    })
+  }
+
+  /**
    * Returns the newest commit in flight that may have made a version beyond the lineage. Its outcome tells whether this
    * process or another one has made that version. Batches that were sent after the version was noticed don't count. A
    * busy process always has some, and the caller would wait for ever.

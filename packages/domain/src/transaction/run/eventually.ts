@@ -7,6 +7,7 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import type { CommitId } from "../../core/commits/Commit.ts"
 import type { TakenItems } from "../../core/commits/TakenItems.ts"
 import { unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
@@ -73,6 +74,21 @@ const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError
 }
 
 /**
+ * Returns whether a commit without a response took effect. If so, the caller's next transaction sees its writes.
+ *
+ * The question may get no response either. That must not look like `CommitUnknown` of the work that undoes the commit,
+ * because `retryUntilKnown` would then take that work for done.
+ */
+export const wasCommitted = (engine: Engine, id: CommitId): Effect.Effect<boolean, StoreError> =>
+  Effect.matchEffect(engine.outcome(id), {
+    onFailure: (error) => Effect.fail(error.mayHaveTakenEffect ? notAnswered : error),
+    onSuccess: (outcome) =>
+      outcome._tag === "Committed"
+        ? Effect.as(engine.groupCommit?.catchUp(outcome.version) ?? Effect.void, true)
+        : Effect.succeed(false)
+  })
+
+/**
  * Asks the store for the outcome of each `CommitUnknown` in `exit`. Asking rejects a commit that the store has not
  * seen. So none of these commits can take effect afterwards.
  */
@@ -81,7 +97,7 @@ export const settleUnknown = (engine: Engine, exit: Exit.Exit<unknown, unknown>)
     Exit.isFailure(exit) ? exit.cause.reasons : [],
     (reason) =>
       Cause.isFailReason(reason) && StoreError.is(reason.error) && reason.error.reason._tag === "CommitUnknown"
-        ? engine.outcome(reason.error.reason)
+        ? wasCommitted(engine, reason.error.reason)
         : Effect.void,
     { discard: true }
   )
@@ -100,7 +116,7 @@ export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.E
     if (resolution._tag !== "Failed") return Effect.succeed(resolution._tag === "Committed")
     const { reason } = resolution.error
     if (reason._tag !== "CommitUnknown") return Effect.succeed(false)
-    return Effect.map(engine.outcome(reason), ({ _tag }) => _tag === "Committed")
+    return wasCommitted(engine, reason)
   })
 
 const notAnswered = unavailable("The store has not answered yet whether a commit took effect. Ask again later.")
