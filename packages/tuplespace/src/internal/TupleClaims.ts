@@ -51,7 +51,14 @@ export interface TakeRequest<T, A> {
   readonly accept: (tx: TxView, found: Found<T>, ticket: ClaimTicket) => A
   /** Takes the tuple that another process has handed over to a ticket. */
   readonly receive: (tx: TxView, ticket: ClaimTicket) => A
+  /** Runs each transaction that may take tuples. Default: as any operation. */
+  readonly operation?: TakingOperation<A>
 }
+
+export type TakingOperation<A> = <B extends ReadonlyArray<A> | undefined>(
+  label: string,
+  run: (tx: TxView) => B
+) => Effect.Effect<B, StoreError, any>
 
 /** What this process knows of a template for which it competes with others. */
 interface Contention {
@@ -74,10 +81,10 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
   /** Takes without waiting, by a claim if other processes take, too. The caller must not be interruptible. */
   take<A>(request: TakeRequest<T, A>): Taking<A> {
     const { base } = this.#cells
-    const { byRead, compiled, label, wanted } = request
+    const { byRead, compiled, wanted } = request
     return Effect.withFiber((fiber) => {
       const name = keyOfPlainTemplate(compiled)
-      const onlyRead = () => base.operation(label, (tx) => byRead(tx, wanted()))
+      const onlyRead = () => this.#taking(request, (tx) => byRead(tx, wanted()))
       // Processes that share a file take turns to write, and a second commit would cost a second sync.
       if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
       const claimants = { cells: this.#cells, compiled, templates: this.#templates }
@@ -88,7 +95,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
         })
       const known = this.#contended.get(name)
       if (known !== undefined) return byClaim(known)
-      const unlessContended = base.operation(label, (tx) => {
+      const unlessContended = this.#taking(request, (tx) => {
         if (tx.hasLostToOtherProcess) return undefined
         const max = wanted()
         const taken = byRead(tx, max)
@@ -102,6 +109,10 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
         return byClaim(contention)
       })
     })
+  }
+
+  #taking<A, B extends ReadonlyArray<A> | undefined>({ label, operation }: TakeRequest<T, A>, run: (tx: TxView) => B) {
+    return operation?.(label, run) ?? this.#cells.base.operation(label, run)
   }
 
   #claim<A>(request: TakeRequest<T, A>, claimants: Claimants<T>, contention: Contention): Taking<A> {
@@ -140,7 +151,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
       contention.tickets = queue?.tickets.length ?? 0
       contention.lonelyClaims = contention.tickets > stamps.length ? 0 : contention.lonelyClaims + 1
       const keys = [session.existsKey, ...stamps.map((stamp) => takesPrefix(session.id) + stamp)]
-      const take = base.operation(request.label, (tx) => {
+      const take = this.#taking(request, (tx) => {
         const tuples = queue === undefined ? "irregular" : tuplesFor(tx, claimants, queue, new Set(stamps), keys)
         if (tuples === "outdated" && roundsLeft > 1) return undefined
         return this.#settle(tx, claim, typeof tuples === "string" ? new Map() : tuples)

@@ -7,8 +7,16 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
-import { outsideLocks, releaseInBackground, retry, shapeOf, versionedOf, type TxView } from "@weft/domain/extension"
-import { isInTransaction, patiently, withoutYield } from "@weft/domain/internal"
+import {
+  outsideLocks,
+  releaseInBackground,
+  retry,
+  shapeOf,
+  type StoreShape,
+  versionedOf,
+  type TxView
+} from "@weft/domain/extension"
+import { isInTransaction, patiently, wasCommitted, withoutYield } from "@weft/domain/internal"
 import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
@@ -22,7 +30,7 @@ import type { SpaceCells } from "./SpaceCells.ts"
 import type { Taken } from "./SpaceTypes.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import { makeRecord, type TakeFailure } from "./TakerTickets.ts"
-import type { TakeRequest } from "./TupleClaims.ts"
+import type { TakeRequest, TakingOperation } from "./TupleClaims.ts"
 
 /** What a take or read needs. */
 export interface TakeContext<T extends ReadonlyArray<unknown>> {
@@ -44,13 +52,13 @@ export const take = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
     Effect.flatMap(takeInGroup(context, restore), (found): StoreEffect<{ readonly tuple: T }> => {
       if (found !== undefined) return keepOrRequeue(context.cells, found, restore)
       return Effect.flatMap(waitForDelivery(context, restore), (cleanupKey) => {
-        const receive = context.cells.base.operation("receive", (tx) => {
+        const receive = undoneIfUnknown(context.cells)("receive", (tx) => {
           const received = context.cells.receivedTuple(tx, cleanupKey)
           const isThere = typeof received === "object"
           context.cells.settle(tx, cleanupKey, isThere ? "received" : "cancelled")
-          return isThere ? received : undefined
+          return isThere ? [received] : []
         })
-        return Effect.flatMap(orRequeue(context.cells, cleanupKey, receive), (received) =>
+        return Effect.flatMap(orRequeue(context.cells, cleanupKey, receive), ([received]) =>
           // The session ended after the hand-over, so the tuple went back. Or the space was removed. Take again.
           received === undefined ? restore(take(context)) : keepOrRequeue(context.cells, received, restore)
         )
@@ -80,6 +88,7 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(
         const taking = watcher.claims.take({
           ...forGood(cells),
           label: "take",
+          operation: undoneIfUnknown(cells),
           compiled,
           wanted: countWanted,
           byRead: (tx, max) => cells.takeOldest(tx, compiled, watcher.templates, max)
@@ -110,9 +119,26 @@ export const forGood = <T extends ReadonlyArray<unknown>>(
 
 /** Takes the oldest match, unless a taker already waits for it. */
 const takeIfUnawaited = <T extends ReadonlyArray<unknown>>({ name, cells, compiled, watcher }: TakeContext<T>) =>
-  cells.base.operation("take", (tx): Taken<T> | undefined =>
-    catchPredicateErrors(name, () => cells.takeOldest(tx, compiled, watcher.templates, 1)[0])
-  )
+  undoneIfUnknown(cells)("take", (tx) =>
+    catchPredicateErrors(name, () => cells.takeOldest(tx, compiled, watcher.templates, 1))
+  ).pipe(Effect.map((taken) => taken.at(0)))
+
+/**
+ * If a take is interrupted in an outage, its transaction ends with `CommitUnknown`. No fiber gets its tuples then. So they
+ * go back as soon as the store says that the commit took effect.
+ */
+const undoneIfUnknown =
+  <T extends ReadonlyArray<unknown>>(cells: SpaceCells<T>): TakingOperation<Taken<T>> =>
+  (label, run) =>
+    Effect.flatMap(cells.base.store, ({ engine }: StoreShape) => {
+      let taken: ReadonlyArray<Taken<T>> | undefined
+      const taking = cells.base.operation(label, (tx) => (taken = run(tx)))
+      return Effect.tapError(taking, ({ reason }) => {
+        if (reason._tag !== "CommitUnknown" || taken === undefined) return Effect.void
+        const undo = Effect.when(requeueAll(cells, taken), wasCommitted(engine, reason))
+        return releaseInBackground(cells.base.store, undo)
+      })
+    })
 
 /** Takes without waiting, alone or within a transaction. */
 export const takeFound = <T extends ReadonlyArray<unknown>>(

@@ -24,7 +24,7 @@ import { fencesOf } from "./LockFences.ts"
 import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
 import { weftVersion } from "../../backend/copies.ts"
 import { isSameClock } from "../../backend/hostClock.ts"
-import { isStoreFailure, isTooLarge } from "../../backend/errors.ts"
+import { isTooLarge } from "../../backend/errors.ts"
 
 /** Number of fibers that one transaction takes for at most. */
 const maxGroupFibers = 1_024
@@ -51,7 +51,7 @@ export interface Source<A> {
   readonly restore?: (<B>(wait: Effect.Effect<B>) => Effect.Effect<B>) | undefined
 }
 
-type TakeResult<A> = Exit.Exit<ReadonlyArray<A>, StoreError> | "first"
+type TakeResult<A> = ReadonlyArray<A> | "first"
 
 export class GroupTake<A> {
   private readonly shape: StoreShape
@@ -89,7 +89,7 @@ export class GroupTake<A> {
       if (this.isTaking) {
         const turn = this.waitForTurn(source)
         return Effect.flatMap(source.restore?.(turn) ?? turn, (result) => {
-          if (result !== "first") return result
+          if (result !== "first") return Exit.succeed(result)
           isFirst = true
           return this.takeForAll(source)
         })
@@ -113,7 +113,7 @@ export class GroupTake<A> {
       return Effect.suspend(() => {
         // The fiber of a handler may be resumed, and then be interrupted before it goes on (`Turns.ts`).
         if (given === "first") return Effect.sync(() => this.startNext())
-        if (given !== undefined) return Exit.isSuccess(given) ? this.requeue(given.value, source) : Effect.void
+        if (given !== undefined) return this.requeue(given, source)
         // If the commit in flight takes an item for this fiber, the interruption waits until that item has reached
         // another fiber or is requeued. The first item is for the first fiber, hence `taken - 1`.
         const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
@@ -164,10 +164,9 @@ export class GroupTake<A> {
   }
 
   private distribute(exit: Exit.Exit<ReadonlyArray<A>, StoreError>, source: Source<A>): void {
-    if (Exit.isFailure(exit) && isOfStore(exit)) for (const notify of this.waiting.shiftAll()) notify(exit)
     const items = Exit.isSuccess(exit) ? exit.value : []
     let next = 1
-    while (next < items.length && this.waiting.length > 0) this.waiting.shift()!(Exit.succeed([items[next++]!]))
+    while (next < items.length && this.waiting.length > 0) this.waiting.shift()!([items[next++]!])
     if (next >= items.length) return this.startNext()
     this.shape.engine.fork(
       Effect.ensuring(
@@ -197,12 +196,6 @@ export class GroupTake<A> {
   private notifyInterrupted(): void {
     for (const notify of this.interrupted.splice(0)) notify()
   }
-}
-
-/** Whether a failure is an error of the store, which all fibers would get. */
-const isOfStore = (exit: Exit.Failure<unknown, StoreError>): boolean => {
-  const error = Exit.findErrorOption(exit)
-  return error._tag === "Some" && isStoreFailure(error.value)
 }
 
 /** Takes from a collection, together with other fibers where possible. */

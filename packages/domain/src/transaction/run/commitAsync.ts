@@ -88,16 +88,23 @@ export const submit = (
     }
     transaction.roundTrips++
     transaction.leaveLine()
+    const requeueAtEnd = (): void => {
+      const taken = attempt.hooks === undefined ? itemsTakenBy(attempt) : undefined
+      if (taken !== undefined) (transaction.progress ?? transaction).interruptedCommit = { pending, taken }
+    }
     // The handler of interruptions below also covers the effect that this resumes with.
     pending.observe((resolution) =>
-      resume(transaction.patience === undefined ? Exit.succeed(resolution) : untilKnown(transaction, resolution))
+      resume(
+        transaction.patience === undefined
+          ? Exit.succeed(resolution)
+          : untilKnown(transaction, resolution, requeueAtEnd)
+      )
     )
     engine.reporter?.onCommit?.()
     transaction.options.onQueued?.()
     return Effect.suspend(() => {
       if (groupCommit.withdraw(pending)) return Effect.void
-      const taken = attempt.hooks === undefined ? itemsTakenBy(attempt) : undefined
-      if (taken !== undefined) (transaction.progress ?? transaction).interruptedCommit = { pending, taken }
+      requeueAtEnd()
       return awaitAbandoned(transaction, pending, exit)
     })
   })
@@ -117,8 +124,15 @@ export const submit = (
   })
 }
 
-/** If a commit got no response, asks for its outcome until the store answers. It stays unknown if the store can't tell. */
-const untilKnown = (transaction: RunningTransaction, resolution: Resolution): Effect.Effect<Resolution> => {
+/**
+ * If a commit got no response, asks for its outcome until the store answers. It stays unknown if the store can't tell.
+ * An interruption also ends the questions of an uninterruptible caller, and then this calls `onInterrupt`.
+ */
+const untilKnown = (
+  transaction: RunningTransaction,
+  resolution: Resolution,
+  onInterrupt: () => void
+): Effect.Effect<Resolution> => {
   if (resolution._tag !== "Failed") return Exit.succeed(resolution)
   const { engine } = transaction
   const { reason } = resolution.error
@@ -128,7 +142,10 @@ const untilKnown = (transaction: RunningTransaction, resolution: Resolution): Ef
     return engine.outcome(reason)
   })
   return Effect.match(engine.outages.retry(outcome, isOutage), {
-    onFailure: () => resolution,
+    onFailure: (error) => {
+      if (error.isOutage) onInterrupt()
+      return resolution
+    },
     onSuccess: (known): Resolution => {
       if (known._tag === "Committed") return { _tag: "Committed", version: known.version }
       if (known._tag === "Forgotten") return resolution
