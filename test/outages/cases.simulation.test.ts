@@ -15,7 +15,7 @@ import {
   Tx
 } from "@weft/domain"
 import { inSmallSteps } from "@weft/domain/extension"
-import { limitExceeded } from "@weft/domain/internal/errors"
+import { limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Collections } from "@weft/server"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
@@ -134,6 +134,52 @@ it(
     }
   })
 )
+
+const takeTuple = Effect.map(space.take([any]), ([n]) => n)
+const outAll = (all: ReadonlyArray<number>) => Tx.transact(Effect.forEach(all, (n) => space.out([n])))
+
+for (const [name, take, put] of [
+  ["take of an item", queue.take, queue.offerAll],
+  ["acquisition of an item", Effect.uninterruptible(queue.take), queue.offerAll],
+  ["handler of an item", queue.process(Effect.succeed), queue.offerAll],
+  ["take of a tuple", takeTuple, outAll]
+] as const)
+  for (const outcome of [away, unknown])
+    it(
+      `an interrupted ${name} loses nothing and fails no other, while its outcome is ${outcome.reason._tag}`,
+      onStage(function* (stage) {
+        const process = yield* open(Store.layer(stage.faulty))
+        yield* process.run(Effect.andThen(put([0, 1, 2, 3]), take))
+        const interruptFirst = Effect.gen(function* () {
+          const [first, ...others] = yield* Effect.replicateEffect(process.fork(take), 3)
+          yield* Effect.delay(Fiber.interrupt(first!), "5100 millis")
+          return others
+        })
+        const others = yield* stage.outage({ response: unknown, outcome }, Effect.tap(interruptFirst, second))
+        const taken = [...(yield* Fiber.joinAll(others)), yield* process.run(take)]
+        expect(new Set(taken)).toEqual(new Set([1, 2, 3]))
+      })
+    )
+
+it(
+  "a client logs an outage that only its open streams notice",
+  onStage(function* (stage) {
+    const client = yield* stage.client(shop)
+    yield* Effect.replicateEffect(client.fork(Stream.runDrain(remote.queue.changes())), 3)
+    yield* Effect.all([second, client.servers[0].close, Effect.sleep("1 minute")])
+    expect([stage.countLogs("the server fail"), stage.countLogs("the server succeed")]).toEqual([1, 0])
+  })
+)
+
+for (const code of ["Contended", "Resetting"] as const)
+  it(
+    `a client does not go from server to server after ${code}`,
+    onStage(function* (stage) {
+      const client = yield* stage.client(shop, {}, ["first", "second"])
+      const call = Effect.timeout(client.run(reasonOf(remote.queue.offer(1))), "5 seconds")
+      expect(yield* stage.outage({ commit: unavailable("Not now.", { code }) }, call)).toMatchObject({ code })
+    })
+  )
 
 it(
   "a timeout does not hide that a commit may have taken effect",

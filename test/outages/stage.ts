@@ -49,7 +49,13 @@ export class Stage {
           this.#unless("commit", () => this.#store.commit(requests)),
           this.#unless("response", () => Effect.void)
         ),
-      outcome: (id) => this.#unless("outcome", () => this.#store.outcome(id)),
+      // On most stores, the question for an outcome is a commit with the same id.
+      outcome: (id) =>
+        Effect.mapError(
+          this.#unless("outcome", () => this.#store.outcome(id)),
+          (error) =>
+            error === unknown ? commitUnknown("No response came.", { client: id.client, sequence: id.sequence }) : error
+        ),
       changes: (request) =>
         Stream.unwrap(
           this.#unless("changes", () =>
@@ -84,8 +90,8 @@ export class Stage {
   /** Batches without a response wait for each other. With a short grace, each of them ends in `CommitUnknown`. */
   readonly local = open(Store.layer(this.faulty, { commitGraceMillis: 300 }))
 
-  /** Starts a server on the faulty store, and opens a client. */
-  client(record: object, options?: Collections.RemoteOptions) {
+  /** Starts a server on the faulty store for each host, and opens a client. */
+  client(record: object, options?: Collections.RemoteOptions, hosts = ["server"]) {
     return Effect.gen({ self: this }, function* () {
       const world = new World(this.#sim, new Prng(1), yield* Effect.context())
       const network = new Network(world, { delay: 0, loss: 0 })
@@ -93,9 +99,11 @@ export class Stage {
         StoreServer.layerWith<{}>(record, { token: Redacted.make(tokenOf("client")) }),
         this.faulty
       )
-      yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(world.addHost("server")))
-      const connection = layerConnection(network, world.addHost("client"), ["server"], ({ tag }) => this.sent.add(tag))
-      return yield* open(Layer.provide(Collections.layerRemote<{}>(record, options), connection))
+      const servers = yield* Effect.forEach(hosts, (host) =>
+        Effect.provideService(open(server), OpenPort, () => network.listen(world.addHost(host)))
+      )
+      const connection = layerConnection(network, world.addHost("client"), hosts, ({ tag }) => this.sent.add(tag))
+      return { ...(yield* open(Layer.provide(Collections.layerRemote<{}>(record, options), connection))), servers }
     })
   }
 

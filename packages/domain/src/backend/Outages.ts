@@ -94,6 +94,11 @@ export class Outages {
     return Stream.retry(self, Schedule.fromStep(steps)) as Stream.Stream<A, E | StoreError, R>
   }
 
+  /** Counts a failure that will be retried. The first one of an outage is logged. */
+  notice(error: unknown): void {
+    if (StoreError.is(error) && error.isOutage && this.failures++ === 0) this.owner.fork(this.report(error))
+  }
+
   /** Returns the function that one loop calls after each failure. It waits until the next try, or fails if there is none. */
   private backoff<E>(): (error: E) => Effect.Effect<void, E | StoreError> {
     let millis = 0
@@ -101,7 +106,7 @@ export class Outages {
     return (error) =>
       Effect.gen({ self: this }, function* () {
         if (this.owner.isClosed()) return yield* this.owner.closedError()
-        if (StoreError.is(error) && error.isOutage && this.failures++ === 0) this.owner.fork(this.report(error))
+        this.notice(error)
         const nowMillis = Number(yield* Clock.monotonicTimeNanos) / 1e6
         // A wait does not return when the store is back. So a try that has lasted counts as a success.
         const hasLasted = nowMillis - retryAtMillis > maxBackoffMillis

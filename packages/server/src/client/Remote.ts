@@ -110,14 +110,14 @@ export const make = (
   options: RemoteOptions = {}
 ): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
   Effect.gen(function* () {
-    const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
+    const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis }, (error) => outages.notice(error))
     const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
     const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
     let isClosing = false
     const identity = [...routes.keys()].find((tag) => tag.endsWith(".identity"))
-    const outages = new Outages({
+    const outages: Outages = new Outages({
       label: () => "the server",
       isClosed: () => isClosing,
       closedError,

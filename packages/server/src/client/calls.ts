@@ -56,7 +56,8 @@ const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect
 export const make = Effect.fnUntraced(function* (
   group: RpcGroup.RpcGroup<any>,
   routes: ReadonlyMap<string, Route>,
-  options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">
+  options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">,
+  onOutage: (error: StoreError) => void
 ) {
   /** `undefined` while the client asks, and for a store that has none. */
   const identities = new Map<string | undefined, string | undefined>()
@@ -107,7 +108,7 @@ export const make = Effect.fnUntraced(function* (
       { tag, headers, explain: () => unencodable(tag, present(payload)) },
       payload,
       (next, sent) => send(tag, present(next), sent) as Stream.Stream<unknown, unknown>,
-      resume && { resume, isPatient: true }
+      resume && { resume, isPatient: true, onOutage }
     )
 
   return { ask, listen, fork: connection.fork, retry: connection.retry, timeoutMillis: connection.timeoutMillis }

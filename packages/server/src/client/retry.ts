@@ -175,4 +175,5 @@ export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | unde
 
 /** Whether a server can't reach its store, so that another one may do better. */
 export const hasLostStore = (refused: StoreError | undefined): refused is StoreError =>
-  refused?.reason._tag === "Unavailable" && !hasCode(refused, "ServerFault")
+  refused?.reason._tag === "Unavailable" &&
+  !(hasCode(refused, "ServerFault") || hasCode(refused, "Contended") || hasCode(refused, "Resetting"))
