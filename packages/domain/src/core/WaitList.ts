@@ -29,11 +29,6 @@ export class WaitList<A> {
     return first?.value
   }
 
-  /** Removes and returns all waiters. */
-  shiftAll(): ReadonlyArray<A> {
-    return Array.from({ length: this.length }, () => this.shift()!)
-  }
-
   /** Does nothing if the waiter has left already. */
   remove(position: Position<A>): void {
     if (!position.isListed) return
