@@ -162,6 +162,20 @@ for (const [name, take, put] of [
     )
 
 it(
+  "workers find the jobs of takes that got no response",
+  onStage(function* (stage) {
+    const [process, other] = [yield* stage.local, yield* stage.healthy]
+    const handled: Array<number> = []
+    const worker = jobs.worker((n) => Effect.sync(() => handled.push(n)), { concurrency: 2 })
+    yield* Effect.andThen(Effect.replicateEffect(process.fork(worker), 3), Effect.sleep(100))
+    const add = other.run(Effect.forEach(Array.range(1, 8), (n) => jobs.add(n), { concurrency: 8 }))
+    yield* stage.outage({ response: unknown }, Effect.andThen(add, Effect.sleep("7 seconds")))
+    yield* Effect.sleep("5 seconds")
+    expect(handled.toSorted((a, b) => a - b)).toEqual(Array.range(1, 8))
+  })
+)
+
+it(
   "a client logs an outage that only its open streams notice",
   onStage(function* (stage) {
     const client = yield* stage.client(shop)
