@@ -149,7 +149,7 @@ for (const [name, take, put] of [
       `an interrupted ${name} loses nothing and fails no other, while its outcome is ${outcome.reason._tag}`,
       onStage(function* (stage) {
         const process = yield* open(Store.layer(stage.faulty))
-        yield* process.run(Effect.andThen(put([0, 1, 2, 3]), take))
+        yield* process.run(Effect.all([put([0, 1, 2, 3]), take]))
         const interruptFirst = Effect.gen(function* () {
           const [first, ...others] = yield* Effect.replicateEffect(process.fork(take), 3)
           yield* Effect.delay(Fiber.interrupt(first!), "5100 millis")
@@ -180,7 +180,7 @@ it(
   onStage(function* (stage) {
     const client = yield* stage.client(shop)
     yield* Effect.replicateEffect(client.fork(Stream.runDrain(remote.queue.changes())), 3)
-    yield* Effect.all([second, client.servers[0].close, Effect.sleep("1 minute")])
+    yield* Effect.all([second, client.servers[0]!.close, Effect.sleep("1 minute")])
     expect([stage.countLogs("the server fail"), stage.countLogs("the server succeed")]).toEqual([1, 0])
   })
 )
