@@ -17,16 +17,16 @@ export const spanOf = (params: Params): Span => Span.literals.find((span) => spa
 
 export const useStats = (kind: WorkKind, params: Params, name?: string): Stats | undefined => {
   const question = { span: spanOf(params), kind, name }
-  return usePoll(question, (admin) => admin["Admin.figures"](question)).value
+  return usePoll(question, (admin) => admin["Admin.stats"](question)).value
 }
 
 interface Props {
   readonly view: View
   readonly params: Params
-  readonly figures: Stats | undefined
+  readonly stats: Stats | undefined
 }
 
-export const Spans = ({ params, view }: Omit<Props, "figures">) => (
+export const Spans = ({ params, view }: Omit<Props, "stats">) => (
   <nav class="spans" aria-label="Time">
     {Span.literals.map((span) => (
       <a key={span} href={link(view, { ...params, span })} aria-current={span === spanOf(params) ? "true" : undefined}>
@@ -36,15 +36,15 @@ export const Spans = ({ params, view }: Omit<Props, "figures">) => (
   </nav>
 )
 
-export const timesOf = (figures: Stats | undefined): ReadonlyArray<number> =>
-  figures?.calls.map((_, step) => (figures.startMillis + step * figures.stepMillis) / 1000) ?? []
+export const timesOf = (stats: Stats | undefined): ReadonlyArray<number> =>
+  stats?.calls.map((_, step) => (stats.startMillis + step * stats.stepMillis) / 1000) ?? []
 
 /** Says since when the name with most errors has had them. */
-const Began = ({ figures }: Pick<Props, "figures">) => {
-  const { callsByStep = [], errorsSinceMillis: since, name } = figures?.rows[0] ?? {}
-  if (figures === undefined || since === undefined) return null
+const Began = ({ stats }: Pick<Props, "stats">) => {
+  const { callsByStep = [], errorsSinceMillis: since, name } = stats?.rows[0] ?? {}
+  if (stats === undefined || since === undefined) return null
   // Jobs that keep failing run seldom. Only a call that has succeeded shows that the failures did not begin earlier.
-  const isKnown = callsByStep.slice(0, (since - figures.startMillis) / figures.stepMillis).some((calls) => calls > 0)
+  const isKnown = callsByStep.slice(0, (since - stats.startMillis) / stats.stepMillis).some((calls) => calls > 0)
   return (
     <p class="began">
       Failures of {name} began {isKnown ? "at" : "at or before"} {time(new Date(since)).slice(0, 16)} (
@@ -55,12 +55,12 @@ const Began = ({ figures }: Pick<Props, "figures">) => {
 
 export const CallsPlot = ({ lines, what, ...props }: Props & { what: string; lines: ReadonlyArray<Line> }) => {
   // Before the first report of the present step, the plot would look as if all work had just stopped.
-  const end = props.figures?.calls.at(-1) === 0 ? -1 : undefined
+  const end = props.stats?.calls.at(-1) === 0 ? -1 : undefined
   return (
     <Plot
       title={`${what} per ${spans[spanOf(props.params)].step}`}
       unit=""
-      times={timesOf(props.figures).slice(0, end)}
+      times={timesOf(props.stats).slice(0, end)}
       lines={lines.map((line) => ({ ...line, values: line.values.slice(0, end) }))}
     >
       <Spans {...props} />
@@ -70,7 +70,7 @@ export const CallsPlot = ({ lines, what, ...props }: Props & { what: string; lin
 }
 
 export const RunsPlot = (props: Props) => {
-  const { calls = [], errors = [] } = props.figures ?? {}
+  const { calls = [], errors = [] } = props.stats ?? {}
   const lines = [
     { label: "succeeded", color: "--line-1", values: calls.map((count, step) => count - errors[step]!) },
     { label: "failed", color: "--line-3", values: errors }
@@ -86,13 +86,13 @@ const roughly = (millis: number | undefined) =>
       ? `${Number(millis.toPrecision(2))} ms`
       : `${Number((millis / 1000).toPrecision(2))} s`
 
-export const figureColumns = <A,>(figuresOf: (row: A) => NameStats | undefined) => {
+export const figureColumns = <A,>(statsOf: (row: A) => NameStats | undefined) => {
   const column = (title: string, more: string, show: (row: NameStats) => ReturnType<Column<A>["cell"]>): Column<A> => ({
     title,
     class: `number ${more}`,
     cell: (row) => {
-      const figures = figuresOf(row)
-      return (figures && show(figures)) ?? <span class="muted">–</span>
+      const stats = statsOf(row)
+      return (stats && show(stats)) ?? <span class="muted">–</span>
     }
   })
   return {

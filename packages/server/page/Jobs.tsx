@@ -23,12 +23,12 @@ export const worstFirst = (queues: ReadonlyArray<Queue>): ReadonlyArray<Queue> =
   queues.toSorted((a, b) => Math.sign(troubleOf(b)) - Math.sign(troubleOf(a)))
 
 export const Queues = ({
-  figures,
+  stats,
   params,
   queues
 }: {
   queues: ReadonlyArray<Queue>
-  figures: Stats | undefined
+  stats: Stats | undefined
   params?: Params
 }) => {
   const counted = (state: JobList, more = ""): Column<Queue> => ({
@@ -43,7 +43,7 @@ export const Queues = ({
       </a>
     )
   })
-  const reported = figureColumns(({ name }: Queue) => figures?.rows.find((row) => row.name === name))
+  const reported = figureColumns(({ name }: Queue) => stats?.rows.find((row) => row.name === name))
   const columns: ReadonlyArray<Column<Queue>> = [
     {
       title: "queue",
@@ -84,14 +84,14 @@ export const Queues = ({
 }
 
 const AllQueues = ({ params, queues }: Pick<Status, "queues"> & { readonly params: Params }) => {
-  const figures = useStats("queue", params)
+  const stats = useStats("queue", params)
   return (
     <>
       <Heading title="Jobs" />
       <Card>
-        <Queues queues={queues} figures={figures} params={params} />
+        <Queues queues={queues} stats={stats} params={params} />
       </Card>
-      <RunsPlot view="jobs" params={params} figures={figures} />
+      <RunsPlot view="jobs" params={params} stats={stats} />
     </>
   )
 }
@@ -136,7 +136,7 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
       <Heading title={name} note={<Controls queue={queue} />}>
         {mayWrite && <PauseButton queue={queue} />}
       </Heading>
-      <RunsPlot view="jobs" params={here} figures={useStats("queue", params, name)} />
+      <RunsPlot view="jobs" params={here} stats={useStats("queue", params, name)} />
       <Card>
         <Tabs tabs={[...tabs, tab("schedules")]} />
         {state === "schedules" ? (

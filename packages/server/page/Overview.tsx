@@ -71,16 +71,16 @@ const Problems = ({ status }: { readonly status: Status }) => {
 }
 
 export const Overview = ({ params, status }: { readonly status: Status; readonly params: Params }) => {
-  const figures = useStats("queue", params)
+  const stats = useStats("queue", params)
   return (
     <>
       <Heading title="Overview" />
       <Problems status={status} />
       {status.queues.length > 0 && (
         <>
-          <RunsPlot view="overview" params={params} figures={figures} />
+          <RunsPlot view="overview" params={params} stats={stats} />
           <Card title="Queues">
-            <Queues queues={status.queues} figures={figures} />
+            <Queues queues={status.queues} stats={stats} />
           </Card>
         </>
       )}

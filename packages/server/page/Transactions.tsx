@@ -43,8 +43,8 @@ const One = ({ row }: { readonly row: NameStats | undefined }) =>
   )
 
 export const Transactions = ({ params }: { readonly params: Params }) => {
-  const figures = useStats("transaction", params, params.name)
-  const { calls = [], conflicts = [], errors = [], p50 = [], p99 = [] } = figures ?? {}
+  const stats = useStats("transaction", params, params.name)
+  const { calls = [], conflicts = [], errors = [], p50 = [], p99 = [] } = stats ?? {}
   return (
     <>
       <Heading title={params.name ?? "Transactions"} note="in all processes">
@@ -57,7 +57,7 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           what="Calls"
           view="transactions"
           params={params}
-          figures={figures}
+          stats={stats}
           lines={[
             { label: "calls", color: "--line-1", values: calls },
             { label: "conflicts", color: "--line-2", values: conflicts },
@@ -67,7 +67,7 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
         <Plot
           title="Time of a call"
           unit="ms"
-          times={timesOf(figures)}
+          times={timesOf(stats)}
           lines={[
             { label: "p50", color: "--line-1", values: p50 },
             { label: "p99", color: "--line-3", values: p99 }
@@ -75,12 +75,12 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
         />
       </div>
       <Card>
-        {figures === undefined ? (
+        {stats === undefined ? (
           <Empty>Loading…</Empty>
         ) : params.name === undefined ? (
-          <All params={params} rows={figures.rows} />
+          <All params={params} rows={stats.rows} />
         ) : (
-          <One row={figures.rows[0]} />
+          <One row={stats.rows[0]} />
         )}
       </Card>
     </>
