@@ -199,8 +199,14 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
 
     await page.goto(site())
     await page.getByLabel("Email").fill("bob@example.com")
-    const lists = Array.from({ length: 6 }, () => "Denied")
-    expect(await intrude()).toEqual({ account: "Denied", lists, pay: "Denied", map: "Denied", http: 401 })
+    const lists = Array.from({ length: 6 }, () => "Unauthenticated")
+    expect(await intrude()).toEqual({
+      account: "Unauthenticated",
+      lists,
+      pay: "Unauthenticated",
+      map: "Denied",
+      http: 401
+    })
 
     await page.getByText("Send me a link").click()
     const link = /mail to bob@example.com: Log in at \S+(\/login\?token=[\w.-]+)\s/

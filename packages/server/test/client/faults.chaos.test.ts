@@ -181,7 +181,8 @@ describe.for(clients)("$name", ({ name, open }) => {
   it("keeps its lock during its own burst on a slow link", () =>
     simulated(
       Effect.gen(function* () {
-        const link = yield* linkTo(yield* serveDesk())
+        // A raw client sizes its batches by this setting, so the server must have its default.
+        const link = yield* linkTo(yield* serveDesk(undefined, { maxQueueMillis: undefined }))
         const client = yield* open([link])
         const holder = yield* hold(client)
         yield* slowDown(link, 10_000)
