@@ -340,3 +340,18 @@ it("the limit of a step grows again after large items", () => {
   max = 1000
   expect(Effect.runSync(Effect.replicateEffect(step, 20)).at(-1)).toBe(100)
 })
+
+it(
+  "a client keeps its locks if the collection of its running handler is dropped",
+  onStage(function* (stage) {
+    const [client, other] = [yield* stage.client(shop), yield* stage.healthy]
+    yield* client.run(Effect.all([remote.queue.offer(1), remote.jobs.add(1)]))
+    const holder = yield* client.fork(remote.locks.write("/desk").withLock(Effect.never))
+    yield* client.fork(remote.queue.process(() => Effect.sleep("3 seconds")))
+    yield* client.fork(remote.jobs.process(() => Effect.sleep("3 seconds")))
+    yield* other.run(
+      Effect.all([second, Migrations.drop("queue"), Migrations.drop("jobs"), Effect.sleep("30 seconds")])
+    )
+    expect(holder.pollUnsafe()).toBeUndefined()
+  })
+)

@@ -197,7 +197,9 @@ export class Corrupt extends Schema.TaggedError<Corrupt>()("Corrupt", {
 /** The collection was stored under a schema that is incompatible with this process's. Nothing was read or written. */
 export class SchemaMismatch extends Schema.TaggedError<SchemaMismatch>()("SchemaMismatch", {
   message: Schema.String,
-  collection: Schema.String
+  collection: Schema.String,
+  /** `Dropped`: the collection that this process has opened is gone, or is being removed. */
+  code: Schema.optionalKey(Schema.Literal("Dropped"))
 }) {
   get isRetryable(): boolean {
     return false

@@ -8,7 +8,7 @@
  * that convert stored values are recorded at once, because a later release must not read these values without them.
  */
 import * as Effect from "effect/Effect"
-import { corrupt, limitExceeded, unavailable, undecodable } from "../backend/errors.ts"
+import { corrupt, limitExceeded, schemaMismatch, unavailable, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Cell } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
@@ -538,7 +538,9 @@ const isFreed = ({ history, records }: Records.StoredSchemas): boolean =>
 
 const beingDropped = (name: string, { isReset }: Records.History): StoreError => {
   const message = `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
-  return isReset === true ? unavailable(message, { code: "Resetting" }) : mismatchOf(name, message)
+  return isReset === true
+    ? unavailable(message, { code: "Resetting" })
+    : schemaMismatch(message, { collection: name, code: "Dropped" })
 }
 
 const cannotRecord = (name: string): StoreError =>

@@ -14,6 +14,7 @@ import { fromCounter } from "../core/values/Value.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { type Comparison, mismatchOf, type Verdict, withoutValues } from "./Comparison.ts"
 import type { FencedSchema, History } from "./SchemaRecords.ts"
+import { schemaMismatch } from "../backend/errors.ts"
 
 /** The first key of a collection. Each commit contains it, so it is as short as possible. */
 export const generationKey = (name: string): Key => encodePart(name)
@@ -63,10 +64,10 @@ export const isSuccessor = ({ stored }: Comparison, verdicts: ReadonlyArray<Verd
 }
 
 export const wasDropped = (name: string): StoreError =>
-  mismatchOf(
-    name,
+  schemaMismatch(
     `Collection ${JSON.stringify(name)} was dropped after this process opened it, or got another Schema while it was empty. Its name may belong to another one now. ` +
-      "Nothing was written. Stop this process, or start it again if it should use the new collection"
+      "Nothing was written. Stop this process, or start it again if it should use the new collection",
+    { collection: name, code: "Dropped" }
   )
 
 export const wasMigrated = (name: string): StoreError =>

@@ -24,7 +24,7 @@ import {
   type Restore
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
-import { isStoreFailure } from "@weft/domain/internal/errors"
+import { hasCode, isStoreFailure } from "@weft/domain/internal/errors"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { Remote, currentRemote } from "../client/Remote.ts"
 import { RequestId } from "./locks/fields.ts"
@@ -152,10 +152,10 @@ const isRefusedResult = (error: StoreError) => !isStoreFailure(error)
 
 /**
  * Whether the error of a cancellation shows that the request holds nothing, so that the session need not end. The
- * collection was dropped, or the server has also refused the request, as one without this member does.
+ * server has then also refused the request, as one without this member does.
  */
 const holdsNothing = (error: unknown, refusal: StoreError | undefined): boolean =>
-  StoreError.is(error) && !error.isRetryable && ["SchemaMismatch", refusal?.reason._tag].includes(error.reason._tag)
+  StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
 
 /** Waits for an item. Call it in an uninterruptible region, whose `restore` this is. The caller must end the lease. */
 export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
@@ -184,7 +184,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           )
           const settled = session.settle(
             Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
-            (error) => how._tag === "Cancelled" && holdsNothing(error, refusal)
+            (error) => hasCode(error, "Dropped") || (how._tag === "Cancelled" && holdsNothing(error, refusal))
           )
           return Effect.map(withinGrace(settled), () => {
             const exit = settled.pollUnsafe()
