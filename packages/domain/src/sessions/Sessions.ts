@@ -201,7 +201,8 @@ const sendHeartbeats = <Id>(
       return sessionOps.heartbeat(tx, session.id, count)
     })
   })
-  const isAcknowledged = Effect.match(heartbeat, {
+  const watched = Effect.flatMap(store, ({ engine }: StoreShape) => engine.outages.noticingSilence(heartbeat))
+  const isAcknowledged = Effect.match(watched, {
     onFailure: () => false,
     onSuccess: (isOpen) => {
       if (!isOpen)
