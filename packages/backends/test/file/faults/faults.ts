@@ -111,7 +111,7 @@ export const validate = (file: string, journal: Journal, told: Told) =>
     const openFailed = told.lines.find((line) => line.startsWith("open "))
     if (told.code !== 0) wrong.push(`the process ended with ${told.code}: ${told.stderr.slice(-1500)}`)
     const last = told.lines.at(-1) ?? ""
-    if (!/^(done|ended (Unavailable|Denied|Corrupt)|open (Unavailable|Denied|Corrupt)) ?/.test(last))
+    if (!/^(done|ended (Unavailable|Closed|Denied|Corrupt)|open (Unavailable|Closed|Denied|Corrupt)) ?/.test(last))
       wrong.push(`the last line is no typed end: ${last}`)
     if (openFailed !== undefined && acknowledged.length > 0) wrong.push("acknowledged by a store that was not opened")
     const cells = yield* contents(file, journal)
