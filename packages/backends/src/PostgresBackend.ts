@@ -21,6 +21,7 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { maxKeyBytes } from "./internal/postgres/columns.ts"
@@ -42,7 +43,7 @@ import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
-import { currentLeaseMillis, defaultReplyMillis } from "./internal/shared/Watchdog.ts"
+import { defaultReplyMillis } from "./internal/shared/Watchdog.ts"
 
 /** Give either `url` or `client`. */
 export interface Options {

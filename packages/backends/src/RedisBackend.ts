@@ -23,6 +23,7 @@ import { maxKeyBytes } from "@weft/domain/core/keys/Key"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { closed, commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
 import { readReplies, writeBatch } from "./internal/redis/commitCodec.ts"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
@@ -38,7 +39,7 @@ import { toStoreError, failureOf, isTransient } from "./internal/redis/redisErro
 import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/redis/Server.ts"
 import { discover } from "./internal/redis/topology.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
-import { currentLeaseMillis, defaultReplyMillis, makeWarn } from "./internal/shared/Watchdog.ts"
+import { defaultReplyMillis, makeWarn } from "./internal/shared/Watchdog.ts"
 
 export interface Options extends Location {
   /**

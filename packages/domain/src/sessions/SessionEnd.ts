@@ -4,12 +4,14 @@
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
-import type * as Duration from "effect/Duration"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { typeId } from "../core/typeId.ts"
 import { Owner } from "../transaction/reports/ProcessName.ts"
+import { timeoutsOf } from "../core/sessions/Timeouts.ts"
 
 /**
  * The session has ended. It was closed, it sent no heartbeat for a lease, an administrator ended it, or the store began
@@ -30,6 +32,20 @@ export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost"
  */
 export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain/Sessions/Lease", {
   defaultValue: () => undefined
+})
+
+/** With a shorter lease, one lost packet would count as silence: TCP sends it again only after 200 ms. */
+const minLeaseMillis = 2_000
+
+/** The lease by which a connection that opens now times its checks. A longer one is no reason to let calls wait longer. */
+export const currentLeaseMillis: Effect.Effect<number> = /* @__PURE__ */ Effect.map(Lease, (lease) => {
+  const { leaseMillis } = timeoutsOf()
+  // The first session reports an invalid lease.
+  const given = Option.match(Duration.fromInput(lease ?? leaseMillis), {
+    onNone: () => leaseMillis,
+    onSome: Duration.toMillis
+  })
+  return Math.max(minLeaseMillis, Math.min(given, leaseMillis))
 })
 
 export { Owner }

@@ -16,6 +16,7 @@ import * as Schema from "effect/Schema"
 import * as Socket from "effect/socket/Socket"
 import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Unauthenticated } from "@weft/domain/StoreError"
+import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
 import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
 import { Backoff } from "./Backoff.ts"
@@ -88,7 +89,7 @@ class Failover<L extends Link> {
   }
 
   /** Returns the next connection. It is watched until the scope ends. */
-  open(ping: Uint8Array | string) {
+  open(ping: Uint8Array | string, leaseMillis: number) {
     return Effect.gen({ self: this }, function* () {
       const better = this.#better
       this.#better = undefined
@@ -99,7 +100,7 @@ class Failover<L extends Link> {
       this.#lateChecks = 0
       this.#needsLogin = this.#isDenied = false
       this.#shouldLeave.closeUnsafe()
-      yield* Effect.forkScoped(this.#watch(connection, ping))
+      yield* Effect.forkScoped(this.#watch(connection, ping, leaseMillis))
       if (connection.login?.expiry !== undefined) yield* Effect.forkScoped(this.#renew(connection))
       return connection.socket
     })
@@ -130,10 +131,16 @@ class Failover<L extends Link> {
   }
 
   /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
-  #watch({ isLate, server, socket }: Connection<L>, ping: Uint8Array | string): Effect.Effect<void> {
+  #watch(
+    { isLate, server, socket }: Connection<L>,
+    ping: Uint8Array | string,
+    leaseMillis: number
+  ): Effect.Effect<void> {
     const timeouts = this.#timeouts
     const patience = this.#transport.page === undefined ? patienceWhenAlone : patienceOfPage
-    const checkMillis = timeouts.checkMillis * (this.#servers.length > 1 ? 1 : patience)
+    // A short lease leaves less time for that patience.
+    const factor = Math.max(1, (patience * leaseMillis) / timeoutsOf().leaseMillis)
+    const checkMillis = timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor)
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
     let silentChecks = isLate === true ? maxSilentChecks() : 0
     let heardChecks = 0
@@ -206,7 +213,8 @@ export const connectToAny = Effect.fnUntraced(function* <L extends Link>(
   yield* Effect.addFinalizer(() => Effect.sync(() => failover.close()))
   yield* failover.backoff.listen
   const ping = yield* frameOf(constPing, transport.serialization)
-  return { socket: yield* transport.socketOf(failover.open(ping), () => failover.current?.socket), failover }
+  const opened = failover.open(ping, yield* currentLeaseMillis)
+  return { socket: yield* transport.socketOf(opened, () => failover.current?.socket), failover }
 })
 
 /** The protocol of a client that goes on at the next server if its own fails. */

@@ -16,6 +16,7 @@ import { Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Sessions from "@weft/domain/Sessions"
 import * as StoreError from "@weft/domain/StoreError"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -176,6 +177,19 @@ describe.for(clients)("$name", ({ name, open }) => {
         expect([first.opened, second.opened]).toEqual([1, 0])
       }),
       20
+    ))
+
+  it("looks for a new connection sooner if its lease is short", () =>
+    simulated(
+      Effect.gen(function* () {
+        const link = yield* linkTo(yield* serveDesk())
+        yield* write(yield* Effect.provideService(open([link]), Sessions.Lease, "3 seconds"))
+        const before = link.opened
+        link.isSilent = true
+        yield* Effect.sleep(failoverMillis - 100)
+        link.isSilent = false
+        expect(link.opened).toBeGreaterThan(before)
+      })
     ))
 
   it("keeps its lock during its own burst on a slow link", () =>

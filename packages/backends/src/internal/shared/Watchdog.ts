@@ -11,11 +11,8 @@
  * So a silent connection delays a heartbeat by about 2 seconds, of the 7.5 that a lease allows. The code counts checks
  * instead of measuring time, because the event loop of this process may have been blocked.
  */
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
 import { checksPerSilence, type Timeouts, timeoutsOf, timeoutsOfLease } from "@weft/domain/core/sessions/Timeouts"
-import { Lease } from "@weft/domain/internal/SessionEnd"
 import { type Probe, Prober } from "./Prober.ts"
 
 export const defaultReplyMillis = timeoutsOf().leaseMillis
@@ -27,20 +24,6 @@ export interface Options {
   readonly leaseMillis: number
   readonly warn: (message: string) => void
 }
-
-/** With a shorter lease, one lost packet would count as silence: TCP sends it again only after 200 ms. */
-const minLeaseMillis = 2_000
-
-/** The `leaseMillis` for a store that opens now. A longer lease than the default is no reason to let calls wait longer. */
-export const currentLeaseMillis: Effect.Effect<number> = Effect.map(Lease, (lease) => {
-  const { leaseMillis } = timeoutsOf()
-  // The first session reports an invalid lease.
-  const given = Option.match(Duration.fromInput(lease ?? leaseMillis), {
-    onNone: () => leaseMillis,
-    onSome: Duration.toMillis
-  })
-  return Math.max(minLeaseMillis, Math.min(given, leaseMillis))
-})
 
 /** Returns a `warn` that logs with the caller's services. */
 export const makeWarn: Effect.Effect<Options["warn"]> = Effect.map(
@@ -64,6 +47,9 @@ export interface Watched {
 /** A response that the probe has overtaken gets so many more checks. TCP may have to send it again. */
 const graceChecks = 2
 
+/** After a slow response, a probe comes at most so many checks later than usual. That is a fifth of the lease. */
+const maxExtraChecks = 2 * checksPerSilence
+
 /** Watches the connections to one server. They share its probe. */
 export class Watchdog {
   readonly options: Options
@@ -71,12 +57,30 @@ export class Watchdog {
   readonly prober: Prober
   /** How the log names the server. */
   readonly label: string
+  /** The slowest recent response. It counts for one lease. */
+  private slowest = { checks: 0, untilMillis: 0 }
 
   constructor(label: string, openProbe: () => Probe, options: Options) {
     this.label = label
     this.options = options
     this.timeouts = timeoutsOfLease(Math.min(options.leaseMillis, options.replyMillis))
     this.prober = new Prober(openProbe, this.timeouts)
+  }
+
+  /** On a link whose round trip is longer than a silence, each call would open a probe. So slow responses delay it. */
+  get checksUntilProbe(): number {
+    return checksPerSilence + this.extraChecks
+  }
+
+  noteResponse(afterChecks: number): void {
+    const checks = Math.min(afterChecks, maxExtraChecks)
+    // The same delay spans one check more or less, depending on when the call began.
+    if (checks >= checksPerSilence && checks + 1 >= this.extraChecks)
+      this.slowest = { checks, untilMillis: performance.now() + this.timeouts.leaseMillis }
+  }
+
+  private get extraChecks(): number {
+    return performance.now() < this.slowest.untilMillis ? this.slowest.checks : 0
   }
 
   /** Call it when the connection begins to open. */
@@ -92,6 +96,8 @@ export class Watchdog {
 /** A time in which a connection waits, and receives nothing. */
 interface Silence {
   checks: number
+  /** The check until which the call has told the server to wait. */
+  readonly dueAt: number
   /** The check of the last progress. */
   progressAt: number
   /** The check of the next probe. `Infinity` while one runs. */
@@ -130,6 +136,7 @@ export class Watch {
 
   end(): void {
     this.calls--
+    if (this.silence !== undefined) this.watchdog.noteResponse(this.silence.checks - this.silence.dueAt)
     this.silence = undefined
   }
 
@@ -170,8 +177,9 @@ export class Watch {
     this.bytesRead = this.connection.bytesRead()
     this.silence = {
       checks: 0,
+      dueAt,
       progressAt: dueAt,
-      probeAt: dueAt + checksPerSilence,
+      probeAt: dueAt + this.watchdog.checksUntilProbe,
       replaceAt: Infinity,
       bytesToSend: this.connection.unansweredBytes()
     }
