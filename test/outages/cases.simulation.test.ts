@@ -161,6 +161,53 @@ for (const [name, take, put] of [
       })
     )
 
+const pairs = StoreTupleSpace.make("pairs", { tuple: Schema.Tuple([value, value]), maxTuples: 3 })
+const takePair = pairs.take([1, any])
+
+for (const [name, take] of Object.entries<Effect.Effect<unknown, StoreError, Store>>({
+  "take outside a transaction": takePair,
+  take: Tx.transact(takePair),
+  takeIfPresent: Tx.transact(pairs.takeIfPresent([1, any])),
+  takeAll: Tx.transact(pairs.takeAll([any, any])),
+  "choice of two takes": Tx.transact(Tx.orElse(pairs.take([9, any]), () => takePair)),
+  "take from a space and a queue": Tx.transact(Effect.all([takePair, queue.take]))
+}))
+  it(
+    `a tuple comes back once, also for a new index, after the timeout of a committed ${name}`,
+    onStage(function* (stage) {
+      const [process, other] = [yield* stage.local, yield* stage.healthy]
+      // The take also removes an expired tuple.
+      yield* process.run(pairs.out([1, 0], { timeToLive: 500 }))
+      yield* process.run(Effect.all([pairs.out([1, 2]), pairs.count([1, any]), queue.offer(1), second]))
+      const waitByNewIndex = Effect.gen(function* () {
+        yield* Effect.exit(process.run(Effect.timeout(take, 100)))
+        expect(yield* other.run(pairs.count([any, 2]))).toBe(0)
+        return yield* Effect.tap(other.fork(pairs.take([any, 2])), second)
+      })
+      const waiter = yield* stage.outage(unanswered, waitByNewIndex)
+      yield* Effect.sleep("10 seconds")
+      expect(waiter.pollUnsafe()).toEqual(Exit.succeed([1, 2]))
+      expect(yield* other.run(Effect.all([pairs.takeAll([any, any]), queue.values()]))).toEqual([[], [1]])
+      yield* other.run(Effect.replicateEffect(pairs.out([0, 0]), 3))
+      expect(yield* other.run(reasonOf(pairs.out([0, 0])))).toMatchObject({ limit: "maxTuples" })
+    })
+  )
+
+for (const isMoved of [false, true])
+  it(
+    `after an interrupted transaction, all indexes ${isMoved ? "lack a tuple that it moved" : "have the tuple that it took"}`,
+    onStage(function* (stage) {
+      const [process, other] = [yield* stage.local, yield* stage.healthy]
+      const counts = other.run(Effect.all([pairs.count([any, any]), pairs.count([1, any]), pairs.count([any, 2])]))
+      yield* process.run(Effect.all([pairs.out([1, 2]), pairs.count([1, any]), queue.offer(1)]))
+      const take = Tx.transact(Effect.andThen(takePair, isMoved ? queue.offer(2) : Effect.void))
+      const timedOut = Effect.exit(process.run(Effect.timeout(take, 100)))
+      expect(yield* stage.outage(unanswered, Effect.andThen(timedOut, counts))).toEqual([0, 0, 0])
+      yield* Effect.sleep("10 seconds")
+      expect(yield* counts).toEqual(isMoved ? [0, 0, 0] : [1, 1, 1])
+    })
+  )
+
 it(
   "workers find the jobs of takes that got no response",
   onStage(function* (stage) {

@@ -1,10 +1,9 @@
 /**
  * Requeues a tuple after the process that took it has died. This is not in the package of tuple
  * spaces, because any process may have to clean up after another one.
- *
- * A tuple space has an index for each set of fields that takers have searched by. That set of fields is called a mask.
  */
 import { deliveriesOf, withDeliveries } from "../core/values/ValueMetadata.ts"
+import { buildingValue } from "../core/commits/TupleMasks.ts"
 import { prefixEnd } from "../core/keys/Key.ts"
 import type { RequeueTuple } from "../core/sessions/SessionCells.ts"
 import { Value } from "../core/values/Value.ts"
@@ -14,10 +13,6 @@ import type { TxView } from "../transaction/run/TxView.ts"
 
 /** Value of an index entry. Only its key matters. */
 export const entryValue = new Value(encodeString("", 0))
-/** Value of a mask whose index is still being built. It gets new entries, but can't be used for look-ups. */
-export const buildingValue = new Value(encodeString("building", 0))
-/** Value of a mask whose index is complete. */
-export const readyValue = new Value(encodeString("ready", 0))
 
 /**
  * Requeues a tuple in flight at its old position. Does nothing if the tuple is no longer in flight. With `counts`, this

@@ -38,6 +38,12 @@ import {
 /** What a read does with expired tuples. It never returns them. */
 type ForExpired = "skipExpired" | "removeExpired"
 
+/**
+ * Who requeues a removed tuple if its taker is interrupted. The engine does so only for a transaction that wrote nothing
+ * else (`TakenItems.ts`). If both did, the tuple could be taken twice.
+ */
+type RequeuedBy = "engine" | "caller"
+
 /** Most tuples to index in one transaction. */
 export const maxTuplesPerStep = 512
 /** Largest number of index entries to read at once. */
@@ -197,7 +203,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const tuple = read.success
     if (!isExpiredNow(tx, value)) return { stamp, key, value, tuple }
     if (expired === "removeExpired") {
-      this.#remove(tx, { stamp, key, value, tuple }, this.#registry.read(tx, tuple.length))
+      // If the engine could not undo this, it would not undo a take in the same transaction either.
+      this.#remove(tx, { stamp, key, value, tuple }, this.#registry.read(tx, tuple.length), "engine")
       this.#capacity.release(tx)
     }
     return undefined
@@ -217,28 +224,29 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   #remove(
     tx: TxView,
-    { key, stamp, tuple }: Found<T>,
-    indexed: IndexedMasks
+    { key, stamp, tuple, value }: Found<T>,
+    indexed: IndexedMasks,
+    by: RequeuedBy
   ): Pick<SessionCells.RequeueTuple, "index" | "masks"> {
     const index = classesOf(tuple, indexed.masks).map((each) => this.keys.entries + each + stamp)
-    tx.delete(key)
-    for (const entry of index) tx.delete(entry)
+    tx.delete(key, by === "engine" ? value : undefined)
+    for (const entry of index) tx.delete(entry, entryValue)
     return { index, masks: indexed.cells }
   }
 
-  /** Removes a tuple permanently. */
+  /** Removes a tuple permanently. The engine undoes an interrupted transaction that did nothing else. */
   take(tx: TxView, found: Found<T>): Taken<T> {
-    return this.#take(tx, found, this.#registry.read(tx, found.tuple.length))
+    return this.#take(tx, found, this.#registry.read(tx, found.tuple.length), "engine")
   }
 
-  #take(tx: TxView, found: Found<T>, indexed: IndexedMasks): Taken<T> {
+  #take(tx: TxView, found: Found<T>, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
     newerReads.noteRemoval(tx, found.key)
     this.#capacity.release(tx)
-    return this.#takeOut(tx, found, "", indexed)
+    return this.#takeOut(tx, found, "", indexed, by)
   }
 
-  #takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks): Taken<T> {
-    const { index, masks } = this.#remove(tx, found, indexed)
+  #takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
+    const { index, masks } = this.#remove(tx, found, indexed, by)
     const restore: SessionCells.RequeueTuple = {
       kind: "restore",
       nonce,
@@ -267,7 +275,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   #putInFlight(tx: TxView, found: Found<T>, nonce: string): SessionCells.RequeueTuple {
-    const { restore } = this.#takeOut(tx, found, nonce, this.#registry.read(tx, found.tuple.length))
+    const { restore } = this.#takeOut(tx, found, nonce, this.#registry.read(tx, found.tuple.length), "caller")
     tx.set(restore.inFlight, found.value)
     return restore
   }
@@ -351,10 +359,13 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return this.#oldestUpToAwaited(tx, template, templates, 1).found[0]
   }
 
-  /** Removes and returns the oldest matches, at most `max`, up to the first one that a taker already waits for [9]. */
+  /**
+   * Removes and returns the oldest matches, at most `max`, up to the first one that a taker already waits for [9]. The
+   * caller must `requeue` those that reach no taker.
+   */
   takeOldest(tx: TxView, template: Compiled, templates: Templates, max: number): ReadonlyArray<Taken<T>> {
     const { found, indexed } = this.#oldestUpToAwaited(tx, template, templates, max)
-    return found.map((each) => this.#take(tx, each, indexed))
+    return found.map((each) => this.#take(tx, each, indexed, "caller"))
   }
 
   /** Fetches all ranges that the template determines in one trip. */

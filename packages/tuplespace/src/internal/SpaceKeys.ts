@@ -15,6 +15,7 @@
  * literals.
  */
 import type { Collection } from "@weft/domain/extension"
+import { masksPrefix } from "@weft/domain/internal"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import { type Key, type Part, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encodePart, stampLength } from "@weft/domain/core/keys/KeyCodec"
@@ -36,7 +37,7 @@ export class SpaceKeys {
   constructor(base: Pick<Collection<any>, "index" | "items" | "meta">) {
     this.tuples = base.items
     this.entries = base.index
-    this.masks = base.meta + encodePart("mask")
+    this.masks = masksPrefix(base.meta)
     this.tickets = base.meta + encodePart("wait")
     this.inFlight = base.meta + encodePart("flight")
     this.dead = base.meta + encodePart("dead")

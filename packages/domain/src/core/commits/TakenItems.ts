@@ -9,6 +9,7 @@ import { cellPrefix, generationsKey, generationsOf, isOfTotal } from "./Generati
 import type { Journal } from "./Journal.ts"
 import { WriteKind } from "./JournalEntry.ts"
 import type { Range } from "./Commit.ts"
+import { buildingValue, masksPrefix, readyValue } from "./TupleMasks.ts"
 import type { Version } from "./Version.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
@@ -83,14 +84,15 @@ export const splitTaken = (taken: TakenItems, maxBytes: number): ReadonlyArray<T
 interface View {
   readonly get: (key: Key) => Value | undefined
   readonly versionOf: (key: Key) => Version
-  readonly range: (range: Range) => ReadonlyArray<{ readonly key: Key }>
+  readonly range: (range: Range) => ReadonlyArray<{ readonly key: Key; readonly value: Value }>
   readonly set: (key: Key, value: Value) => void
   readonly add: (key: Key, delta: number) => void
-  readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<never>) => void
+  readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
 }
 
-const isUnique = ({ bytes, size }: Value): boolean =>
-  size === uniqueMarker.size && bytes.every((byte, i) => byte === uniqueMarker.bytes[i])
+const isSame = (a: Value, b: Value): boolean => a.size === b.size && a.bytes.every((byte, i) => byte === b.bytes[i])
+
+const isUnique = (value: Value): boolean => isSame(value, uniqueMarker)
 
 /** Whether a cell was added after `version` whose key differs from `key` only in its last part. */
 const hasSuccessor = (tx: View, key: Key, version: Version): boolean => {
@@ -126,17 +128,30 @@ const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): v
   }
 }
 
+const masksOf = (meta: Key): Range => ({ start: masksPrefix(meta), end: prefixEnd(masksPrefix(meta)) })
+
+/** The indexes of a tuple space have no `todo` cells. Those that may have missed a tuple must be built again. */
+const rebuildNewMasks = (tx: View, meta: Key, version: Version): void => {
+  for (const { key, value } of tx.range(masksOf(meta))) {
+    // A custom collection may keep something else under these keys.
+    const isMask = isSame(value, readyValue) || isSame(value, buildingValue)
+    if (isMask && tx.versionOf(key) > version) tx.set(key, buildingValue)
+  }
+}
+
 /**
  * Requeues the taken cells under their old keys. Does nothing and returns `false` if one of these keys was set again in
  * the meantime, or another item now has the same key in a unique index.
  */
 export const requeueTaken = (tx: View, { cells, counts, version }: TakenItems): boolean => {
   const items = cells.flatMap(({ key }) => itemAt(key))
-  tx.prefetch([...cells.map(({ key }) => key), ...new Set(items.map(({ meta }) => generationsKey(meta)))], [])
+  const metas = [...new Set(items.map(({ meta }) => meta))]
+  tx.prefetch([...cells.map(({ key }) => key), ...metas.map(generationsKey)], metas.map(masksOf))
   for (const { key } of cells) if (tx.get(key) !== undefined) return false
   for (const { key, value } of cells) if (isUnique(value) && hasSuccessor(tx, key, version)) return false
   for (const { key, value } of cells) tx.set(key, value)
   for (const { meta, suffix } of items) noteInNewIndexes(tx, meta, suffix, version)
+  for (const meta of metas) rebuildNewMasks(tx, meta, version)
   for (const { delta, key } of counts) tx.add(key, -delta)
   return true
 }
