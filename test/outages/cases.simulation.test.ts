@@ -209,6 +209,23 @@ for (const isMoved of [false, true])
   )
 
 it(
+  "a remote done has an unknown outcome if its session ends before the response",
+  onStage(function* (stage) {
+    const [client, other] = [yield* stage.client(shop), yield* stage.healthy]
+    yield* other.run(outAll([1, 2]))
+    const lease = remote.space.takeLeased([any])
+    const finishBoth = Effect.gen(function* () {
+      const leases = yield* Effect.all([lease, lease])
+      const finish = Effect.forkChild(Effect.forEach(leases, ({ done }) => reasonOf(done)))
+      const finishing = yield* stage.outage(unanswered, Effect.tap(finish, Effect.sleep(100)))
+      return yield* stage.outage({ ...everywhere(away), commit: unknown }, Fiber.join(finishing))
+    })
+    expect(yield* client.run(finishBoth)).toMatchObject([{ _tag: "CommitUnknown" }, { _tag: "InvalidInput" }])
+    expect(yield* other.run(Effect.all([takeTuple, space.count([any])]))).toEqual([2, 0])
+  })
+)
+
+it(
   "workers find the jobs of takes that got no response",
   onStage(function* (stage) {
     const [process, other] = [yield* stage.local, yield* stage.healthy]

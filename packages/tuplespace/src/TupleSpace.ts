@@ -24,7 +24,7 @@ export interface Leased<A> {
    * Removes the tuple permanently. Call it when the work is done.
    *
    * - Errors: `InvalidInput` if the lease is over and the tuple went back. `Unavailable` or `CommitUnknown` if the
-   *   store does not answer.
+   *   store does not answer. Over RPC also `CommitUnknown` if the session ends during the call.
    * - Conflicts: none with other takers.
    * - Cost: 1 commit.
    */

@@ -10,7 +10,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { invalidInput } from "@weft/domain/internal/errors"
+import { commitUnknown, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/internal/client"
 import { forClients, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
@@ -19,6 +19,7 @@ import { UnderSession } from "../../client/ClientSession.ts"
 import type { Remote } from "../../client/Remote.ts"
 import { RequestId } from "../locks/fields.ts"
 import { upkeep } from "../locks/sessionTable.ts"
+import { type CallId, shownId } from "../../protocol/callId.ts"
 import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
@@ -158,6 +159,12 @@ const leaseLost = (name: string): StoreError =>
     `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
   )
 
+const doneUnknown = (name: string, id: CallId): StoreError =>
+  commitUnknown(
+    `In space "${name}" the session of a lease ended before done was confirmed. Either the tuple is removed, or it goes back and its work may be done twice`,
+    shownId(id)
+  )
+
 const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
   const leases = (p: WithTemplate): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
     store,
@@ -192,10 +199,12 @@ const waitingTakes = ({ name, send, store }: Stub<StoredTuplesTable<any>>) => {
         yield* Effect.addFinalizer(() =>
           isDone ? Effect.sync(() => session.requests.release(id)) : end({ _tag: "Interrupted" })
         )
-        const done = Effect.flatMap(call(send("done", { id }), false), (wasHeld) => {
+        const remove = Effect.flatMap(call<boolean | "unknown">(send("done", { id }), "unknown"), (wasHeld) => {
+          if (wasHeld === "unknown") return Effect.fail(doneUnknown(name, id))
           isDone ||= wasHeld
           return wasHeld ? Effect.void : Effect.fail(leaseLost(name))
         })
+        const done = Effect.suspend(() => (session.isLost() ? Effect.fail(leaseLost(name)) : remove))
         return { ...item, done: Effect.uninterruptible(done) }
       })
     )
