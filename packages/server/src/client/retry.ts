@@ -8,7 +8,7 @@ import { RpcClientError } from "effect/rpc/RpcClientError"
 import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { make, StoreError } from "@weft/domain/StoreError"
-import { hasCode, unavailable } from "@weft/domain/internal/errors"
+import { hasCode, isRefusedBy, unavailable } from "@weft/domain/internal/errors"
 import { speaksOfOneCopy } from "../protocol/callId.ts"
 import { type ClockSkew, isClockSkew } from "../protocol/protocolError.ts"
 import type { Dated } from "./datedCalls.ts"
@@ -168,6 +168,8 @@ const retryAfter = <A>(call: Effect.Effect<A, void>, retry: Schedule.Schedule<un
 export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
   for (const failure of cause.reasons) {
     if (failure._tag !== "Fail" || !StoreError.is(failure.error)) continue
+    // A wait has no time limit, so its retries would make this limit void.
+    if (isRefusedBy(failure.error, "maxWaiters")) continue
     if (failure.error.isRetryable && !hasCode(failure.error, "Overtaken")) return failure.error
   }
   return undefined

@@ -5,7 +5,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
-import { commitUnknown, isStoreFailure } from "@weft/domain/internal/errors"
+import { commitUnknown, isRefusedBy, isStoreFailure } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { type CallId, shownId } from "../../protocol/callId.ts"
 import { failuresOf, isClockSkew } from "../../protocol/protocolError.ts"
@@ -21,7 +21,9 @@ export type Outcome<A> = Exit.Exit<A, unknown>
  */
 export const finalErrorOf = (cause: Cause.Cause<unknown>): Option.Option<unknown> =>
   Option.filter(Cause.hasInterrupts(cause) ? Option.none() : Cause.findErrorOption(cause), (error) =>
-    StoreError.is(error) ? !(isStoreFailure(error) || hasNoSession(error)) : !isClockSkew(error)
+    StoreError.is(error)
+      ? isRefusedBy(error, "maxWaiters") || !(isStoreFailure(error) || hasNoSession(error))
+      : !isClockSkew(error)
   )
 
 /** The first character of a text says what follows. A result is plain JSON, which begins with neither. */
