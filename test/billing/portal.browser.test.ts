@@ -204,7 +204,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the cu
       account: "Unauthenticated",
       lists,
       pay: "Unauthenticated",
-      map: "Denied",
+      map: "Unauthenticated",
       http: 401
     })
 
