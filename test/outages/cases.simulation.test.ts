@@ -419,17 +419,3 @@ it(
     expect(holder.pollUnsafe()).toBeUndefined()
   })
 )
-
-for (const peer of ["store", "server"])
-  it(
-    `a holder logs an outage of its ${peer} in which no call fails, before its lease ends`,
-    onStage(function* (stage) {
-      const process = peer === "store" ? yield* stage.local : yield* stage.client(shop)
-      const holder = yield* process.fork((peer === "store" ? shop : remote).locks.write("/desk").withLock(Effect.never))
-      const logged = () => ["fail", "succeed"].map((word) => stage.countLogs(`Calls to the ${peer} ${word}`))
-      yield* Effect.all([second, stage.answering.close, Effect.sleep("6 seconds")])
-      expect(logged()).toEqual([1, 0])
-      yield* Effect.all([stage.answering.open, Effect.sleep("10 seconds")])
-      expect([logged(), holder.pollUnsafe()]).toEqual([[1, 1], undefined])
-    })
-  )

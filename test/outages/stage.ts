@@ -30,17 +30,13 @@ export class Stage {
   readonly #sim = Sim.make({ idleTurns: 1 })
   readonly #store = MemoryBackend.make()
   #fault: Fault = {}
-  /** While this is closed, calls hang, as those of a store that retries by itself. */
-  readonly answering = Latch.makeUnsafe(true)
   readonly #healed = Latch.makeUnsafe(true)
   /** Waits until a server, too, has noticed the end of an outage. */
   readonly untilHealed = Effect.andThen(this.#healed.await, Effect.sleep(500))
   #broken = Deferred.makeUnsafe<never, StoreError>()
 
   #unless<A>(call: keyof Fault, run: () => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError> {
-    return this.answering.whenOpen(
-      Effect.suspend(() => (this.#fault[call] === undefined ? run() : Effect.fail(this.#fault[call])))
-    )
+    return Effect.suspend(() => (this.#fault[call] === undefined ? run() : Effect.fail(this.#fault[call])))
   }
 
   readonly faulty = Layer.succeed(

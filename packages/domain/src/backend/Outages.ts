@@ -14,7 +14,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as Duration from "effect/Duration"
 import * as Cause from "effect/Cause"
-import { isOutage, isTransient, unavailable } from "./errors.ts"
+import { isOutage, isTransient } from "./errors.ts"
 import { StoreError } from "./StoreError.ts"
 
 /** The backoff doubles from the first value to the second, in milliseconds. Jitter takes off up to a quarter. */
@@ -23,9 +23,6 @@ const maxBackoffMillis = 1_000
 
 /** An outage has ended if nothing has failed for so many milliseconds, in which each fiber has retried. */
 const calmMillis = 1.5 * maxBackoffMillis
-
-/** A heartbeat may take so many times `maxBackoffMillis`. By then, a single silent connection has been replaced. */
-const silentTicks = 3
 
 /** Whether a caller would rather wait than fail. After `CommitUnknown`, its calls then find out their outcome. */
 export const IsPatient = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", { defaultValue: () => false })
@@ -100,21 +97,6 @@ export class Outages {
   /** Counts a failure that will be retried. The first one of an outage is logged. */
   notice(error: unknown): void {
     if (StoreError.is(error) && error.isOutage && this.failures++ === 0) this.owner.fork(this.report(error))
-  }
-
-  /**
-   * Runs a heartbeat, and counts it as a failure while it has no response. Stores and clients retry a call for half a minute
-   * before it fails. The log would otherwise name an outage long after it has cost the locks.
-   */
-  noticingSilence<A, E, R>(heartbeat: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
-    const tick = Effect.sleep(maxBackoffMillis)
-    const notice = Effect.sync(() => this.notice(unavailable("A heartbeat gets no response.")))
-    // One long timer would also end before the response is read if this process was blocked.
-    const watch = Effect.andThen(
-      Effect.replicateEffect(tick, silentTicks),
-      Effect.forever(Effect.andThen(notice, tick))
-    )
-    return Effect.raceFirst(heartbeat, watch)
   }
 
   /** Returns the function that one loop calls after each failure. It waits until the next try, or fails if there is none. */

@@ -201,8 +201,7 @@ const sendHeartbeats = <Id>(
       return sessionOps.heartbeat(tx, session.id, count)
     })
   })
-  const watched = Effect.flatMap(store, ({ engine }: StoreShape) => engine.outages.noticingSilence(heartbeat))
-  const isAcknowledged = Effect.match(watched, {
+  const isAcknowledged = Effect.match(heartbeat, {
     onFailure: () => false,
     onSuccess: (isOpen) => {
       if (!isOpen)

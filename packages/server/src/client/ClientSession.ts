@@ -12,15 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import {
-  inMillis,
-  Lease,
-  type Outages,
-  Renewals,
-  SessionEnd,
-  SessionLost,
-  unlessCutOff
-} from "@weft/domain/internal/client"
+import { inMillis, Lease, Renewals, SessionEnd, SessionLost, unlessCutOff } from "@weft/domain/internal/client"
 import { closed, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
@@ -43,7 +35,6 @@ export interface Connection {
   /** Sends a call that no limit holds back. `collections/locks/sessionTable.ts` has the calls of sessions. */
   readonly call: (tag: string, payload: object) => Effect.Effect<any, StoreError>
   readonly retry: Schedule.Schedule<unknown>
-  readonly outages: Outages
   readonly clock: Clock.Clock
   readonly randomName: () => string
   /** Runs an effect until the connection closes, without the locks and the transaction of the caller. */
@@ -181,8 +172,7 @@ export class ClientSession extends SessionEnd {
   /** Returns whether the session is renewed. If not, it has ended. */
   readonly #renew: Effect.Effect<boolean> = Effect.suspend(() => {
     const renewal = Effect.suspend(() => this.#call("renew", { version: this.#version }))
-    const retried = Effect.retry(renewal, { schedule: this.connection.retry, while: isRetryable })
-    return Effect.match(this.connection.outages.noticingSilence(retried), {
+    return Effect.match(Effect.retry(renewal, { schedule: this.connection.retry, while: isRetryable }), {
       onFailure: (error) => {
         this.abandon(error)
         return false
@@ -213,7 +203,7 @@ export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect
  * Returns the function that gives a connection's session in a store. It begins to open one if there is none. The
  * sessions close with the scope.
  */
-export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connection, "call" | "outages" | "retry">) {
+export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connection, "call" | "retry">) {
   const context = yield* Effect.context()
   const connection: Connection = {
     ...options,

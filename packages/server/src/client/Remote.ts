@@ -114,6 +114,7 @@ export const make = (
     const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
+    const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
     let isClosing = false
     const identity = [...routes.keys()].find((tag) => tag.endsWith(".identity"))
     const outages: Outages = new Outages({
@@ -123,7 +124,6 @@ export const make = (
       probe: identity === undefined ? Effect.void : Effect.suspend(() => client.ask(identity, {})),
       fork: client.fork
     })
-    const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry, outages })
     const write = writer(client, connection, yield* datedCalls, live, routes, outages)
     yield* Effect.addFinalizer(() => Effect.sync(() => (isClosing = true)))
 

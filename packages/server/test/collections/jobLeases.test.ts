@@ -9,8 +9,6 @@ import { expect, it } from "vitest"
 import { DJobs } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Sim } from "@weft/domain/testing/Sim"
-import { Outages } from "@weft/domain/internal/client"
-import { closedError } from "@weft/domain/internal/errors"
 import * as Client from "../../src/Client.ts"
 import { makeSessions } from "../../src/client/ClientSession.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -41,14 +39,7 @@ it("a client keeps its session while each call takes most of a lease, and loses 
   const answer = (tag: string) => (tag.endsWith("open") ? { version: 1, leaseMillis: 10_000 } : "open")
   const call = (tag: string) => Effect.delay(Effect.succeed(answer(tag)), callMillis)
   return Effect.gen(function* () {
-    const outages = new Outages({
-      label: () => "the server",
-      isClosed: () => false,
-      closedError,
-      probe: Effect.void,
-      fork: () => {}
-    })
-    const session = yield* (yield* makeSessions({ call, outages, retry: Schedule.spaced(100) })).session()
+    const session = yield* (yield* makeSessions({ call, retry: Schedule.spaced(100) })).session()
     yield* session.run(Effect.sleep("2 minutes"))
     callMillis = 60_000
     const since = sim.elapsedMillis
