@@ -1,15 +1,16 @@
 /**
  * A store in a PostgreSQL database, for many processes on many machines.
  *
- * One SQL function validates and applies a whole batch of commits: one round trip and one sync. Commits that arrive in
- * the meantime go into the next batch. One schema holds any number of stores, and those of a process share their
- * connections.
+ * One procedure validates and applies a whole batch of commits in one round trip. Commits that arrive in the meantime go
+ * into the next batch, and the batches of all processes share their syncs. One schema holds any number of stores, and those
+ * of a process share their connections.
  *
  * Needs the package `@effect/sql-pg` and PostgreSQL 15 or later, but no superuser and no extension.
  * docs/internals/POSTGRES.md says how it works.
  */
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
+import * as FiberHandle from "effect/FiberHandle"
 import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
@@ -74,7 +75,10 @@ export interface Options {
    * certificate, and `cert` and `key` if the server asks for a certificate.
    */
   readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: string } | undefined
-  /** Connections that all stores of this schema share in a process, besides one that listens. Default: 6. */
+  /**
+   * Most connections that all stores of this schema share in a process, besides one that listens. A quiet process uses one of
+   * them. Default: 6.
+   */
   readonly maxConnections?: number | undefined
   /** Behind a pooler: an address that can `LISTEN`, such as that of the server itself. Without it, the store polls. */
   readonly listenUrl?: string | undefined
@@ -132,8 +136,8 @@ const maxReadCalls = 4
  * Opens the store. Fails with `InvalidInput` for a bad option, with `Unavailable` if the server can't be reached within
  * 10 seconds, and with `Denied` if it refuses the user, is a standby, or lacks tables that the store may not create.
  *
- * - Cost: connections that the stores of a process share. Each batch of commits holds the lock of its store for one
- *   sync.
+ * - Cost: connections that the stores of a process share. Each batch of commits holds the lock of its store while
+ *   the server applies it, and then waits for a sync.
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
 
@@ -188,7 +192,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeCircuitBreaker)() }
   const clock = yield* StoreClock.make(`the server of ${place}`)
   yield* checkEffectKeys
-  const store = new PostgresStore({ server, announce, schema, clock, ...own })
+  const store = new PostgresStore({ server, announce, schema, clock, background: yield* FiberHandle.make(), ...own })
   const { cache, commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
   const read = yield* ReadBatcher.make({ cache, send: store.read, maxCalls: maxReadCalls })

@@ -440,7 +440,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       const client = yield* open(network.url, { schema })
       yield* client.store.commit(batchOf(client, [increment]))
       const version = (yield* client.version) + 1
-      yield* Effect.promise(() => server().ask(`revoke execute on function ${schema}.commit_batch from public, weft`))
+      yield* Effect.promise(() => server().ask(`revoke execute on procedure ${schema}.commit_batch from public, weft`))
       network.cutsAt = onceAt(version)
       const error = yield* Effect.flip(client.store.commit(batchOf(client, [increment])))
       assert.strictEqual(error.reason._tag, "CommitUnknown")

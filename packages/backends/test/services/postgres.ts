@@ -1,4 +1,7 @@
-/** PostgreSQL servers for tests and benchmarks, over `kit.ts`. `WEFT_POSTGRES_BIN` names the folder of another version's programs. */
+/**
+ * PostgreSQL servers for tests and benchmarks, over `kit.ts`. `WEFT_POSTGRES_BIN` names the folder of another version's programs.
+ * `WEFT_POSTGRES_SYNC_MILLIS` gives each server a slow disk.
+ */
 import { execFile } from "node:child_process"
 import { createHash } from "node:crypto"
 import * as fs from "node:fs"
@@ -7,6 +10,7 @@ import * as path from "node:path"
 import { promisify } from "node:util"
 import { Client } from "pg"
 import { freePort, missing, type Needed, Running, until } from "./kit.ts"
+import { SlowDisk } from "./slowDisk.ts"
 
 /** Debian puts the programs of the server beside the PATH, in a folder for each version. The newest comes first. */
 const debianFolders = fs
@@ -139,6 +143,8 @@ export class PostgresServer {
   /** Change it while the server is stopped, to take the place of another one. */
   port: number
   readonly directory: string
+  /** Set it while the server is stopped. */
+  disk: SlowDisk | undefined
   private readonly settings: Settings
   private running: Running | undefined
 
@@ -169,10 +175,12 @@ export class PostgresServer {
   /** Returns when the server admits clients. */
   async start(more: Settings = {}): Promise<void> {
     const place = { port: this.port, listen_addresses: "127.0.0.1" }
-    const args = Object.entries({ unix_socket_directories: "", ...this.settings, ...more, ...place }).map(
+    const onDisk = this.disk && { fsync: "on", wal_sync_method: "fdatasync" }
+    const preload = this.disk === undefined ? [] : [`LD_PRELOAD=${this.disk.library}`]
+    const args = Object.entries({ unix_socket_directories: "", ...this.settings, ...more, ...onDisk, ...place }).map(
       ([name, value]) => `--${name}=${value}`
     )
-    this.running = runServer(postgres.program, ["-D", this.data, ...args], this.directory)
+    this.running = runServer("env", [...preload, postgres.program, "-D", this.data, ...args], this.directory)
     await this.admits()
   }
 
@@ -271,10 +279,13 @@ const create = async (settings: Settings, fill: (data: string) => Promise<unknow
   return server
 }
 
-/** A running server for tests. Call `remove` at the end. */
-export const startPostgres = async (settings: Settings = {}): Promise<PostgresServer> => {
+const defaultSyncMillis = Number(process.env["WEFT_POSTGRES_SYNC_MILLIS"] ?? 0)
+
+/** A running server for tests. With `syncMillis` above 0, it has a slow `disk`. Call `remove` at the end. */
+export const startPostgres = async (settings: Settings = {}, syncMillis = defaultSyncMillis): Promise<PostgresServer> => {
   const files = await template()
   const server = await create({ ...forTests, ...settings }, (data) => run("cp", ["-Rp", files, data]))
+  if (syncMillis > 0) server.disk = new SlowDisk(server.directory, syncMillis)
   await server.start()
   return server
 }

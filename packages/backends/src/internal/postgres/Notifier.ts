@@ -3,7 +3,8 @@
  *
  * A notification is only a hint to read the log. It is a statement of its own after the commit, because `NOTIFY` within a
  * commit makes all such commits of the server sync one by one. So a process can die between the two, and a poll finds
- * what was not announced. Behind a pooler, which drops notifications, there is only the poll.
+ * what was not announced. Behind a pooler, which drops notifications, there is only the poll. A commit that finds
+ * no listener (`listenersSql.ts`) is not announced.
  *
  * Each channel of a store (`core/keys/Channels.ts`) has a name of its own for `LISTEN`, so a process hears only of the commits
  * that concern it. All listen to the name of the schema, too. It has new epochs, and a version now and then (`logSql.ts`).
@@ -14,7 +15,6 @@ import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"
 import * as FiberMap from "effect/FiberMap"
 import * as Latch from "effect/Latch"
-import * as Option from "effect/Option"
 import * as Queue from "effect/Queue"
 import * as RcRef from "effect/RcRef"
 import type * as Scope from "effect/Scope"
@@ -28,6 +28,7 @@ import { callFailed } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import { type Server, withRealClock } from "./Server.ts"
 import { inboxNameOf, listenNameOf, tagOf } from "./tags.ts"
+import { registerListenerSql } from "./listenersSql.ts"
 
 export interface Options {
   readonly server: Server
@@ -77,20 +78,10 @@ const pollMillisPerStore = 0.5
 /** Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out at once. */
 const announceMillis = 5
 
-/** The same while nobody listens, when a notification is only a cost. */
-const unheardAnnounceMillis = 100
-
 /** The `application_name` of a listening connection. All users of the server can see it. */
 const listenerName = "weft listener"
 
-/** How long a process assumes that a listener is still there, in milliseconds. The question costs more than to notify. */
-const heardMillis = 1000
-
-const notifyAll = "(select count(pg_notify(name, payload)) from unnest($1::text[], $2::text[]) n(name, payload)) sent"
-const notifySql = `select true as is_heard from ${notifyAll}`
-const notifyAndAskSql = `select exists (
-  select from pg_stat_get_activity(null) where application_name = '${listenerName}'
-) as is_heard from ${notifyAll}`
+const notifySql = "select count(pg_notify(name, payload))::int from unnest($1::text[], $2::text[]) n(name, payload)"
 
 /** Notifications of one statement. The server compares each with the earlier ones. */
 const maxAnnounced = 1000
@@ -169,8 +160,9 @@ const listenToChannels = Effect.fnUntraced(function* (connection: PgConnection.P
 const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
-    const { driver: connection } = yield* endpoint.connect({ listenerName })
+    const { driver: connection, tag } = yield* endpoint.connect({ listenerName })
     const notifications = yield* connection.listen(schema)
+    yield* connection.query(tag + registerListenerSql(quoted(schema)))
     watchers.setListening(true)
     hasWarned = false
     const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(undefined, payload))
@@ -236,8 +228,6 @@ const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) 
     { readonly namespace: string; readonly channel: Channel | undefined; readonly version: Version }
   >()
   const hasPending = Latch.makeUnsafe()
-  let heardUntilMillis = 0
-  let waitMillis = announceMillis
   const sendPending = Effect.suspend(() => {
     const announced = [...pending].slice(0, maxAnnounced)
     if (announced.length === 0) return hasPending.close
@@ -245,11 +235,7 @@ const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) 
       channel === undefined ? schema : listenNameOf(schema, namespace, channel)
     )
     const payloads = announced.map(([, { namespace, version }]) => `${tagOf(namespace)}:${version}`)
-    const sql = performance.now() < heardUntilMillis ? notifySql : notifyAndAskSql
-    return Effect.map(Effect.option(server.query<{ readonly is_heard: boolean }>(sql, [names, payloads])), (sent) => {
-      const isHeard = Option.exists(sent, ({ rows }) => rows[0]!.is_heard)
-      if (isHeard && sql === notifyAndAskSql) heardUntilMillis = performance.now() + heardMillis
-      waitMillis = isHeard ? announceMillis : unheardAnnounceMillis
+    return Effect.map(Effect.ignore(server.query(notifySql, [names, payloads])), () => {
       for (const [key, entry] of announced) {
         // An entry that was replaced meanwhile goes last, so that busy channels don't keep others waiting.
         const newest = pending.get(key) ?? entry
@@ -260,7 +246,7 @@ const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) 
     })
   })
   yield* Effect.addFinalizer(() => withRealClock(Effect.timeoutOption(Effect.interruptible(sendPending), 1000)))
-  const sendSoon = Effect.flatMap(hasPending.whenOpen(sendPending), () => Effect.sleep(waitMillis))
+  const sendSoon = Effect.flatMap(hasPending.whenOpen(sendPending), () => Effect.sleep(announceMillis))
   yield* Effect.forkScoped(withRealClock(Effect.forever(sendSoon)))
   const announce: Notifier["announce"] = (namespace, version, channels) => {
     for (const channel of channels === "all" ? [undefined] : channels) {

@@ -1,5 +1,6 @@
 /** The calls of one store to the SQL functions of its schema, and what the process learns from their responses. */
 import * as Effect from "effect/Effect"
+import * as FiberHandle from "effect/FiberHandle"
 import { type CacheRequest, type CacheUpdate, epochAfter, ReadCache, type StoreClock } from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
@@ -9,7 +10,7 @@ import { closedError, commitUnknown } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Interest, LogPage } from "../shared/ChangeReader.ts"
 import { arrayText, bytesOf, cellOf, channelParams, keyOf, commitKeysOf } from "./columns.ts"
-import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
+import { commitResults, decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import type { CircuitBreaker } from "./fastPath/CircuitBreaker.ts"
 import { changeParameters, changesOf, type Knowledge } from "./fastPath/Changes.ts"
 import { Fronts } from "./Fronts.ts"
@@ -17,7 +18,7 @@ import { LargeValues } from "./largeValues.ts"
 import type { Notifier } from "./Notifier.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
-import type { Response, Server } from "./Server.ts"
+import { type Response, type Server, withRealClock } from "./Server.ts"
 
 export interface Options {
   readonly server: Server
@@ -33,7 +34,12 @@ export interface Options {
   readonly fastPath: CircuitBreaker
   /** Gets the time of each response. */
   readonly clock: StoreClock
+  /** Runs the empty batch that writes an overdue receipt. */
+  readonly background: FiberHandle.FiberHandle
 }
+
+/** Least time between two tries to write an overdue receipt, in milliseconds. A role that may only read fails each. */
+const receiptRetryMillis = 5000
 
 type Replies = Effect.Effect<ReadonlyArray<Commit.Reply>, StoreError>
 
@@ -58,6 +64,7 @@ interface Update extends Stamp {
 export interface CommitRow extends RepliesRow, Update {
   readonly change_keys: Column<Uint8Array>
   readonly change_versions: Column<Version>
+  readonly has_listeners: boolean
 }
 
 /** The result of `read_cells`. */
@@ -163,16 +170,28 @@ export class PostgresStore {
     }
   }
 
-  /** The text and the parameters of a call. The first two parameters are the namespace and the version that was seen. */
-  statement(name: string, params: ReadonlyArray<unknown>): Statement {
+  /** Waits until a version that the server has applied is durable. Returns false if it may be lost instead. */
+  awaitDurable(version: Version): Effect.Effect<boolean, StoreError> {
+    const synced = version <= this.seen ? Effect.void : Effect.asVoid(this.commit([]))
+    return Effect.map(synced, () => version <= this.seen && epochOf(version) === epochOf(this.seen))
+  }
+
+  /**
+   * The name of a routine with its arguments, and their values. The first two parameters are the namespace and the version
+   * that was seen. `literals` are further arguments.
+   */
+  invocation(name: string, params: ReadonlyArray<unknown>, literals = ""): Statement {
     const seconds = `$${params.length + 1}::text::float8`
     const isSinceStart = `${seconds} >= date_part('epoch', pg_postmaster_start_time())`
     const seen = `case when ${isSinceStart} then $2::bigint else ${this.schema}.seen_before_start($1, $2, ${seconds}) end`
-    const call = `${this.schema}.${name}(${params.map((_, i) => (i === 1 ? seen : `$${i + 1}`)).join(", ")})`
-    return [
-      `select *, date_part('epoch', clock_timestamp()) as seconds from ${call}`,
-      [...params, String(this.seenSeconds)]
-    ]
+    const call = `${this.schema}.${name}(${params.map((_, i) => (i === 1 ? seen : `$${i + 1}`)).join(", ")}${literals})`
+    return [call, [...params, String(this.seenSeconds)]]
+  }
+
+  /** Calls a procedure that commits. `CALL` wants a placeholder for each result. */
+  private commitStatement(name: string, params: ReadonlyArray<unknown>): Statement {
+    const [invocation, values] = this.invocation(name, params, `, false${", null".repeat(commitResults.length)}`)
+    return [`call ${invocation}`, values]
   }
 
   /** Sends a call, and learns the server's time from its response. */
@@ -180,8 +199,10 @@ export class PostgresStore {
     const { clock, server } = this.options
     return Effect.suspend(() => {
       const mark = clock.mark()
-      return Effect.map(server.query<Row & { readonly seconds: number }>(...call, this.seen < 0), (response) => {
-        clock.observe(Math.floor(response.rows[0]!.seconds * 1000), mark)
+      return Effect.map(server.query<Row & { readonly seconds: number | null }>(...call, this.seen < 0), (response) => {
+        const { seconds } = response.rows[0]!
+        // The fast path has no results if it gives up.
+        if (seconds !== null) clock.observe(Math.floor(seconds * 1000), mark)
         return response
       })
     })
@@ -227,7 +248,7 @@ export class PostgresStore {
   ): Replies {
     const { seen } = this
     const { accept, params } = this.encode(requests, seen, large, changes)
-    const call = this.statement("commit_changes", params)
+    const call = this.commitStatement("commit_changes", params)
     return Effect.flatMap(this.send<CommitRow>(requests, call, false), ({ isResent, rows }) => {
       if (rows[0]!.store_version === null) {
         this.fastPath.failed()
@@ -240,7 +261,7 @@ export class PostgresStore {
 
   private sendRequests(requests: ReadonlyArray<Commit.CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
     const { accept, params } = this.encode(requests, seen, new LargeValues())
-    const call = this.statement("commit_batch", params)
+    const call = this.commitStatement("commit_batch", params)
     return Effect.flatMap(this.send<CommitRow>(requests, call, mayBeCommitted), ({ isResent, rows }) => {
       const replies = accept(rows[0]!)
       const id = firstId(requests)
@@ -276,7 +297,7 @@ export class PostgresStore {
   private learn(
     requests: ReadonlyArray<Commit.CommitRequest>,
     replies: ReadonlyArray<Commit.Reply>,
-    row: Update,
+    row: CommitRow,
     own: Commit.RecentKeys,
     seen: Version,
     asked: CacheRequest
@@ -290,7 +311,7 @@ export class PostgresStore {
     const { announce } = this.options
     const channels = new Set(own.flat().flatMap(channelsOf))
     if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")
-    else if (own.length > 0) announce(this.namespace, version, channels)
+    else if (own.length > 0 && row.has_listeners) announce(this.namespace, version, channels)
     this.see(row, channels)
   }
 
@@ -351,14 +372,24 @@ export class PostgresStore {
     params: ReadonlyArray<unknown>
   ): Effect.Effect<ReadonlyArray<Row>, StoreError> {
     if (this.isClosed) return Effect.fail(closedError())
-    const call = this.statement(name, [this.namespace, String(this.seen), ...params])
-    return Effect.matchEffect(this.query<Row>(call), {
+    const [invocation, values] = this.invocation(name, [this.namespace, String(this.seen), ...params])
+    const sql = `select *, date_part('epoch', clock_timestamp()) as seconds from ${invocation}`
+    return Effect.matchEffect(this.query<Row & { readonly is_overdue: boolean }>([sql, values]), {
       onFailure: (failure) => Effect.fail(this.toError(failure)),
-      onSuccess: ({ rows }) =>
-        rows[0]!.store_version === null
-          ? Effect.flatMap(this.commit([]), () => this.call<Row>(name, params))
-          : Effect.succeed(rows)
+      onSuccess: ({ rows }) => {
+        if (rows[0]!.store_version === null) return Effect.flatMap(this.commit([]), () => this.call<Row>(name, params))
+        return rows[0]!.is_overdue ? Effect.as(this.startReceipt(), rows) : Effect.succeed(rows)
+      }
     })
+  }
+
+  /**
+   * A writer may die between its commit and its receipt. That commit would then appear only with the next one, perhaps days
+   * later. The reader does not wait for the receipt, because the cause may also be a standby that is away.
+   */
+  private startReceipt(): Effect.Effect<unknown> {
+    const write = Effect.andThen(Effect.ignore(this.commit([])), withRealClock(Effect.sleep(receiptRetryMillis)))
+    return FiberHandle.run(this.options.background, write, { onlyIfMissing: true })
   }
 
   private note({ seconds, store_version: version }: Stamp): void {

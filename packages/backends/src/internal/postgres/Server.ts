@@ -7,9 +7,11 @@
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import * as Pool from "effect/Pool"
 import { type Connection, type Endpoint, Silence } from "./Endpoint.ts"
 import { CallFailed, callFailed, transientMillis } from "./postgresError.ts"
+import { QuietCalls } from "./QuietCalls.ts"
 
 export interface Options {
   readonly endpoint: Endpoint
@@ -62,6 +64,9 @@ const poolerHint = ". Open transactions may hold all connections of the pooler, 
 /** A connection that no call has used for so long is closed, in milliseconds. */
 const maxIdleMillis = 60_000
 
+/** How often the pool looks for unused connections while it has several, in milliseconds. It closes all but one. */
+const spareMillis = 10_000
+
 const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
   current_setting('transaction_read_only') as read_only, current_setting('fsync') as fsync`
 
@@ -80,18 +85,22 @@ const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, C
     )
   )
 
-/** A commit must see what was committed while it waited for the lock. A database can have a default that hides that. */
+/**
+ * A statement must see what was committed while it waited for a lock. A database can have a default that hides that.
+ * A procedure can't commit within `BEGIN`, so it sets the level itself.
+ */
 const send = ({ driver, tag, watched }: Connection, session: Session, sql: string, params: ReadonlyArray<unknown>) => {
-  const call = session.isReadCommitted
-    ? driver.query(tag + sql, params, session.isDirect)
-    : Effect.map(
-        driver.batch([
-          { sql: `${tag}begin isolation level read committed` },
-          { sql: tag + sql, params },
-          { sql: `${tag}commit` }
-        ]),
-        (results) => results[1]!
-      )
+  const call =
+    session.isReadCommitted || sql.startsWith("call ")
+      ? driver.query(tag + sql, params, session.isDirect)
+      : Effect.map(
+          driver.batch([
+            { sql: `${tag}begin isolation level read committed` },
+            { sql: tag + sql, params },
+            { sql: `${tag}commit` }
+          ]),
+          (results) => results[1]!
+        )
   return Effect.mapError(watched(call), (error) => callFailed(error, true))
 }
 
@@ -100,14 +109,23 @@ type Attempt = (sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<Pg
 const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Options) {
   const runFork = Effect.runForkWith(yield* Effect.context<never>())
   const open = new Set<Connection>()
+  /** Those on which a call has begun since the last look for spares. */
+  const used = new Set<Connection>()
   /** The pool closes the connection once no call uses it. */
   const retire = (connection: Connection): void => {
+    used.delete(connection)
     if (open.delete(connection)) runFork(Pool.invalidate(pool, connection))
   }
+  const hasSeveral = Latch.makeUnsafe()
+  const closeSpares = Effect.sync(() => {
+    for (const connection of open) if (open.size > 1 && !used.has(connection)) retire(connection)
+    used.clear()
+    if (open.size <= 1) hasSeveral.closeUnsafe()
+  })
   const acquire = Effect.mapBoth(endpoint.connect({ onClose: retire }), {
     onFailure: (error) => callFailed(error, false),
     onSuccess: (connection) => {
-      open.add(connection)
+      if (open.add(connection).size > 1) hasSeveral.openUnsafe()
       return connection
     }
   })
@@ -119,7 +137,18 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
   })
   // A NAT or a failover silences all connections at once. A call would otherwise wait on one after the other.
   endpoint.onSilence.add(() => Array.from(open).forEach(retire))
-  return pool
+  yield* Effect.forkScoped(Effect.forever(hasSeveral.whenOpen(Effect.delay(closeSpares, spareMillis))))
+  const quietCalls = new QuietCalls()
+  return {
+    invalidate: (connection: Connection) => Pool.invalidate(pool, connection),
+    use: <A>(call: (connection: Connection) => Effect.Effect<A, CallFailed>) =>
+      quietCalls.inTurn(
+        Pool.use(pool, (connection) => {
+          used.add(connection)
+          return call(connection)
+        })
+      )
+  }
 })
 
 /** Makes the pool. It connects at the first call. */
@@ -142,12 +171,10 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     const hint = Silence.is(cause) && newest?.isDirect === false ? poolerHint : ""
     const explained = new CallFailed({ kind, message: message + hint, cause, mayHaveRun })
     // It may be within a failed transaction, or lead to a server that is no longer the primary.
-    return Effect.andThen(Pool.invalidate(pool, connection), Effect.fail(explained))
+    return Effect.andThen(pool.invalidate(connection), Effect.fail(explained))
   }
   const attempt: Attempt = (sql, params) =>
-    Pool.use(pool, (connection) =>
-      Effect.catch(sendOn(connection, sql, params), (failure) => onFailure(connection, failure))
-    )
+    pool.use((connection) => Effect.catch(sendOn(connection, sql, params), (failure) => onFailure(connection, failure)))
   const server: Server = {
     query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
       Effect.suspend(() => {

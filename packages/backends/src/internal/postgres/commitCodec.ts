@@ -1,5 +1,5 @@
 /**
- * Encodes a batch of commit requests for the SQL function `commit_batch`, and decodes its replies. Pure.
+ * Encodes a batch of commit requests for the procedure `commit_batch`, and decodes its replies. Pure.
  *
  * The *program* is a list of numbers: for each request its `requestFields`, then its reads, ranges and writes. Indexes
  * count from 1, as in SQL, and 0 means none.
@@ -57,8 +57,13 @@ export const commitResults: Columns = Object.entries({
   taken_requests: "int[]",
   taken_writes: "int[]",
   taken_keys: "bytea[]",
-  taken_values: "bytea[]"
+  taken_values: "bytea[]",
+  has_listeners: "boolean",
+  seconds: "float8"
 })
+
+/** The last argument of each procedure that commits: whether it runs within a transaction of the user. */
+export const isUsersParameter = ["is_users", "boolean"] as const
 
 /** Returns the SQL that declares the arguments and results of a function. */
 export const declared = (parameters: Columns, results: Columns): string =>

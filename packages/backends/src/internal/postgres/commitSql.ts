@@ -1,5 +1,5 @@
 /**
- * The SQL function that validates and applies a batch of requests in one call. It repeats the rules of
+ * The procedure that validates and applies a batch of requests in one call. It repeats the rules of
  * `core/commits/Apply.ts`, and `writesSql.ts` those of `Plan.ts`. The laws of the contract compare them.
  *
  * It works on cells in arrays (`slotsSql.ts`). A function that changes an array of its caller would copy it, so the parts
@@ -14,6 +14,7 @@ import {
   commitResults,
   declared,
   field,
+  isUsersParameter,
   rangeFields,
   readFields,
   replyKinds,
@@ -22,10 +23,10 @@ import {
 } from "./commitCodec.ts"
 import { resolveTakenValues } from "./largeValues.ts"
 import { appendToLog, logVariables } from "./logSql.ts"
-import { commitSettings, epochShift } from "./openSql.ts"
-import { loadMissedKeys } from "./readSql.ts"
+import { epochShift, isIntact } from "./openSql.ts"
 import { loadCells, saveCells, saveCellsFrom, slotVariables } from "./slotsSql.ts"
 import { applyWrites, undoWrites, writeVariables } from "./writesSql.ts"
+import { beginBatch, endBatch, syncVariables } from "./syncSql.ts"
 
 const request = field("program", "request_at", requestFields)
 const read = field("program", "read_at", readFields)
@@ -33,8 +34,6 @@ const range = field("program", "cursor_at", rangeFields)
 const setting = field("settings", "1", settingFields)
 
 const variables = (schema: string): string => `
-  head ${schema}.heads := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
-  current_version bigint := head.version;
   -- The request: its number from 1 on, and where it begins in the program. "cursor_at" moves through its parts.
   request int := 0;
   request_at int;
@@ -116,8 +115,10 @@ const checkId = (schema: string): string => `
       if request_sequence <= max_sequence or request_sequence < client.sequence_watermark or request_base < head.version_watermark then
         outcome := client_outcomes[array_position(client_sequences, request_sequence)];
         if outcome is not null and request_sequence >= client.sequence_watermark then
-          -- The first copy may be visible though no synchronous standby has it. A write makes this reply wait for one.
+          -- The first copy may still wait for its standby. The write makes this reply wait, too. The lock keeps further copies
+          -- from using up the sessions of the server meanwhile.
           is_client_used := true;
+          keeps_lock := true;
           if outcome > 0 then
             committed_at[request] := outcome - 1;
             replies := replies || array[${replyKinds.repeated}, outcome - 1]::float8[];
@@ -288,13 +289,17 @@ const forgetClients = (schema: string): string => `
 
 export const commitSql = (schema: string): string => `
 -- Validates and applies a batch of requests. The rules have the numbers that docs/internals/CONTRACT.md gives them.
-create or replace function ${schema}.commit_batch(
-  ${declared([...commitParameters, ...batchParameters], commitResults)}
-) language plpgsql ${commitSettings} as $$
-declare${variables(schema)}${slotVariables}${writeVariables}
+create or replace procedure ${schema}.commit_batch(
+  ${declared([...commitParameters, ...batchParameters, isUsersParameter], commitResults)}
+) language plpgsql as $$
+declare${syncVariables(schema)}${variables(schema)}${slotVariables}${writeVariables}
 begin
-  replies := '{}';
-  ${loadMissedKeys(schema)}
+  replies := '{}';${beginBatch(schema)}
+  if not ${isIntact} then
+    head := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
+    keeps_lock := true;
+  end if;
+  current_version := head.version;
   ${loadCells(schema, "unnest(keys) k(key)", "cell")}
 
   while next_request_at <= cardinality(program) loop
@@ -332,7 +337,6 @@ begin
   end if;
   if change_count > 0 then${appendToLog(schema, "cell_values")}
   end if;${resolveTakenValues(schema)}${forgetClients(schema)}
-  store_version := current_version;
-  lowest_base := head.version_watermark;
+  lowest_base := head.version_watermark;${endBatch(schema)}
 end $$;
 `

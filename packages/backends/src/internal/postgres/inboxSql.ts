@@ -6,7 +6,7 @@ import { encodePart, typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import { headerBytes } from "@weft/domain/core/values/ValueCodec"
 import { bytesOf, maxKeyBytes } from "./columns.ts"
 import { valueOf } from "./largeValues.ts"
-import { readSettings } from "./openSql.ts"
+import { readSettings } from "./planSql.ts"
 import { inboxNameSql } from "./tags.ts"
 
 /** The SQLSTATE of a call whose namespace has no store. */

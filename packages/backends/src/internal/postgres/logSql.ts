@@ -1,7 +1,8 @@
-/** The SQL that appends the row of a batch to the log, and trims the log. Both functions that commit end with it. */
+/** The SQL that appends the row of a batch to the log, and trims the log. Both procedures that commit end with it. */
 import { field, settingFields } from "./commitCodec.ts"
 import { deleteLargeValues, saveLargeValues } from "./largeValues.ts"
 import { tagSql } from "./tags.ts"
+import { trimReceipts } from "./receiptsSql.ts"
 
 const setting = field("settings", "1", settingFields)
 
@@ -15,12 +16,21 @@ const crosses = (parts: number): string => {
       or (head.total_bytes + log_bytes) / ${bytes} > head.total_bytes / ${bytes}`
 }
 
-/** Runs once in a sixteenth of each limit, so that few batches pay for it. The last row always stays. */
+/**
+ * Whether no other process is likely to want the lock during the sync of this batch. A receipt would then only cost time: a
+ * second transaction, and after a pause a second sync, because an asynchronous commit wakes the WAL writer.
+ */
+const isAlone = `head.durable = head.version
+      and (head.writer = pg_backend_pid() or head.written < statement_timestamp() - interval '200 milliseconds')`
+
+const durableOnceVisible = "case when keeps_lock then current_version else head.durable end"
+
+/** Runs once in a sixteenth of each limit, so that few batches pay for it. The last row stays, and those that readers undo. */
 const trimLog = (schema: string): string => `
-    if ${crosses(16)} then
+    if ${crosses(16)} then${trimReceipts(schema)}
       with trimmed as (
         delete from ${schema}.log
-        where store = head.id and version > head.log_start and version < (
+        where store = head.id and version > head.log_start and version <= ${durableOnceVisible} and version < (
           select l.version from ${schema}.log l
           where l.store = head.id and l.version > greatest(head.log_start, current_version - ${setting.recentCommits})
             and l.total_bytes > head.total_bytes + log_bytes - ${setting.recentBytes}
@@ -38,7 +48,7 @@ const trimLog = (schema: string): string => `
  * A process whose channels are quiet must read the log before it is trimmed beyond its position. So all listeners hear of
  * each quarter of a limit. Only a few commits pay for a `NOTIFY` of their own.
  */
-const tellListeners = (schema: string): string => `
+export const tellListeners = (schema: string): string => `
     if ${crosses(4)} then
       perform pg_notify('${schema.slice(1, -1)}', ${tagSql("namespace")} || ':' || current_version);
     end if;`
@@ -55,7 +65,9 @@ export const logVariables = `
 export const appendToLog = (schema: string, remaining: string): string => `${saveLargeValues(schema, remaining)}
     log_bytes := cardinality(change_keys) * ${changeBytes} + pg_column_size(change_keys)::bigint
       + pg_column_size(old_values) + pg_column_size(new_values) + coalesce(freed_bytes, 0);
+    keeps_lock := keeps_lock or ${isAlone};
     insert into ${schema}.log values (
-      head.id, current_version, head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
+      head.id, current_version, ${durableOnceVisible},
+      head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
       change_keys, change_versions, old_versions, old_values, new_values, freed_references
-    );${trimLog(schema)}${tellListeners(schema)}`
+    );${trimLog(schema)}`

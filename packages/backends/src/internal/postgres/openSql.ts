@@ -1,6 +1,8 @@
 /** The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost. */
 import { cycleMillis, maxEpoch, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 import { deleteLargeValues, largeStoreOf, unusedReferences } from "./largeValues.ts"
+import { readSettings } from "./planSql.ts"
+import { receiptStoreOf } from "./receiptsSql.ts"
 
 /** The SQLSTATEs that the functions raise. */
 export const sqlStates = {
@@ -8,30 +10,12 @@ export const sqlStates = {
   wrongIsolation: "WF002",
   subscriber: "WF003",
   incomplete: "WF004",
-  restoring: "WF005"
+  restoring: "WF005",
+  noReceipt: "WF006"
 } as const
 
 /** `version >> epochShift` is the epoch of a version. */
 export const epochShift = Math.log2(maxNumber + 1)
-
-/**
- * Settings of each function that a process calls. A session keeps its plans, and one that was made while the tables were
- * nearly empty would scan them for ever. So would any plan on a server that has turned off the methods that they need.
- */
-const planSettings = `set enable_seqscan = off set enable_bitmapscan = off
-set enable_indexscan = on set enable_tidscan = on set enable_nestloop = on
-set plan_cache_mode = force_generic_plan set jit = off`
-
-/**
- * `TRUNCATE` and `pg_restore` lock the tables in another order than a call does, and PostgreSQL could end the deadlock by
- * failing them. So a call waits for a table for only half the default `deadlock_timeout`. The process then sends it again.
- */
-const tableTimeout = "'500ms'"
-
-export const readSettings = `${planSettings} set lock_timeout = ${tableTimeout}`
-
-/** A batch waits only so long for the lock of its store. The process then sends it again. */
-export const commitSettings = `${planSettings} set lock_timeout = '5s'`
 
 /** Whether the store `head` lacks the version `seen`: it is ahead, or from an earlier beginning of the same epoch. */
 const lacksSeen = `(seen > head.version
@@ -44,11 +28,15 @@ export const isWhole = "head.is_marked and head.has_log and head.has_cells"
 export const isIntact = `(${isWhole} and not ${lacksSeen}) is true`
 
 /** A snapshot from before the lock would hide the last commits. */
-const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
+export const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
     raise 'This function of Weft needs the isolation level READ COMMITTED' using errcode = '${sqlStates.wrongIsolation}';
   end if;`
 
-const takeLock = (schema: string): string =>
+/** Makes the commit of this transaction wait for the disk and the synchronous standbys. Readers in all processes rely on that. */
+export const requireSync = `case when current_setting('synchronous_commit') in ('off', 'local')
+    then set_config('synchronous_commit', 'on', true) end`
+
+export const takeLock = (schema: string): string =>
   `pg_advisory_xact_lock('${schema}.stores'::regclass::int, hashtext(namespace))`
 
 /** Finds the witness of a store in the table `cells`. */
@@ -84,9 +72,11 @@ const startEpoch = (schema: string): string => `if head.has_log then
     else
       ${deleteLargeValues(schema, unusedReferences(schema))};
     end if;
-    insert into ${schema}.log values (head.id, first_version, 0, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}');
+    delete from ${schema}.cells where store = ${receiptStoreOf("head.id")};
+    insert into ${schema}.log
+    values (head.id, first_version, first_version, 0, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}');
     insert into ${schema}.cells values (0, convert_to(namespace, 'UTF8'), first_version, convert_to(head.id::text, 'UTF8'))
-    on conflict (store, key) do update set version = excluded.version;
+    on conflict (store, key, generation) do update set version = excluded.version;
     update ${schema}.stores
     set epoch_start = first_version, log_start = first_version, timeline = ${schema}.timeline(namespace),
       restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
@@ -121,7 +111,7 @@ end $$;
 ${seenBeforeStart(schema)}
 
 -- Takes the lock of a store until the transaction ends, and returns its head. "seen" is the highest version that the
--- caller knows, or -1.
+-- caller knows, or -1. A new epoch is visible without a receipt, so the caller must commit synchronously.
 create or replace function ${schema}.open_store(namespace text, seen bigint, restart_epochs bigint)
 returns ${schema}.heads language plpgsql as $$
 declare
@@ -130,13 +120,7 @@ declare
   is_restart boolean;
 begin
   ${requireReadCommitted}
-  -- Otherwise a crash loses acknowledged commits. A SET clause of the function would end before the commit.
-  if current_setting('synchronous_commit') = 'off' then
-    perform set_config('synchronous_commit', 'on', true);
-  end if;
-  -- A transaction that has written is the user's, and no process would send it again.
-  perform ${takeLock(schema)},
-    case when pg_current_xact_id_if_assigned() is null then set_config('lock_timeout', ${tableTimeout}, true) end;
+  perform ${takeLock(schema)};
   select * into head from ${schema}.heads where name = namespace;
   if ${isIntact} then
     return head;
@@ -187,6 +171,7 @@ begin
   delete from ${schema}.cells where ${witnessOf("namespace")} returning convert_from(value, 'UTF8')::int into witnessed;
 ${storeTables.map((table) => `  delete from ${schema}.${table} where store in (dropped, witnessed);`).join("\n")}
   delete from ${schema}.cells where store in (${largeStoreOf("dropped")}, ${largeStoreOf("witnessed")});
+  delete from ${schema}.cells where store in (${receiptStoreOf("dropped")}, ${receiptStoreOf("witnessed")});
   return coalesce(dropped, witnessed) is not null;
 end $$;
 `

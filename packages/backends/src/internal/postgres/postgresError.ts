@@ -58,8 +58,15 @@ const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
   [new RegExp(`^${sqlStates.incomplete}`), "incomplete"],
   [new RegExp(`^${sqlStates.restoring}`), "restoring"],
   // A deadlock, too many connections, a wait for a lock, a cancelled statement, or a prepared one that is gone.
-  [/^(40|53300|55P03|57014|26000)/, "busy"]
+  [/^(40|53300|55P03|57014|26000)/, "busy"],
+  [new RegExp(`^${sqlStates.noReceipt}`), "busy"]
 ]
+
+/**
+ * A batch may be committed before its call ends (`syncSql.ts`). The procedure turns each later error into `noReceipt`. But a
+ * cancellation or a lack of memory can come at any moment.
+ */
+const statesAfterCommit = [sqlStates.noReceipt, "57014", "53200"]
 
 /** What a pooler or Node's TLS says if a user or a certificate is not accepted. They have no SQLSTATE of their own. */
 const refusal =
@@ -78,13 +85,15 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   const message = cause instanceof Error && cause.message !== "" ? cause.message : String(fields.code ?? error.message)
   const state = String(fields.code)
   const known = kindsByState.find(([pattern]) => pattern.test(state))?.[1]
-  const failed = (kind: Kind) => new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" })
+  const mayFollowCommit = isSent && statesAfterCommit.includes(state)
+  const failed = (kind: Kind) =>
+    new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" || mayFollowCommit })
   if (!isSent) {
     // The driver has no code for a refusal of TLS.
     const isRefused = _tag === "AuthenticationError" || refusal.test(message)
     return failed(isRefused ? "denied" : (known ?? "unreachable"))
   }
-  // Only an ERROR of the server proves that nothing was written. A FATAL one can follow the commit, as can a pooler's.
+  // Only an ERROR of the server can prove that nothing was written. A FATAL one can follow the commit, as can a pooler's.
   const isRolledBack = (fields.severityUnlocalized ?? fields.severity) === "ERROR" && !state.startsWith("08")
   if (!isRolledBack) return failed("lost")
   // PostgreSQL has no code of its own for a value beyond 1 GB.

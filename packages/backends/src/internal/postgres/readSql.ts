@@ -1,13 +1,17 @@
 /**
  * The SQL that reads cells and the log. The functions are `stable`, so all their statements see one snapshot. They take no
- * lock. They return no version if the store has to be opened first (`openSql.ts`).
+ * lock. They return no version if the store has to be opened first (`openSql.ts`). They show only durable commits
+ * (`receiptsSql.ts`).
  *
  * Versions leave the server as float8, which holds each safe integer, and which the driver reads as a number.
  */
 import { signalBytes } from "@weft/domain/core/keys/Signals"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { hasReference, sizeOf, valueOf, valuesOf } from "./largeValues.ts"
-import { isIntact, isWhole, readSettings } from "./openSql.ts"
+import { isIntact, isWhole } from "./openSql.ts"
+import { findCell } from "./cellsSql.ts"
+import { readSettings } from "./planSql.ts"
+import { isOverdue, loadUndo, undoneCells, undoVariables } from "./receiptsSql.ts"
 
 /** Most keys that a response brings for the read cache of its process. */
 const maxMissedKeys = 8192
@@ -35,11 +39,13 @@ const isRecent = (version: string): string =>
 /** The changes of the batches after a version. It stops at one more than `maxMissedKeys`. */
 const changesAfter = (schema: string, version: string, columns: string): string => `
         select ${columns} from ${schema}.log l
-        where l.store = head.id and l.version > ${version} order by l.version limit ${maxMissedKeys + 1}`
+        where l.store = head.id and l.version > ${version} and l.version <= head.version
+        order by l.version limit ${maxMissedKeys + 1}`
 
 /**
  * Sets `missed_keys` and `missed_versions` to the changes after the version `cached` that the read cache has asked for. Both
- * stay null if there are no changes at all, or if they are forgotten or too many.
+ * stay null if there are no changes at all, or if they are forgotten or too many. A batch runs this after it has freed its
+ * lock, so another one may have trimmed the log since `head` was read.
  */
 export const loadMissedKeys = (schema: string): string => `
   if ${isRecent("cached")} then
@@ -49,7 +55,7 @@ export const loadMissedKeys = (schema: string): string => `
       select u.key, u.version, ${isOn("u.key", "cached_channels")} as is_asked
       from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version")}
       ) u
-    ) m having count(*) between 1 and ${maxMissedKeys};
+    ) m having count(*) between 1 and ${maxMissedKeys} and min(m.version) <= cached + 1;
   end if;`
 
 /** Where to begin the scan of a range whose `front` at a `version` the process has sent (`Fronts.ts`). */
@@ -63,48 +69,76 @@ export const firstPossibleKey = (schema: string, start: string, front: string, v
         )
         else ${start} end`
 
+/** Adds the cells `c` of a `FROM` list to the results, for the keys `w`. */
+const addKeys = (schema: string, cells: string): string => `
+    select found_positions || array_agg(w.position::int), found_keys || array_agg(null::bytea),
+      found_versions || array_agg(c.version::float8), found_values
+        || array_agg(case when c.version is distinct from known_versions[w.position] then ${valueOf(schema, "c.value")} end)
+    into found_positions, found_keys, found_versions, found_values
+    from unnest(wanted) with ordinality w(key, position) ${cells};`
+
+/** The durable cells that the table has in the range `r`. */
+const storedInRange = (schema: string): string => `
+      (select key, version, value from ${schema}.cells
+        where r.most > 0 and store = head.id and version <= head.version and key < r.end_key
+          and key >= ${firstPossibleKey(schema, "r.start_key", "r.front", "r.front_version")}
+        order by key limit abs(r.most))
+      union all
+      (select key, version, value from ${schema}.cells
+        where r.most < 0 and store = head.id and version <= head.version and key >= r.start_key and key < r.end_key
+        order by key desc limit abs(r.most))`
+
+/** The same, with those that only the log still has. */
+const undoneInRange = (schema: string): string => `
+      select * from (${storedInRange(schema)}
+        union all
+        select * from ${undoneCells} where u.key >= r.start_key and u.key < r.end_key
+      ) e order by case when r.most > 0 then e.key end, e.key desc limit abs(r.most)`
+
+/** Adds the cells of a query to the results, for each range `r`. */
+const addRanges = (schema: string, cells: string): string => `
+    select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
+      found_versions || array_agg(c.version::float8), found_values || array_agg(${valueOf(schema, "c.value")})
+    into found_positions, found_keys, found_versions, found_values
+    from unnest(starts, fronts, front_versions, ends, limits)
+      with ordinality r(start_key, front, front_version, end_key, most, position), lateral (${cells}
+    ) c;`
+
+/** True for each key that a call reads, and for those between its ranges. */
+const mayBeRead = "u.key in (select unnest(wanted)) or (u.key >= any (starts) and u.key < any (ends))"
+
 const readCells = (schema: string): string => `
 -- Reads keys and ranges. A negative limit reads its range from the end. The "found" arrays have an element for each
 -- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
 create or replace function ${schema}.read_cells(
   namespace text, seen bigint, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
   starts bytea[], fronts bytea[], front_versions bigint[], ends bytea[], limits bigint[],
-  out store_version float8, out missed_keys bytea[], out missed_versions float8[],
+  out store_version float8, out is_overdue boolean, out missed_keys bytea[], out missed_versions float8[],
   out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
 ) language plpgsql stable ${readSettings} as $$
 declare
-  head ${schema}.heads;
+  head ${schema}.heads;${undoVariables}
 begin
   select * into head from ${schema}.heads where name = namespace;
   if not ${isIntact} then
     return;
   end if;
+  is_overdue := ${isOverdue};${loadUndo(schema, mayBeRead)}
+  head.version := head.durable;
   store_version := head.version;
   ${loadMissedKeys(schema)}
   -- The process may have a cell of a lost commit, whose version another commit has got since.
   if cached < head.epoch_start then
     known_versions := null;
   end if;
-  if cardinality(wanted) > 0 then
-    select array_agg(w.position), array_agg(null::bytea), array_agg(c.version),
-      array_agg(case when c.version is distinct from known_versions[w.position] then ${valueOf(schema, "c.value")} end)
-    into found_positions, found_keys, found_versions, found_values
-    from unnest(wanted) with ordinality w(key, position),
-      lateral (select version, value from ${schema}.cells where store = head.id and key = w.key limit 1) c;
+  if cardinality(wanted) > 0 then${addKeys(schema, `join lateral ${findCell(schema, "version, value", "w.key")} c on c.version <= head.version`)}
+    if undo_keys is not null then${addKeys(schema, `join (select * from ${undoneCells}) c on c.key = w.key`)}
+    end if;
   end if;
-  if cardinality(starts) > 0 then
-    select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
-      found_versions || array_agg(c.version::float8), found_values || array_agg(${valueOf(schema, "c.value")})
-    into found_positions, found_keys, found_versions, found_values
-    from unnest(starts, fronts, front_versions, ends, limits)
-      with ordinality r(start_key, front, front_version, end_key, most, position), lateral (
-      (select * from ${schema}.cells where r.most > 0 and store = head.id and key < r.end_key
-        and key >= ${firstPossibleKey(schema, "r.start_key", "r.front", "r.front_version")}
-        order by key limit abs(r.most))
-      union all
-      (select * from ${schema}.cells where r.most < 0 and store = head.id and key >= r.start_key and key < r.end_key
-        order by key desc limit abs(r.most))
-    ) c;
+  if cardinality(starts) = 0 then
+    return;
+  elsif undo_keys is null then${addRanges(schema, storedInRange(schema))}
+  else${addRanges(schema, undoneInRange(schema))}
   end if;
 end $$;
 `
@@ -117,7 +151,8 @@ create or replace function ${schema}.read_log(
   value_channels bytea[], value_signals bytea[]
 )
 returns table (
-  store_version float8, log_start float8, last_version float8, clients bytea[], sequences float8[], times float8[],
+  store_version float8, is_overdue boolean, log_start float8, last_version float8,
+  clients bytea[], sequences float8[], times float8[],
   keys bytea[], versions float8[], old_versions float8[], old_values bytea[], new_values bytea[]
 ) language plpgsql stable ${readSettings} as $$
 declare
@@ -128,13 +163,14 @@ declare
 begin
   select * into head from ${schema}.heads where name = namespace;
   if ${isIntact} then
-    store_version := head.version;
+    store_version := head.durable;
+    is_overdue := ${isOverdue};
     log_start := head.log_start;
   end if;
   if after_version >= log_start and after_version < store_version then
     for batch in
       select * from ${schema}.log l
-      where l.store = head.id and l.version > after_version
+      where l.store = head.id and l.version > after_version and l.version <= head.durable
         and exists (select from (select unnest(l.keys) as key) u where ${isFollowed("u.key", "channels", "signals")})
       order by l.version
     loop
@@ -171,18 +207,18 @@ begin
       end if;
     end loop;
   end if;
-  return query select store_version, log_start, store_version, null::bytea[], null::float8[], null::float8[],
+  return query select store_version, is_overdue, log_start, store_version, null::bytea[], null::float8[], null::float8[],
     null::bytea[], null::float8[], null::float8[], null::bytea[], null::bytea[];
 end $$;
 `
 
 const readVersions = (schema: string): string => `
--- The version of each store, in the order of the names. Null if the store has to be opened first.
+-- The version of each store, in the order of the names. Null if the store has to be opened first, or needs a receipt.
 create or replace function ${schema}.read_versions(namespaces text[]) returns float8[]
 language plpgsql stable ${readSettings} as $$
 begin
   return array(
-    select (select head.version from ${schema}.heads head where head.name = n.name and ${isWhole})
+    select (select head.durable from ${schema}.heads head where head.name = n.name and ${isWhole} and not ${isOverdue})
     from unnest(namespaces) with ordinality n(name, position) order by n.position
   );
 end $$;

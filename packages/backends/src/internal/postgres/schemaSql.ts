@@ -9,6 +9,7 @@ import { lostValueSql } from "./largeValues.ts"
 import { dropSql, openSql, witnessOf } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
 import { commitWithSql } from "./withSql/commitWithSql.ts"
+import { durableVersion } from "./receiptsSql.ts"
 
 /** The number of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded. */
 export const schemaFormat = 1
@@ -61,9 +62,11 @@ create unlogged table ${schema}.marks (
   written_by xid
 );
 
--- Each store with its version. "is_marked" is null if the mark is gone, and false if it is a copy.
+-- Each store with its version. Readers see it at the version "durable".
+-- "is_marked" is null if the mark is gone, and false if it is a copy.
 create view ${schema}.heads as
 select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
+  ${durableVersion(schema)} as durable, l.written, l.writer,
   exists (select from ${schema}.cells c where ${witnessOf("s.name")} and c.version = s.epoch_start) as has_cells,
   (
     select m.written_by = m.xmin and m.written_in = m.tableoid and m.epoch_start = s.epoch_start and exists (
@@ -74,7 +77,8 @@ select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.versio
   ) as is_marked
 from ${schema}.stores s
 left join lateral (
-  select version, total_bytes from ${schema}.log where store = s.id order by version desc limit 1
+  select version, durable, total_bytes, written, writer
+  from ${schema}.log where store = s.id order by version desc limit 1
 ) l on true;
 `
 
@@ -96,13 +100,15 @@ create table ${schema}.stores (
 
 -- Each store also has a witness here, under the store 0: its name, the start of its epoch, and its id. The witness tells
 -- an empty store from one whose cells were removed. A value that begins with the byte 255 is a reference: the key of a row
--- under the number before that of the store, which has the value itself.
+-- under the number before that of the store, which has the value itself. The number before that has the receipts.
 create table ${schema}.cells (
   store int not null,
   key bytea not null,
   version bigint not null,
   value bytea not null,
-  primary key (store, key)
+  generation bigint not null default 0, -- the version of a recent write, by which a lookup skips replaced rows
+  -- Within a generation, a lookup meets the newest row first. Merged entries of the index would hide that order.
+  primary key (store, key, generation) with (deduplicate_items = off)
 ) with (fillfactor = 70, ${vacuumOften});
 
 -- One row for the start of the epoch, and one for each batch that changed cells. The last row has the version of the
@@ -110,6 +116,7 @@ create table ${schema}.cells (
 create table ${schema}.log (
   store int not null,
   version bigint not null,     -- of the last commit of the batch
+  durable bigint not null,     -- whoever sees this row can rely on the commits up to this version
   total_bytes bigint not null, -- of this row and all earlier ones of the epoch
   -- One element for each commit.
   clients bytea[] not null,
@@ -123,6 +130,7 @@ create table ${schema}.log (
   new_values bytea[] not null,
   freed bytea[],               -- the references of the large values that no cell has after this batch
   written timestamptz not null default clock_timestamp(),
+  writer int not null default pg_backend_pid(),
   primary key (store, version)
 ) with (${vacuumOften});
 ${compressionSql(schema)}
@@ -157,7 +165,7 @@ const grantsSql = (schema: string, role: string): string => `
 grant usage on schema ${schema} to ${role};
 grant select, insert, update, delete on ${createdBy(tablesSql(schema))} to ${role};
 grant select on ${createdBy(inboxViewSql(schema))} to ${role};
-grant execute on function ${createdBy(functionsSql(schema))} to ${role};
+grant execute on routine ${createdBy(functionsSql(schema))} to ${role};
 `
 
 /**

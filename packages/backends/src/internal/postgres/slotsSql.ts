@@ -6,6 +6,7 @@
  * and a search of them for each range would make a batch quadratic. So the function saves them early instead, and then asks
  * the table for the range.
  */
+import { findCell, replaceCell } from "./cellsSql.ts"
 
 /** The function looks at so many unsaved writes to find out that none is in a range. It saves a larger number. */
 const maxUnsavedWrites = 32
@@ -14,8 +15,10 @@ export const slotVariables = `
   -- By slot, beside "keys": the cells as the requests so far have left them. An absent one has 0 and null.
   cell_versions bigint[];
   cell_values bytea[];
-  -- Where the table has each cell. Null if it has none, or if the cell was saved. No other transaction moves a row meanwhile.
+  -- Where the table has each cell. Null if it has none. No other transaction moves a row meanwhile.
   cell_rows tid[];
+  -- Whether the batch has saved the cell since then, which has moved it.
+  is_saved boolean[];
   slot int;
   -- By write of the batch: its slot, and the value before it. By slot: its last write.
   written_count int := 0;
@@ -26,6 +29,8 @@ export const slotVariables = `
   first_write int := 1;
   saved_count int := 0;
   must_save boolean;
+  saved_key bytea;
+  saved_row tid;
   deleted_slots int[];
   updated_slots int[];
   inserted_slots int[];
@@ -46,7 +51,7 @@ export const loadCells = (schema: string, wanted: string, into: "cell" | "loaded
   select array_agg(coalesce(c.version, 0)), array_agg(c.value), array_agg(c.ctid)
   into ${into}_versions, ${into}_values, ${into}_rows
   from ${wanted}
-  left join lateral (select version, value, ctid from ${schema}.cells where store = head.id and key = k.key limit 1) c on true;`
+  left join lateral ${findCell(schema, "version, value, ctid", "k.key")} c on true;`
 
 /** Writes a value, or null, to a slot. */
 export const put = (slot: string, value: string): string => `
@@ -89,24 +94,30 @@ const savedVersion = "case when last_writes[s] >= first_write then current_versi
 
 /** Saves the last write of each slot. A row that was loaded needs no second search of the index. */
 export const saveCells = (schema: string): string => `
+    if is_saved is not null then
+      for w in saved_count + 1 .. written_count loop
+        continue when is_saved[written_slots[w]] is not true;
+        is_saved[written_slots[w]] := false;
+        saved_key := keys[written_slots[w]];
+        saved_row := ${findCell(schema, "ctid", "saved_key")};
+        cell_rows[written_slots[w]] := saved_row;
+      end loop;
+    end if;
     select array_agg(s) filter (where cell_values[s] is null),
       array_agg(s) filter (where cell_values[s] is not null and cell_rows[s] is not null),
       array_agg(s) filter (where cell_values[s] is not null and cell_rows[s] is null)
     into deleted_slots, updated_slots, inserted_slots
     from (select w, written_slots[w] as s from generate_series(saved_count + 1, written_count) w) u where last_writes[s] = w;
     if deleted_slots is not null then
-      delete from ${schema}.cells where ctid = any (array(
-        select coalesce(cell_rows[s], (select ctid from ${schema}.cells where store = head.id and key = keys[s]))
-        from unnest(deleted_slots) s
-      ));
+      delete from ${schema}.cells where ctid = any (array(select cell_rows[s] from unnest(deleted_slots) s));
     end if;
     if updated_slots is not null then
-      update ${schema}.cells t set version = ${savedVersion}, value = cell_values[s]
+      update ${schema}.cells t set ${replaceCell(savedVersion, "cell_values[s]")}
       from unnest(updated_slots) s where t.ctid = cell_rows[s];
     end if;
     if inserted_slots is not null then
-      insert into ${schema}.cells select head.id, keys[s], ${savedVersion}, cell_values[s] from unnest(inserted_slots) s
-      on conflict (store, key) do update set version = excluded.version, value = excluded.value;
+      insert into ${schema}.cells
+      select head.id, keys[s], ${savedVersion}, cell_values[s], current_version from unnest(inserted_slots) s;
     end if;`
 
 /** Makes sure that the table has all writes so far from the key `first` up to `end_key`. */
@@ -118,7 +129,7 @@ export const saveCellsFrom = (schema: string, first: string): string => `
           end loop;
           if must_save then${saveCells(schema)}
             for w in saved_count + 1 .. written_count loop
-              cell_rows[written_slots[w]] := null;
+              is_saved[written_slots[w]] := true;
             end loop;
             saved_count := written_count;
           end if;`

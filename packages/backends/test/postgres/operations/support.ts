@@ -10,7 +10,7 @@ import { connect, type PostgresServer, type Settings, startPostgres } from "../.
 export const scoped = <A extends { readonly remove: () => Promise<void> }>(make: () => Promise<A>) =>
   Effect.acquireRelease(Effect.promise(make), (made) => Effect.promise(() => made.remove()))
 
-export const serverOf = (settings: Settings = {}) => scoped(() => startPostgres(settings))
+export const serverOf = (settings: Settings = {}, syncMillis?: number) => scoped(() => startPostgres(settings, syncMillis))
 
 export const ask = <Row = Record<string, unknown>>(server: PostgresServer, sql: string) =>
   Effect.promise(() => server.ask<Row>(sql))
@@ -70,15 +70,16 @@ export const commitToLose = (client: Client) => Effect.andThen(client.set("lost"
 /** An address that can lead to another server later, as a name in DNS or a load balancer does. */
 export interface Network {
   readonly url: string
+  readonly port: number
   /** Where new connections go. */
-  target: PostgresServer
+  target: Pick<PostgresServer, "port">
   /** Gets each chunk of a response. If it returns true, the connection is cut, and the client never gets the chunk. */
   cutsAt: (response: Buffer) => boolean
 }
 
 export const networkTo = (target: PostgresServer): Effect.Effect<Network, never, Scope.Scope> =>
   Effect.gen(function* () {
-    const state: Omit<Network, "url"> = { target, cutsAt: () => false }
+    const state: Omit<Network, "url" | "port"> = { target, cutsAt: () => false }
     const proxy = net.createServer({ noDelay: true }, (client) => {
       const server = net.connect({ port: state.target.port, host: "127.0.0.1", noDelay: true })
       for (const socket of [client, server]) socket.on("error", () => {})
@@ -92,5 +93,5 @@ export const networkTo = (target: PostgresServer): Effect.Effect<Network, never,
     )
     // A server on TCP has an address with a port.
     const { port } = proxy.address() as net.AddressInfo
-    return Object.assign(state, { url: `postgres://weft@127.0.0.1:${port}/weft` })
+    return Object.assign(state, { port, url: `postgres://weft@127.0.0.1:${port}/weft` })
   })

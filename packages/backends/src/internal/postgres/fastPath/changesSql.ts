@@ -1,16 +1,18 @@
 /**
- * The SQL function that stores a simple batch (`Changes.ts`) with a few statements, however many cells it has. If a request
- * would not be committed at a version of its own, the function writes nothing and returns no version.
+ * The procedure that stores a simple batch (`Changes.ts`) with a few statements, however many cells it has. If a request
+ * would not be committed at a version of its own, the procedure writes nothing and returns no version.
  */
 import { maxTakenBytes } from "@weft/domain/core/commits/Limits"
-import { commitParameters, commitResults, declared, field, settingFields } from "../commitCodec.ts"
+import { commitParameters, commitResults, declared, field, isUsersParameter, settingFields } from "../commitCodec.ts"
 import { resolveTakenValues, sizeOf } from "../largeValues.ts"
 import { appendToLog, logVariables } from "../logSql.ts"
-import { commitSettings, epochShift } from "../openSql.ts"
-import { firstPossibleKey, loadMissedKeys } from "../readSql.ts"
+import { epochShift, isIntact } from "../openSql.ts"
+import { firstPossibleKey } from "../readSql.ts"
 import { counterValue, isNoCounter, readCounter } from "../writesSql.ts"
 import { additionFields, assumptions, changeParameters } from "./Changes.ts"
 import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
+import { beginBatch, endBatch, syncVariables } from "../syncSql.ts"
+import { findCell, replaceCell } from "../cellsSql.ts"
 
 const setting = field("settings", "1", settingFields)
 const addition = field("additions", "addition_at", additionFields)
@@ -22,7 +24,8 @@ const take = field("takes", `(c.take - 1) * ${takeFields.length} + 1`, takeField
 const replaced = "'(0,0)'::tid"
 
 const checkBases = `
-  if max_base > head.version or min_base >> ${epochShift} <> head.version >> ${epochShift} then
+  if not ${isIntact}
+    or max_base > head.version or min_base >> ${epochShift} <> head.version >> ${epochShift} then
     return;
   end if;`
 
@@ -38,7 +41,7 @@ const loadCells = (schema: string): string => `
   from (
     select unnest(named_keys) as key, unnest(assumed_versions) as assumed, unnest(change_requests) as request,
       unnest(new_values) as value
-  ) k left join lateral (select version, value, ctid from ${schema}.cells where store = head.id and key = k.key limit 1) c on true;
+  ) k left join lateral ${findCell(schema, "version, value, ctid", "k.key")} c on true;
   if not is_simple then
     return;
   end if;
@@ -159,13 +162,13 @@ const saveChanges = (schema: string): string => `
     ));
   end if;
   if 0 < any (old_versions) then
-    update ${schema}.cells t set version = c.version, value = c.value
+    update ${schema}.cells t set ${replaceCell("c.version::bigint", "c.value")}
     from (select unnest(cell_rows) as address, unnest(change_versions) as version, unnest(new_values) as value) c
     where c.value is not null and c.address <> ${replaced} and t.ctid = c.address;
   end if;
   if 0 = any (old_versions) then
     insert into ${schema}.cells
-    select head.id, c.key, c.version, c.value from (
+    select head.id, c.key, c.version, c.value, c.version from (
       select unnest(cell_rows) as address, unnest(change_keys) as key, unnest(change_versions) as version, unnest(new_values) as value
     ) c where c.address is null;
   end if;
@@ -174,12 +177,10 @@ const saveChanges = (schema: string): string => `
 export const changesSql = (schema: string): string => `
 -- Stores a batch whose requests don't depend on each other, and returns no "replies". If one of them would not be committed
 -- at a version of its own, it writes nothing and returns no version. The process then calls commit_batch.
-create or replace function ${schema}.commit_changes(
-  ${declared([...commitParameters, ...changeParameters], commitResults)}
-) language plpgsql ${commitSettings} as $$
-declare
-  head ${schema}.heads := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
-  current_version bigint;
+create or replace procedure ${schema}.commit_changes(
+  ${declared([...commitParameters, ...changeParameters, isUsersParameter], commitResults)}
+) language plpgsql as $$
+declare${syncVariables(schema)}
   is_simple boolean;
   -- The row for the log. "new_values" is an argument, and "change_keys" and "change_versions" are results.
   commit_clients bytea[];
@@ -193,8 +194,7 @@ declare
   counter bigint;
   change int;
   previous int;
-begin${checkBases}${loadCells(schema)}${addToCounters}${takeCells(schema)}${sortChanges}${saveClient(schema)}
-  ${loadMissedKeys(schema)}${saveChanges(schema)}${appendToLog(schema, "new_values")}${resolveTakenValues(schema)}
-  store_version := current_version;
+begin${beginBatch(schema)}${checkBases}${loadCells(schema)}${addToCounters}${takeCells(schema)}${sortChanges}${saveClient(schema)}
+  ${saveChanges(schema)}${appendToLog(schema, "new_values")}${resolveTakenValues(schema)}${endBatch(schema)}
 end $$;
 `

@@ -35,8 +35,8 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     if (refused !== undefined) return refused
     const databaseId = databaseIds.get(server) ?? (yield* askDatabaseId(options))
     const { accept, params } = store.encodeWithSql(request)
-    const call = store.statement("commit_with_sql", [...params, databaseId])
-    return yield* Effect.matchEffect(inTime("COMMIT", send(call)), {
+    const [invocation, values] = store.invocation("commit_with_sql", [...params, databaseId])
+    return yield* Effect.matchEffect(inTime("COMMIT", send([`select * from ${invocation}`, values])), {
       onSuccess: (row) => Effect.sync(() => accept(row)[0]!),
       onFailure: (error) => explain(options, error, request, databaseId)
     })
@@ -86,10 +86,12 @@ const explain = Effect.fnUntraced(function* (
   if (code === withSqlStates.notAccepted) {
     const { keys, ...rest }: NotAccepted = JSON.parse(detail!)
     const taken = { taken_requests: null, taken_writes: null, taken_values: null }
-    const row = { store_version: -1, ...rest, ...taken, taken_keys: keys.map((hex) => Buffer.from(hex, "hex")) }
+    const row = { ...rest, ...taken, taken_keys: keys.map((hex) => Buffer.from(hex, "hex")) }
     const reply = decodeReplies(row, [request], [undefined], limits)[0]!
     // `Committed` is about an earlier request with this id. This transaction was aborted, and needs a new one.
-    return reply._tag === "TooOld" || reply._tag === "Committed" ? yield* tooOld : reply
+    if (reply._tag === "TooOld" || reply._tag === "Committed") return yield* tooOld
+    // The reply may tell of commits without a receipt. They could still be lost, and the next attempt would not see them.
+    return (yield* store.awaitDurable(row.store_version)) ? reply : yield* tooOld
   }
   if (code === sqlStates.wrongIsolation) return yield* wrongIsolation()
   // The store can't be opened now. The read waits for that to pass, or fails with the reason.

@@ -1,12 +1,14 @@
 /** The SQL function that commits one request as the last statement of a user's transaction. */
 import { batchParameters, commitParameters, commitResults, declared, replyKinds } from "../commitCodec.ts"
 import { changeParameters } from "../fastPath/Changes.ts"
+import { requireReadCommitted } from "../openSql.ts"
 
 /** The SQLSTATEs that it raises. The detail of `notAccepted` is a `NotAccepted` as JSON. */
 export const withSqlStates = { notAccepted: "WF010", otherDatabase: "WF011" } as const
 
 /** The part of the result of `commit_batch` that explains a reply other than `Committed`. Keys are in hex. */
 export interface NotAccepted {
+  readonly store_version: number
   readonly lowest_base: number
   readonly replies: ReadonlyArray<number>
   readonly keys: ReadonlyArray<string>
@@ -30,21 +32,21 @@ begin
   if database_id <> ${databaseIdSql} then
     raise 'The server has restarted, or the store of Weft is in another database. Weft checks which' using errcode = '${withSqlStates.otherDatabase}';
   end if;
+  ${requireReadCommitted}
   -- The user's deferred checks may be slow, or wait for other transactions. They must not hold the lock meanwhile.
   set constraints all immediate;
   if fast_client_name is not null then
-    select * into ${names(...commitResults)}
-    from ${schema}.commit_changes(${names(...commitParameters, ...fastParameters)});
+    call ${schema}.commit_changes(${names(...commitParameters, ...fastParameters)}, true, ${names(...commitResults)});
     if store_version is not null then
       return;
     end if;
   end if;
-  select * into ${names(...commitResults)}
-  from ${schema}.commit_batch(${names(...commitParameters, ...batchParameters)});
+  call ${schema}.commit_batch(${names(...commitParameters, ...batchParameters)}, true, ${names(...commitResults)});
   if replies[1] <> ${replyKinds.committed} then
     raise 'The store of Weft has not accepted this transaction, usually because of a conflict' using
       errcode = '${withSqlStates.notAccepted}',
       detail = json_build_object(
+        'store_version', store_version::bigint,
         'lowest_base', lowest_base::bigint,
         'replies', replies::bigint[],
         'keys', array(select encode(k, 'hex') from unnest(taken_keys) k)

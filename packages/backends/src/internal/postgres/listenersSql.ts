@@ -1,0 +1,27 @@
+/**
+ * Lets a commit find out whether any process listens to its schema. If none does, the commit needs no notification.
+ *
+ * Each listener shares the lock `listening`, which a commit tries to take alone. A listener that arrives just after that try
+ * must not miss the commit. So the commit shares the lock `committing` until it is visible, and a new listener waits for that.
+ * Nobody else ever waits for either lock. A try that fails for another reason only costs a notification.
+ */
+
+const locksOf = (schema: string) => ({
+  listening: `hashtext('weft listening'), hashtext('${schema}')`,
+  committing: `hashtext('weft committing'), hashtext('${schema}')`
+})
+
+/** An expression for the transaction that makes a commit visible. `schema` is quoted. */
+export const mayHaveListeners = (schema: string): string => {
+  const { committing, listening } = locksOf(schema)
+  return `case
+    when not pg_try_advisory_xact_lock_shared(${committing}) then true
+    when pg_try_advisory_lock(${listening}) then not pg_advisory_unlock(${listening})
+    else true end`
+}
+
+/** After this statement, each commit is either visible, or finds a listener for as long as the session lasts. */
+export const registerListenerSql = (schema: string): string => {
+  const { committing, listening } = locksOf(schema)
+  return `select pg_advisory_lock_shared(${listening})::text as listening, pg_advisory_xact_lock(${committing})::text as waited`
+}

@@ -1,0 +1,37 @@
+/** The settings of the server under which the functions and procedures of the store run. */
+
+/**
+ * A session keeps its plans, and one that was made while the tables were nearly empty would scan them for ever. So would any
+ * plan on a server that has turned off the methods that they need.
+ */
+const planSettings = Object.entries({
+  enable_seqscan: "off",
+  enable_bitmapscan: "off",
+  enable_indexscan: "on",
+  enable_tidscan: "on",
+  enable_nestloop: "on",
+  plan_cache_mode: "force_generic_plan",
+  jit: "off"
+})
+
+/**
+ * `TRUNCATE` and `pg_restore` lock the tables in another order than a call does, and PostgreSQL could end the deadlock by
+ * failing them. So a call waits for a table for only half the default `deadlock_timeout`. The process then sends it again.
+ */
+export const tableTimeout = "'500ms'"
+
+/** A batch waits only so long for the lock of its store. The process then sends it again. */
+export const storeTimeout = "'5s'"
+
+/** The `SET` clauses of a function that reads. */
+export const readSettings = [...planSettings, ["lock_timeout", tableTimeout]]
+  .map(([name, value]) => `set ${name} = ${value}`)
+  .join(" ")
+
+export const setLockTimeout = (timeout: string): string => `set_config('lock_timeout', ${timeout}, true)`
+
+/** A procedure with a `SET` clause can't commit. This list of calls sets the same until the transaction ends. */
+export const setLocally = (lockTimeout: string): string =>
+  [...planSettings.map(([name, value]) => `set_config('${name}', '${value}', true)`), setLockTimeout(lockTimeout)].join(
+    ",\n    "
+  )

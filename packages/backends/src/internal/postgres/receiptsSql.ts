@@ -1,0 +1,62 @@
+/**
+ * Which commits of a store are durable, and how a reader sees the store without the others.
+ *
+ * A *receipt* is a row of `cells` that names a version. A synchronous transaction writes it after the commit of that version.
+ * PostgreSQL shows such a row only when the disk and the synchronous standbys have it, and with it all earlier commits.
+ * A batch that commits synchronously needs none: its row of the log says so.
+ */
+
+/** The number under which `cells` has the receipts of a store. The id of a store ends with two bits of 1. */
+export const receiptStoreOf = (id: string): string => `${id} - 2`
+
+/** The highest durable version of the store `s`, whose last row of the log is `l`. */
+export const durableVersion = (schema: string): string => `coalesce(case when l.durable < l.version then (
+    select version from ${schema}.cells
+    where store = ${receiptStoreOf("s.id")} and key >= int8send(l.durable + 1) and key < int8send(l.version + 1)
+    order by key desc limit 1
+  ) end, l.durable, s.log_start)`
+
+/** Whether the last batch of the store `head` has waited too long for its receipt. Its session has ended, or a standby is away. */
+export const isOverdue = `(head.durable < head.version and head.written < statement_timestamp() - interval '5 seconds')`
+
+/** The key has the id of the transaction, so that two receipts for one version don't wait for each other. */
+const receiptKey = (version: string): string => `int8send(${version}) || xid8send(pg_current_xact_id())`
+
+const insertReceipt = (schema: string, version: string): string =>
+  `insert into ${schema}.cells values (${receiptStoreOf("head.id")}, ${receiptKey(version)}, ${version}, '')`
+
+/**
+ * Writes the receipt for `current_version`. A batch that has changed only its client's row must wait for a sync, too, and
+ * PostgreSQL syncs only for a transaction that writes. No trim may ever follow that receipt, so it is deleted at once.
+ */
+export const writeReceipt = (schema: string): string => `
+      if current_version > head.durable then
+        ${insertReceipt(schema, "current_version")};
+      else
+        ${insertReceipt(schema, "0")};
+        delete from ${schema}.cells where store = ${receiptStoreOf("head.id")} and key = ${receiptKey("0")};
+      end if;`
+
+/** Deletes the receipts that the last row of the log repeats. The lower bound keeps the scan away from old dead rows. */
+export const trimReceipts = (schema: string): string => `
+      delete from ${schema}.cells
+      where store = ${receiptStoreOf("head.id")} and key >= int8send(head.log_start) and key < int8send(head.durable + 1);`
+
+export const undoVariables = `
+  -- The durable cells that later commits have replaced or deleted.
+  undo_keys bytea[];
+  undo_versions bigint[];
+  undo_values bytea[];`
+
+/** The cells of `undoVariables`, for a `FROM` list. */
+export const undoneCells = "unnest(undo_keys, undo_versions, undo_values) u(key, version, value)"
+
+/** Sets `undoVariables`, for the keys `u.key` that meet a condition. They stay null if there are none. */
+export const loadUndo = (schema: string, isWanted: string): string => `
+  if head.durable < head.version then
+    select array_agg(u.key), array_agg(u.version), array_agg(u.value) into undo_keys, undo_versions, undo_values
+    from (
+      select unnest(l.keys) as key, unnest(l.old_versions) as version, unnest(l.old_values) as value
+      from ${schema}.log l where l.store = head.id and l.version > head.durable
+    ) u where u.version between 1 and head.durable and (${isWanted});
+  end if;`

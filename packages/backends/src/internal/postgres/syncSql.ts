@@ -1,0 +1,62 @@
+/**
+ * How both procedures that commit begin and end: with the lock of the store, and with a sync that processes share.
+ *
+ * A batch commits asynchronously, which frees the lock. A second transaction of the same call then writes its receipt
+ * (`receiptsSql.ts`), and waits for the sync. A batch with `keeps_lock` is one synchronous transaction instead.
+ */
+import { mayHaveListeners } from "./listenersSql.ts"
+import { tellListeners } from "./logSql.ts"
+import { requireSync, sqlStates, takeLock } from "./openSql.ts"
+import { setLocally, setLockTimeout, storeTimeout, tableTimeout } from "./planSql.ts"
+import { loadMissedKeys } from "./readSql.ts"
+import { isOverdue, writeReceipt } from "./receiptsSql.ts"
+
+export const syncVariables = (schema: string): string => `
+  head ${schema}.heads;
+  current_version bigint;
+  -- Other SQL sees the rows of a user's transaction without a receipt, so that transaction must commit synchronously.
+  keeps_lock boolean := is_users;
+  -- An assignment costs less than PERFORM.
+  ignored text;`
+
+/** Takes the lock, and sets `head`. No process would send the transaction of a user again, so it waits longer for a table. */
+export const beginBatch = (schema: string): string => `
+  -- A snapshot from before the lock would hide the last commits.
+  if current_setting('transaction_isolation') <> 'read committed' then
+    commit;
+    set transaction isolation level read committed;
+  end if;
+  ignored := concat(${setLocally(storeTimeout)},
+    ${takeLock(schema)}, case when not is_users then ${setLockTimeout(tableTimeout)} end);
+  select * into head from ${schema}.heads where name = namespace;`
+
+/** The results that need no lock. */
+const completeResults = (schema: string): string => `${loadMissedKeys(schema)}${tellListeners(schema)}
+  store_version := current_version;
+  has_listeners := ${mayHaveListeners(schema)};
+  seconds := date_part('epoch', clock_timestamp());`
+
+/** A conflict or a check of reads also tells of commits, and the outcome of a rejected request must not be lost either. */
+const needsSync = "(current_version > head.durable or pg_current_xact_id_if_assigned() is not null)"
+
+/**
+ * Makes the response wait until all that it tells is durable. The synchronous commit is the one that ends the call, because
+ * `statement_timeout` would cancel the wait of a `COMMIT` within the procedure for its standby.
+ *
+ * While a standby is away, each call that gets this far keeps a session of the server for ever. So an overdue store keeps
+ * its lock, and further calls time out before it.
+ */
+export const endBatch = (schema: string): string => `
+  if keeps_lock or ${isOverdue} or not ${needsSync} then
+    ignored := ${requireSync};
+    if not (keeps_lock and current_version > head.version) and ${needsSync} then${writeReceipt(schema)}
+    end if;${completeResults(schema)}
+    return;
+  end if;
+  ignored := set_config('synchronous_commit', 'off', true);
+  commit and chain;
+  begin
+    ignored := concat(${setLocally(tableTimeout)}, ${requireSync});${writeReceipt(schema)}${completeResults(schema)}
+  exception when others then
+    raise 'a batch was applied, but has no receipt: %', sqlerrm using errcode = '${sqlStates.noReceipt}';
+  end;`
