@@ -1,6 +1,7 @@
 /** All benchmarks. Each is loaded only when it runs, so that a broken one does not affect the others. */
 import type { Needed } from "../packages/backends/test/services/kit.ts"
 import { postgres } from "../packages/backends/test/services/postgres.ts"
+import { compiler } from "../packages/backends/test/services/slowDisk.ts"
 import type { Workload } from "./lib.ts"
 
 export interface Benchmark {
@@ -163,6 +164,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     needs: [postgres],
     isApplication: true,
     load: () => workloadsOf(import("./postgres/postgres.ts"))
+  },
+  "quiet-clients": {
+    title: "many quiet clients on PostgreSQL with a sync of 5 ms, beside SQL by hand and pg-boss",
+    needs: [postgres, compiler],
+    isApplication: true,
+    load: () => workloadsOf(import("./postgres/quietClients.ts"))
   },
   ceph: {
     title: "transactions on Ceph, beside guarded writes by hand",

@@ -4,6 +4,7 @@ import { connect } from "node:net"
 import { join } from "node:path"
 import { freePort, Running, until } from "../../packages/backends/test/services/kit.ts"
 import { createData, handOver, PostgresServer } from "../../packages/backends/test/services/postgres.ts"
+import { SlowDisk } from "../../packages/backends/test/services/slowDisk.ts"
 import { onServer as onRedis } from "../servers/redis.ts"
 import { type Counts, cpuMicrosOf, sum } from "./counts.ts"
 import { inDirectory } from "./disk.ts"
@@ -42,6 +43,8 @@ export interface Options {
   readonly system: System
   /** The delay each way. Without it, clients connect to the server directly. */
   readonly delayMillis?: number | undefined
+  /** How long a sync of PostgreSQL takes. Without it, the server uses the disk as it is. */
+  readonly syncMillis?: number | undefined
   /** When Redis syncs its file. The default is before each response, as the other systems do. */
   readonly appendfsync?: "always" | "everysec" | undefined
   /** `weft serve` offers what this module exports, beside the whole store. */
@@ -79,18 +82,19 @@ const accepts = async (port: number): Promise<true> => {
   return true
 }
 
-/** PostgreSQL with its default settings. So each commit is synced. */
-const postgres = async <A>(directory: string, use: Use<A>): Promise<A> => {
+/** PostgreSQL with its default settings, but more connections. So each commit is synced. */
+const postgres = async <A>({ syncMillis }: Options, directory: string, use: Use<A>): Promise<A> => {
   // Both help the peers. The server would log each serialization failure, and wait a second in each deadlock.
   const settings = { log_min_messages: "fatal", deadlock_timeout: "50ms" }
-  const server = new PostgresServer(await freePort(), handOver(directory), settings)
+  const server = new PostgresServer(await freePort(), handOver(directory), { ...settings, max_connections: 300 })
   await createData(server.data)
+  if (syncMillis !== undefined) server.disk = new SlowDisk(directory, syncMillis)
   try {
     await server.start()
     return await use(server.port, async () => {
       const cpuMicros = cpuMicrosOf(server.pid)
       const [wal] = await server.ask<{ bytes: number }>("select (pg_current_wal_insert_lsn() - '0/0')::float8 as bytes")
-      return { cpuMicros, walBytes: wal!.bytes }
+      return { cpuMicros, walBytes: wal!.bytes, ...(server.disk && { syncs: server.disk.syncs }) }
     })
   } finally {
     await server.remove()
@@ -114,9 +118,9 @@ const served = async <A>(store: string, { module }: Options, directory: string, 
 const withServer = async <A>(options: Options, directory: string, path: string, use: Use<A>): Promise<A> => {
   const { appendfsync = "always", system } = options
   if (system === "file" || system === "SQLite") return use(0, async () => ({}))
-  if (onPostgres.has(system)) return postgres(directory, use)
+  if (onPostgres.has(system)) return postgres(options, directory, use)
   if (system === "served from PostgreSQL")
-    return postgres(directory, (storePort, storeCounts) =>
+    return postgres(options, directory, (storePort, storeCounts) =>
       served(postgresUrl(storePort), options, directory, (port, counts) =>
         use(port, async () => sum([await counts(), await storeCounts()]))
       )

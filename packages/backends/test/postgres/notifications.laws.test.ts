@@ -5,6 +5,7 @@ import { Effect, Queue, Redacted, Stream } from "effect"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/testing/until"
+import { registerListenerSql } from "../../src/internal/postgres/listenersSql.ts"
 import { listenNameOf, tagOf } from "../../src/internal/postgres/tags.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { Client } from "../redis/support.ts"
@@ -58,6 +59,23 @@ onPostgres("notifications", ({ fresh, url }) => {
     })
   )
 
+  it.live(
+    "while nobody listens, a quiet process sends no notification, and its calls take turns on one connection",
+    () =>
+      Effect.gen(function* () {
+        const { schema } = fresh()
+        const tapped = Effect.gen(function* () {
+          const tap = new Wiretap(url())
+          const client = new Client(yield* PostgresBackend.make({ ...tap.options, schema }))
+          yield* Effect.forEach([mails, users, "a"], (key) => client.set(key, ""), { concurrency: "unbounded" })
+          return tap
+        })
+        // On a busy machine, a call may take so long that the next one does not wait for it.
+        const { calls } = yield* until(Effect.scoped(tapped), (tap) => tap.maxConnections === 1)
+        assert.notInclude(calls, "pg_notify")
+      })
+  )
+
   it.live.each([
     { limits: { recentCommits: 40 }, bytes: 1 },
     // The log counts a large value once, so the 40 commits fill it about once.
@@ -67,6 +85,7 @@ onPostgres("notifications", ({ fresh, url }) => {
       const options = { ...fresh(), namespace, ...limits }
       const writer = new Client(yield* PostgresBackend.make(options))
       const connection = yield* (yield* PgConnection.make({ url: Redacted.make(options.url) })).pin
+      yield* connection.query(registerListenerSql(`"${options.schema}"`))
       const all = yield* connection.listen(options.schema)
       const ofUsers = yield* connection.listen(listenNameOf(options.schema, namespace, users))
       for (let i = 0; i < 40; i++) yield* writer.set(mails, "x".repeat(bytes))

@@ -20,7 +20,10 @@ export interface PgBouncer {
 }
 
 /** A running pooler. `settings` are those of `pgbouncer.ini`. Call `remove` at the end. */
-export const startPgBouncer = async (server: Pick<PostgresServer, "port">, settings: Settings = {}): Promise<PgBouncer> => {
+export const startPgBouncer = async (
+  server: Pick<PostgresServer, "port">,
+  settings: Settings = {}
+): Promise<PgBouncer> => {
   const [port, directory] = [await freePort(), serverDirectory("pgbouncer")]
   const write = (name: string, lines: ReadonlyArray<string>): string => {
     const file = path.join(directory, name)

@@ -282,7 +282,10 @@ const create = async (settings: Settings, fill: (data: string) => Promise<unknow
 const defaultSyncMillis = Number(process.env["WEFT_POSTGRES_SYNC_MILLIS"] ?? 0)
 
 /** A running server for tests. With `syncMillis` above 0, it has a slow `disk`. Call `remove` at the end. */
-export const startPostgres = async (settings: Settings = {}, syncMillis = defaultSyncMillis): Promise<PostgresServer> => {
+export const startPostgres = async (
+  settings: Settings = {},
+  syncMillis = defaultSyncMillis
+): Promise<PostgresServer> => {
   const files = await template()
   const server = await create({ ...forTests, ...settings }, (data) => run("cp", ["-Rp", files, data]))
   if (syncMillis > 0) server.disk = new SlowDisk(server.directory, syncMillis)

@@ -137,14 +137,17 @@ withPostgres("notifications of PostgreSQL", () => {
   it.live("are no part of a commit, so another application's NOTIFY holds up none", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()
-      yield* ask(server, "alter role weft set synchronous_commit = local")
       const client = yield* open(server.url)
+      yield* follow(client)
+      yield* untilRow(server, "select from pg_locks where locktype = 'advisory' and mode = 'ShareLock' and granted")
+      // The standby receives all commits, and applies none. Only the other application waits for that.
+      yield* ask(server, "alter role postgres set synchronous_commit = remote_apply")
+      yield* ask(yield* scoped(() => server.standby()), "select pg_wal_replay_pause()")
       // Until it has committed, a transaction that notifies has a lock that all others need to notify.
-      yield* untilCommitsWait(server, "notify elsewhere")
+      yield* untilCommitsWait(server, "notify elsewhere", "*")
       yield* client.commit(increment)
       yield* untilRow(server, "select from pg_stat_activity where wait_event = 'object' and usename = 'weft'")
       for (let i = 0; i < 20; i++) assert.strictEqual((yield* client.commit(increment))._tag, "Committed")
-      yield* requireStandby(server, "")
     })
   )
 })

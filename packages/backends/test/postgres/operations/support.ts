@@ -10,7 +10,8 @@ import { connect, type PostgresServer, type Settings, startPostgres } from "../.
 export const scoped = <A extends { readonly remove: () => Promise<void> }>(make: () => Promise<A>) =>
   Effect.acquireRelease(Effect.promise(make), (made) => Effect.promise(() => made.remove()))
 
-export const serverOf = (settings: Settings = {}, syncMillis?: number) => scoped(() => startPostgres(settings, syncMillis))
+export const serverOf = (settings: Settings = {}, syncMillis?: number) =>
+  scoped(() => startPostgres(settings, syncMillis))
 
 export const ask = <Row = Record<string, unknown>>(server: PostgresServer, sql: string) =>
   Effect.promise(() => server.ask<Row>(sql))
@@ -37,10 +38,14 @@ export const requireStandby = (server: PostgresServer, name: string) =>
   )
 
 /** Returns once the server has applied `requireStandby`, and a commit of a session of its own waits. */
-export const untilCommitsWait = Effect.fnUntraced(function* (server: PostgresServer, statement = "") {
+export const untilCommitsWait = Effect.fnUntraced(function* (
+  server: PostgresServer,
+  statement = "",
+  standby = "absent"
+) {
   const session = yield* sessionOf(server.superuserUrl)
   yield* session("create table notes (id int)")
-  yield* requireStandby(server, "absent")
+  yield* requireStandby(server, standby)
   const committing = yield* Effect.forkScoped(Effect.forever(session(`insert into notes values (1); ${statement}`)))
   yield* untilRow(server, `select ${waitingForStandby}`)
   yield* Fiber.interrupt(committing)
@@ -72,7 +77,7 @@ export interface Network {
   readonly url: string
   readonly port: number
   /** Where new connections go. */
-  target: Pick<PostgresServer, "port">
+  target: PostgresServer
   /** Gets each chunk of a response. If it returns true, the connection is cut, and the client never gets the chunk. */
   cutsAt: (response: Buffer) => boolean
 }

@@ -1,0 +1,62 @@
+/** What maps, counters and jobs cost a PostgreSQL server while another application keeps a snapshot open, in pages. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Queue, Schema, type Scope } from "effect"
+import { DCounter, DJobs, DMap, Store } from "@weft/domain"
+import { isFullScale } from "@weft/domain/testing/scale"
+import * as PostgresBackend from "../../../src/PostgresBackend.ts"
+import { withPostgres } from "../../services/onPostgres.ts"
+import { apart, serverOf, sessionOf } from "./support.ts"
+
+const [operations, maxGrowth] = isFullScale ? [30_000, 2] : [3000, 1.6]
+const sample = 200
+
+const users = DMap.make("users", { key: Schema.Int, value: Schema.String })
+const visits = DCounter.make("visits")
+const mails = DJobs.make("mails", { value: Schema.Int })
+
+type Operation = (n: number) => Effect.Effect<unknown, unknown, Store>
+
+const workloads: Record<string, Effect.Effect<Operation, never, Store | Scope.Scope>> = {
+  "an insert into a map": Effect.succeed((n) => users.set(n, "x".repeat(100))),
+  "an addition to a counter, and its read": Effect.succeed(() => Effect.andThen(visits.add(1), visits.get)),
+  "a job": Effect.gen(function* () {
+    const done = yield* Queue.unbounded<number>()
+    yield* Effect.forkScoped(mails.worker((n) => Effect.asVoid(Queue.offer(done, n)), { concurrency: 4 }))
+    return (n) => Effect.andThen(mails.add(n), Queue.take(done))
+  })
+}
+
+const pagesSql = `select sum(shared_blks_hit + shared_blks_read)::int as pages
+from pg_stat_statements where userid = 'weft'::regrole`
+
+withPostgres(`after ${operations} operations under an open snapshot`, () => {
+  for (const [name, start] of Object.entries(workloads))
+    it.live(
+      `${name} touches at most ${maxGrowth} times the pages of before`,
+      () =>
+        Effect.gen(function* () {
+          const server = yield* serverOf({ shared_preload_libraries: "pg_stat_statements", autovacuum: "off" })
+          const [admin, other] = [yield* sessionOf(server.superuserUrl), yield* sessionOf(server.url)]
+          yield* admin("create extension pg_stat_statements")
+          const measure = Effect.gen(function* () {
+            const operation = yield* start
+            let count = 0
+            const next = Effect.suspend(() => operation(count++))
+            const pagesOf = Effect.fnUntraced(function* (times: number) {
+              yield* admin("select pg_stat_statements_reset()")
+              yield* Effect.replicateEffect(next, times, { discard: true })
+              return Number((yield* admin(pagesSql)).rows[0].pages) / times
+            })
+            const before = yield* Effect.andThen(pagesOf(sample), pagesOf(sample))
+            yield* other("begin isolation level repeatable read; select 1")
+            const after = yield* Effect.andThen(pagesOf(operations), pagesOf(sample))
+            console.log(`${name}: ${before} pages before, ${after} after`)
+            assert.isAtMost(after, maxGrowth * before)
+          })
+          // A new connection reads many pages of the catalog.
+          const backend = PostgresBackend.layer(apart(server.url, { maxConnections: 1 }))
+          yield* Effect.provide(Effect.scoped(measure), Store.layer(backend))
+        }),
+      900_000
+    )
+})

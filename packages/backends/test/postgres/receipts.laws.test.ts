@@ -1,0 +1,188 @@
+/** Processes share syncs. A commit without a receipt is invisible, until any later call writes one. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Option, Stream } from "effect"
+import type { Write } from "@weft/domain/core/commits/Commit"
+import { until } from "@weft/domain/testing/until"
+import * as PostgresTx from "../../src/PostgresTx.ts"
+import { textOf, value } from "../file/support.ts"
+import { describeUnless } from "../services/describeUnless.ts"
+import { onPostgres } from "../services/onPostgres.ts"
+import { withoutPostgres } from "../services/postgres.ts"
+import { withoutSlowDisk } from "../services/slowDisk.ts"
+import {
+  ask,
+  open,
+  requireStandby,
+  serverOf,
+  untilCommitsWait,
+  untilRow,
+  waitingForStandby
+} from "./operations/support.ts"
+import { clientLayer, names, storeLayer } from "./withSql/support.ts"
+
+const set = (key: string, text: string): Write => ({ _tag: "Set", key, value: value(text) })
+
+/** Makes each batch believe that another process has just committed. */
+const neverAlone = (schema: string): string => `
+  alter table ${schema}.log alter writer set default 0, alter written set default 'infinity';
+  update ${schema}.log set writer = default, written = default`
+
+const receiptsOf = (schema: string): string => `from ${schema}.cells where store & 3 = 1`
+
+onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
+  const setUp = Effect.gen(function* () {
+    const { schema } = fresh()
+    const options = { schema, limits: { recentCommits: 4 } }
+    const [writer, other] = [yield* open(url(), { ...options, patienceMillis: 0 }), yield* open(url(), options)]
+    yield* ask(server(), neverAlone(schema))
+    /** Commits as a writer that dies before its receipt. */
+    const orphan = Effect.fnUntraced(function* (...writes: ReadonlyArray<Write>) {
+      yield* ask(server(), `alter table ${schema}.cells add constraint dies check (store & 3 <> 1) not valid`)
+      const request = writer.request(yield* writer.version, writes)
+      assert.strictEqual((yield* Effect.flip(writer.store.commit([request]))).reason._tag, "CommitUnknown")
+      yield* ask(server(), `alter table ${schema}.cells drop constraint dies`)
+      return request.id!
+    })
+    return { schema, other, orphan }
+  })
+
+  it.live("is in no read and no stream, however short the log is", () =>
+    Effect.gen(function* () {
+      const { orphan, other, schema } = yield* setUp
+      const large = "b".repeat(1000)
+      yield* other.commit(set("a", "old"), set("b", large), set("d", "old"))
+      const version = yield* other.version
+      yield* orphan(set("a", "new"), { _tag: "Delete", key: "b" }, set("c", "new"))
+      for (let i = 0; i < 6; i++) yield* orphan(set("a", `${i}`))
+      const { store } = yield* open(url(), { schema })
+      const ranges = [false, true].map((reverse) => ({ start: "a", end: "z", limit: 2, reverse }))
+      const reply = yield* store.read({ keys: ["a", "b", "c", "d"], ranges })
+      assert.strictEqual(reply.version, version)
+      assert.deepStrictEqual(
+        reply.cells.map((cell) => textOf(cell?.value)),
+        ["old", large, undefined, "old"]
+      )
+      assert.deepStrictEqual(
+        reply.ranges.map((entries) => entries.map(({ key }) => key).join()),
+        ["a,b", "d,b"]
+      )
+      const pull = yield* Stream.toPull(store.changes({ from: version - 1, values: true }))
+      assert.deepStrictEqual(yield* pull, [{ _tag: "Gap", from: version - 1, to: version, reason: "trimmed" }])
+    })
+  )
+
+  it.live("is not on the page of the log that has the commit before it", () =>
+    Effect.gen(function* () {
+      const { orphan, other } = yield* setUp
+      const from = yield* other.version
+      yield* Effect.all([other.set("a", "old"), other.set("z", "old"), orphan(set("a", "new"))])
+      const pull = yield* Stream.toPull(other.store.changes({ from, ranges: [{ start: "a", end: "b" }], values: true }))
+      assert.deepStrictEqual(
+        (yield* pull).map(({ _tag }) => _tag),
+        ["Commit", "Progress"]
+      )
+    })
+  )
+
+  it.live("gets one before a conflict, a check of reads or an outcome tells of it", () =>
+    Effect.gen(function* () {
+      const { orphan, other } = yield* setUp
+      for (const key of ["conflict", "check", "outcome"]) {
+        const id = yield* orphan(set(key, "new"))
+        const request = other.request(yield* other.version, [], { reads: [{ key, version: 0 }] })
+        assert.isUndefined(yield* other.get(key))
+        if (key === "outcome") yield* other.store.outcome(id)
+        else yield* other.store.commit([key === "check" ? { ...request, id: undefined } : request])
+        assert.strictEqual(yield* other.get(key), "new", key)
+      }
+    })
+  )
+
+  it.live("gets one from a reader when it is overdue", () =>
+    Effect.gen(function* () {
+      const { orphan, other, schema } = yield* setUp
+      yield* orphan(set("a", "new"))
+      yield* ask(server(), `update ${schema}.log set written = now() - interval '6 seconds'`)
+      yield* until(other.get("a"), (text) => text === "new")
+    })
+  )
+
+  it.live("does not make PostgresTx lose for ever", () =>
+    Effect.gen(function* () {
+      const { schema } = yield* setUp
+      const inProcess = Effect.provide([storeLayer({ url: url(), schema }, { reportMillis: 0 }), clientLayer(url())])
+      yield* inProcess(Effect.andThen(names.set("a", 1), names.set("a", 2)))
+      yield* ask(server(), `delete ${receiptsOf(schema)}`)
+      const seen: Array<number> = []
+      const increment = Effect.flatMap(names.get("a"), (found) => names.set("a", seen.push(Option.getOrThrow(found))))
+      yield* inProcess(PostgresTx.transact(increment))
+      assert.deepStrictEqual(seen, [1, 2])
+    })
+  )
+
+  it.live("receipts don't add up, also where no request changes anything", () =>
+    Effect.gen(function* () {
+      const { other, schema } = yield* setUp
+      yield* Effect.replicateEffect(other.set("a", "new"), 10)
+      yield* Effect.replicateEffect(other.commit({ _tag: "Delete", key: "absent" }), 10)
+      assert.lengthOf(yield* ask(server(), `select ${receiptsOf(schema)}`), 1)
+    })
+  )
+
+  it.live("a process that is alone needs no receipts", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const client = yield* open(url(), { schema, maxConnections: 1 })
+      yield* Effect.replicateEffect(client.set("a", "new"), 10)
+      assert.isEmpty(yield* ask(server(), `select ${receiptsOf(schema)}`))
+    })
+  )
+})
+
+describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different processes", () => {
+  it.live("wait for their standby side by side, unseen, and none is acknowledged before", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf({ synchronous_commit: "on" })
+      const clients = yield* Effect.replicateEffect(open(server.url), 4)
+      const before = yield* clients[0]!.version
+      yield* ask(server, neverAlone("weft"))
+      yield* untilCommitsWait(server)
+      const commits = yield* Effect.forEach(clients, (client, i) => Effect.forkChild(client.set(`${i}`, "new")))
+      yield* untilRow(server, `select ${waitingForStandby} and usename = 'weft' having count(*) = 4`)
+      assert.strictEqual(yield* clients[0]!.version, before)
+      for (const commit of commits) assert.isUndefined(commit.pollUnsafe())
+      yield* requireStandby(server, "")
+      yield* Fiber.joinAll(commits)
+      assert.strictEqual(yield* clients[0]!.version, before + 4)
+    })
+  )
+
+  it.live("don't use up the sessions of the server with their copies while the standby is away", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const client = yield* Effect.retry(open(server.url, { replyMillis: 500 }), { times: 20 })
+      yield* ask(server, neverAlone("weft"))
+      yield* untilCommitsWait(server)
+      yield* Effect.forkChild(client.set("a", "new"))
+      yield* untilRow(server, "select from pg_stat_activity where wait_event = 'advisory'")
+      assert.isAtMost((yield* ask(server, `select ${waitingForStandby} and usename = 'weft'`)).length, 2)
+    })
+  )
+
+  it.live("share their syncs", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf({}, 1)
+      const disk = server.disk!
+      const clients = yield* Effect.replicateEffect(open(server.url), 12)
+      const round = Effect.forEach(clients, (client, i) => client.set(`${i}`, "new"), { concurrency: "unbounded" })
+      yield* round
+      disk.setSyncMillis(200)
+      const syncsOfRound = Effect.suspend(() => {
+        const before = disk.syncs
+        return Effect.map(round, () => disk.syncs - before)
+      })
+      // On a busy machine, the commits of a round may be further apart than a sync takes.
+      yield* until(syncsOfRound, (syncs) => syncs <= 4)
+    })
+  )
+})
