@@ -52,6 +52,7 @@ const variables = (schema: string): string => `
   -- No outcome of the client has a higher sequence.
   max_sequence bigint;
   is_client_used boolean := false;
+  must_forget boolean := false;
   outcome bigint;
   -- The checks that have failed, as the reply lists them, and the first request without effect that they depend on.
   conflicts bigint[];
@@ -75,6 +76,12 @@ const variables = (schema: string): string => `
   old_values bytea[];
   new_values bytea[];${logVariables}`
 
+/**
+ * Each short process is a new client. Counting the clients takes milliseconds, and a stored count would be a busy row. So a
+ * store looks for clients to forget only about once in this part of its limit.
+ */
+const forgetParts = 64
+
 /** Replaces the row of the client. */
 const saveClient = (schema: string): string => `
       if is_client_used then
@@ -87,8 +94,10 @@ const saveClient = (schema: string): string => `
           coalesce(array_agg(o.sequence), '{}'), coalesce(array_agg(o.outcome), '{}')
         from unnest(client_sequences, client_outcomes) o(sequence, outcome) where o.sequence >= client.sequence_watermark;
         if client.revision is null then
-          update ${schema}.stores set client_count = client_count + 1 where id = head.id
-          returning client_count into head.client_count;
+          must_forget := must_forget or hashtext(encode(blobs[client_blob], 'hex')) % (${setting.clients} / ${forgetParts} + 1) = 0;
+          if not head.has_clients then
+            update ${schema}.stores set has_clients = true where id = head.id returning has_clients into head.has_clients;
+          end if;
         end if;
       end if;`
 
@@ -101,10 +110,11 @@ const checkId = (schema: string): string => `
         select * into client from ${schema}.clients
         where store = head.id and name = blobs[client_blob] order by revision desc limit 1;
         -- If the table was emptied, a request that is sent again would look new. So all its clients count as forgotten.
-        if client.revision is null and head.client_count > 0 then
-          update ${schema}.stores set client_count = 0, version_watermark = head.version
-          where id = head.id and not exists (select from ${schema}.clients where store = head.id);
-          select client_count, version_watermark into head.client_count, head.version_watermark from ${schema}.stores where id = head.id;
+        if client.revision is null and head.has_clients then
+          if not exists (select from ${schema}.clients where store = head.id) then
+            update ${schema}.stores set has_clients = false, version_watermark = head.version where id = head.id
+            returning has_clients, version_watermark into head.has_clients, head.version_watermark;
+          end if;
         end if;
         client_sequences := client.sequences;
         client_outcomes := client.outcomes;
@@ -274,16 +284,16 @@ const recordOutcome = `
 
 /** The version watermark must not exceed the version, or new clients could not commit at all. */
 const forgetClients = (schema: string): string => `
-  if head.client_count > ${setting.clients} then
+  if must_forget then
     with forgotten as (
       delete from ${schema}.clients c
       where c.store = head.id and c.version_watermark <= current_version and c.name = any (array(
-        select name from ${schema}.clients where store = head.id order by used_at limit head.client_count - ${setting.clients}
+        select name from ${schema}.clients where store = head.id order by used_at desc offset ${setting.clients}
       ))
       returning c.version_watermark
     )
     update ${schema}.stores s
-    set client_count = s.client_count - f.count, version_watermark = greatest(s.version_watermark, f.highest)
+    set version_watermark = greatest(s.version_watermark, f.highest)
     from (select count(*), max(version_watermark) as highest from forgotten) f where s.id = head.id and f.count > 0;
   end if;`
 

@@ -93,7 +93,7 @@ create table ${schema}.stores (
   epoch_start bigint not null,                 -- the version at which this epoch began
   log_start bigint not null,                   -- the log has every commit after this version
   version_watermark bigint not null default 0, -- the lowest base of a request whose client is unknown
-  client_count int not null default 0,
+  has_clients boolean not null default false,
   timeline text,                               -- where the store was when it got its mark
   restarts_until timestamptz                   -- each epoch that a restart begins moves this on by a week
 );

@@ -63,6 +63,24 @@ withPostgres("PostgreSQL with dead rows", () => {
     })
   )
 
+  it.live("the first commit of a short process costs no more after thousands of them, and old ones are forgotten", () =>
+    Effect.gen(function* () {
+      const { client, pagesOf, server } = yield* counting({ autovacuum: "off" })
+      const { clients } = client.store.capabilities.limits
+      let count = 0
+      const processes = (length: number) =>
+        Effect.flatMap(client.version, (base) => {
+          const first = () => client.request(base, [set("key")], { id: { client: `${count++}`, sequence: 0 } })
+          return client.store.commit(Array.from({ length }, first))
+        })
+      const before = yield* pagesOf(processes(1))
+      yield* (yield* sessionOf(server.url))(openSnapshot)
+      yield* Effect.replicateEffect(processes(250), (1.3 * clients) / 250)
+      assert.isAtMost(yield* pagesOf(processes(1)), before + 40)
+      assert.isBelow((yield* ask(server, "select from weft.clients")).length, 1.1 * clients)
+    })
+  )
+
   it.live("takes and reads at the front of a queue don't pass the items that were taken before", () =>
     Effect.gen(function* () {
       const { client, pagesOf, server } = yield* counting({ autovacuum: "off" })
