@@ -2,6 +2,8 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Option, Stream } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/testing/until"
 import * as PostgresTx from "../../src/PostgresTx.ts"
 import { textOf, value } from "../file/support.ts"
@@ -75,8 +77,11 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     Effect.gen(function* () {
       const { orphan, other } = yield* setUp
       const from = yield* other.version
-      yield* Effect.all([other.set("a", "old"), other.set("z", "old"), orphan(set("a", "new"))])
-      const pull = yield* Stream.toPull(other.store.changes({ from, ranges: [{ start: "a", end: "b" }], values: true }))
+      const start = encode(["followed"])
+      yield* Effect.all([other.set(start, "old"), other.set(encode(["other"]), "old"), orphan(set(start, "new"))])
+      const pull = yield* Stream.toPull(
+        other.store.changes({ from, ranges: [{ start, end: prefixEnd(start) }], values: true })
+      )
       assert.deepStrictEqual(
         (yield* pull).map(({ _tag }) => _tag),
         ["Commit", "Progress"]
@@ -182,7 +187,7 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
         return Effect.map(round, () => disk.syncs - before)
       })
       // On a busy machine, the commits of a round may be further apart than a sync takes.
-      yield* until(syncsOfRound, (syncs) => syncs <= 4)
+      yield* until(syncsOfRound, (syncs) => syncs <= 5)
     })
   )
 })

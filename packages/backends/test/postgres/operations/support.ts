@@ -61,8 +61,12 @@ export const apart = (url: string, options: PostgresBackend.Options = {}): Postg
   ...options
 })
 
+/** Each run of the result is another process. */
 export const open = (url: string, options?: PostgresBackend.Options) =>
-  Effect.map(PostgresBackend.make(apart(url, options)), (store) => new Client(store))
+  Effect.map(
+    Effect.suspend(() => PostgresBackend.make(apart(url, options))),
+    (store) => new Client(store)
+  )
 
 export const epoch = (client: Client) => Effect.map(client.version, epochOf)
 
