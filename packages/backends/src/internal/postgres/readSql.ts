@@ -69,6 +69,14 @@ export const firstPossibleKey = (schema: string, start: string, front: string, v
         )
         else ${start} end`
 
+/** Whether the log shows that no key of a range has changed since a version. */
+export const isUnchangedSince = (schema: string, version: string, start: string, end: string): string =>
+  `${isRecent(version)} and (
+      select count(*) <= ${maxMissedKeys} and bool_and(m.key < ${start} or m.key >= ${end})
+      from (${changesAfter(schema, version, "unnest(l.keys) as key")}
+      ) m
+    )`
+
 /** Adds the cells `c` of a `FROM` list to the results, for the keys `w`. */
 const addKeys = (schema: string, cells: string): string => `
     select found_positions || array_agg(w.position::int), found_keys || array_agg(null::bytea),

@@ -7,7 +7,7 @@ import { commitParameters, commitResults, declared, field, isUsersParameter, set
 import { resolveTakenValues, sizeOf } from "../largeValues.ts"
 import { appendToLog, logVariables } from "../logSql.ts"
 import { epochShift, isIntact } from "../openSql.ts"
-import { firstPossibleKey } from "../readSql.ts"
+import { firstPossibleKey, isUnchangedSince } from "../readSql.ts"
 import { counterValue, isNoCounter, readCounter } from "../writesSql.ts"
 import { additionFields, assumptions, changeParameters } from "./Changes.ts"
 import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
@@ -17,6 +17,7 @@ import { findCell, replaceCell } from "../cellsSql.ts"
 const setting = field("settings", "1", settingFields)
 const addition = field("additions", "addition_at", additionFields)
 const rangeKey = field("range_keys", `r * ${rangeKeyFields.length} + 1`, rangeKeyFields)
+const onlyRange = field("range_keys", "1", rangeKeyFields)
 const rangeNumber = field("range_numbers", `r * ${rangeNumberFields.length} + 1`, rangeNumberFields)
 const take = field("takes", `(c.take - 1) * ${takeFields.length} + 1`, takeFields)
 
@@ -87,11 +88,19 @@ const takenCells = (schema: string): string => `
         ) f
       ) c order by c.take, c.key`
 
+/** Each `add` of a job takes from the idle workers, and in a backlog finds none. This statement starts much sooner than that of the takes. */
+const confirmEmpty = (schema: string): string => `
+  if empty_at between 0 and head.version - 1 and cardinality(range_keys) = ${rangeKeyFields.length} then
+    if ${isUnchangedSince(schema, "empty_at", onlyRange.start, onlyRange.end)} then
+      empty_at := head.version;
+    end if;
+  end if;`
+
 /**
  * Adds the changes of the takes. `commit_batch` deals with a take that overwrites a cell, or may reach a limit. An `exists`
  * for the targets could get a plan that reads the whole store.
  */
-const takeCells = (schema: string): string => `
+const takeCells = (schema: string): string => `${confirmEmpty(schema)}
   if cardinality(takes) > 0 and empty_at <> head.version then
     select array_agg(t.request), array_agg(t.write), array_agg(coalesce(t.target, t.key)), array_agg(t.value),
       change_keys || array_agg(t.key) || array_agg(t.target) filter (where t.target is not null),
@@ -134,26 +143,22 @@ const sortChanges = `
  */
 const saveClient = (schema: string): string => `
   current_version := head.version + cardinality(commit_sequences);
-  with replaced as (
-    delete from ${schema}.clients
-    where ctid = (
-        select ctid from ${schema}.clients where store = head.id and name = client_name order by revision desc limit 1
-      )
-      and (commit_sequences[1] > all (sequences) or not sequences && commit_sequences)
-      and commit_sequences[1] >= sequence_watermark and min_base >= head.version_watermark
-    returning *
-  )
-  insert into ${schema}.clients
-  select head.id, client_name, revision + 1, clock_timestamp(), greatest(sequence_watermark, resolved_below),
-    first_sequence, current_version, kept.sequences || commit_sequences,
-    kept.outcomes || array(select generate_series(head.version + 2, current_version + 1))
-  from replaced r, lateral (
-    select array_agg(sequence) as sequences, array_agg(outcome) as outcomes
-    from (select unnest(r.sequences) as sequence, unnest(r.outcomes) as outcome) o where sequence >= resolved_below
-  ) kept;
-  if not found then
+  select *, ctid as address into client from ${schema}.clients
+  where store = head.id and name = client_name order by revision desc limit 1;
+  if ((commit_sequences[1] > all (client.sequences) or not client.sequences && commit_sequences)
+    and commit_sequences[1] >= client.sequence_watermark and min_base >= head.version_watermark) is not true
+  then
     return;
-  end if;`
+  end if;
+  if resolved_below <= any (client.sequences) then
+    select array_agg(o.sequence), array_agg(o.outcome) into kept_sequences, kept_outcomes
+    from (select unnest(client.sequences) as sequence, unnest(client.outcomes) as outcome) o where sequence >= resolved_below;
+  end if;
+  update ${schema}.clients
+  set revision = revision + 1, used_at = clock_timestamp(), sequence_watermark = greatest(sequence_watermark, resolved_below),
+    version_watermark = current_version, sequences = kept_sequences || commit_sequences,
+    outcomes = kept_outcomes || array(select generate_series(head.version + 2, current_version + 1))
+  where ctid = client.address;`
 
 const saveChanges = (schema: string): string => `
   if array_position(new_values, null) is not null then
@@ -182,6 +187,10 @@ create or replace procedure ${schema}.commit_changes(
 ) language plpgsql as $$
 declare${syncVariables(schema)}
   is_simple boolean;
+  -- The row of the client, and the outcomes that it still needs.
+  client record;
+  kept_sequences bigint[];
+  kept_outcomes bigint[];
   -- The row for the log. "new_values" is an argument, and "change_keys" and "change_versions" are results.
   commit_clients bytea[];
   old_versions bigint[];
