@@ -2,7 +2,7 @@
  * What `.ci/run` leaves to `.ci/run --all`, so that it takes at most 15 minutes on two cores. It runs all other tests, and so
  * each new one. If it gets too slow, look at the slowest files, which it prints. Make them cheaper, or list them here.
  *
- * A short run must keep the quick tests, the contract and one kill on each store, the other laws on PostgreSQL, the
+ * A short run must keep the quick tests, the contract and one kill on each store, the other laws in memory, the
  * recorded formats, the guide's programs, short simulations and a browser test.
  */
 import { murmur3 } from "@weft/domain/core/keys/murmur3"
@@ -16,6 +16,7 @@ export const sampled: ReadonlyArray<string> = [
   "packages/backends/test/file/coordination.laws.test.ts",
   "packages/backends/test/file/locks.laws.test.ts",
   "packages/backends/test/file/settings.laws.test.ts",
+  "packages/backends/test/postgres/store.laws.test.ts",
   "packages/backends/test/raft/store.laws.test.ts",
   "packages/backends/test/redis/store.laws.test.ts",
   "packages/domain/test/collections/models.laws.test.ts",
@@ -36,6 +37,7 @@ export const leftOut: ReadonlyArray<string> = [
   "apps/demo/test/kills.chaos.test.ts",
   "packages/backends/test/file/crash/crash.chaos.test.ts",
   "packages/backends/test/file/faults/faults.chaos.test.ts",
+  "packages/backends/test/file/faults/syncFails.chaos.test.ts",
   "packages/backends/test/file/lockChaos/locks.chaos.test.ts",
   "packages/backends/test/file/processes/checkpoints.processes.test.ts",
   "packages/backends/test/file/processes/exactlyOnce.processes.test.ts",
@@ -48,6 +50,7 @@ export const leftOut: ReadonlyArray<string> = [
   "packages/backends/test/file/schemaHistories.simulation.test.ts",
   "packages/backends/test/largeFlow.simulation.test.ts",
   "packages/backends/test/postgres/fastPath.laws.test.ts",
+  "packages/backends/test/postgres/killedRelay.processes.test.ts",
   "packages/backends/test/postgres/operations/durability.chaos.test.ts",
   "packages/backends/test/postgres/operations/growth.chaos.test.ts",
   "packages/backends/test/postgres/operations/resets.chaos.test.ts",
@@ -73,9 +76,11 @@ export const leftOut: ReadonlyArray<string> = [
   "packages/raft/test/node/life.chaos.test.ts",
   "packages/raft/test/storage/crash.chaos.test.ts",
   "packages/raft/test/testing/linearizabilityRandom.simulation.test.ts",
+  "packages/server/test/cli/backup.chaos.test.ts",
   "packages/server/test/cli/command.chaos.test.ts",
   "packages/server/test/cli/emergencies.processes.test.ts",
   "packages/server/test/cli/runBooks.processes.test.ts",
+  "packages/server/test/client/faults.chaos.test.ts",
   "packages/server/test/client/waiting.processes.test.ts",
   "packages/server/test/collections/storedTuples.processes.test.ts",
   "packages/server/test/locks/suites.processes.test.ts",
@@ -100,6 +105,7 @@ export const leftOut: ReadonlyArray<string> = [
   "test/login.browser.test.ts",
   "test/multicast.processes.test.ts",
   "test/onCall.browser.test.ts",
+  "test/operator.browser.test.ts",
   "test/raftRotation.processes.test.ts",
   "test/runBooks.processes.test.ts",
   "test/secrets.processes.test.ts",
