@@ -54,6 +54,7 @@ import { layerTypedHandlers } from "./serve/collectionHandlers.ts"
 import { serveGroup } from "./serve/net/serveGroup.ts"
 import type { WebSocketOptions } from "./serve/net/webSockets.ts"
 import { ConnectionStore, layerStoreHandlers } from "./serve/store/storeHandlers.ts"
+import { withJoinedCommits } from "./serve/store/withJoinedCommits.ts"
 
 export type { Credentials } from "./serve/net/credentials.ts"
 export { defaultPort }
@@ -231,9 +232,10 @@ const transactionStoresOf = Effect.fnUntraced(function* ({ audit }: Options) {
   const [backend, shared] = [yield* Backend, yield* Store]
   if (audit !== true) return (_: Identity) => Effect.succeed(shared)
   const schemaNumber = yield* openAudit
+  const joined = yield* withJoinedCommits(backend)
   const stores = yield* RcMap.make({
     idleTimeToLive: idleStoreMillis,
-    lookup: (identity: Identity) => openStore(withAuditLog(backend, identity, schemaNumber))
+    lookup: (identity: Identity) => openStore(withAuditLog(joined, identity, schemaNumber))
   })
   return (identity: Identity) => RcMap.get(stores, identity)
 })
@@ -264,7 +266,7 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
 /** Returns the store that each client sees. */
 const storesOf = Effect.fnUntraced(function* ({ admin, audit, login, users }: AllOptions) {
   const backend = yield* Backend
-  const served = withMetrics(backend)
+  const served = withMetrics(yield* withJoinedCommits(backend))
   if (admin === undefined && users === undefined && audit !== true) return () => served
   // The cleanup after users changes their collections, so the audit log has that, too.
   const own = audit === true ? yield* audited : backend

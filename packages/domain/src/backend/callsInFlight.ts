@@ -7,6 +7,13 @@
  * - Beyond that, they go when they are at least as many as those in flight. Otherwise they share the next call with
  *   the requests that the next response leads to. So small calls merge, until at most two are left.
  */
+import type { Capabilities } from "./Backend.ts"
+
+/**
+ * Batches of commits that a process may have in flight at once. On a store that syncs, each batch may cost a sync of its
+ * own, for which all later batches wait.
+ */
+export const maxBatchesInFlight = ({ durability }: Capabilities): number => (durability === "memory" ? 8 : 4)
 
 /** `maxCalls` is also the number of requests in flight that no longer counts as few. */
 export const deservesCall = (waiting: number, inFlight: number, maxCalls: number): boolean =>

@@ -8,6 +8,7 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Apply from "@weft/domain/core/commits/Apply"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { joinableCount, joinBatches, splitReplies } from "@weft/domain/core/commits/joinBatches"
 import { sealRequest } from "@weft/domain/core/machine/Machine"
 import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
@@ -107,35 +108,18 @@ export class Committer {
     // Commits of the same turn of the event loop share a write.
     await undefined
     while (this.queue.length > 0) {
-      const batches = this.takeBatches()
+      const batches = this.queue.splice(0, joinableCount(this.queue, this.parts.localState.limits.batchRequests))
       try {
         const { makeVisible, replies } = await this.commitInParts(joinBatches(batches), 0)
         // One step, so that nobody reads a commit before its caller has the response.
         makeVisible()
-        let from = 0
-        for (const { respond, requests } of batches) {
-          const offset = from
-          from += requests.length
-          respond(replies.slice(offset, from).map((reply) => withoutOffset(reply, offset)))
-        }
+        splitReplies(batches, replies).forEach((own, i) => batches[i]!.respond(own))
       } catch (error) {
         for (const { respond, requests } of batches) respond(failure(error, requests))
       }
       this.parts.head.revealRow()
     }
     this.isRunning = false
-  }
-
-  /** Takes the batches of the next write from the queue. */
-  private takeBatches(): ReadonlyArray<QueuedBatch> {
-    let size = this.queue[0]!.requests.length
-    let count = 1
-    for (; count < this.queue.length; count++) {
-      const { requests } = this.queue[count]!
-      size += requests.length
-      if (size > this.parts.localState.limits.batchRequests || !canFollowOthers(requests)) break
-    }
-    return this.queue.splice(0, count)
   }
 
   /**
@@ -300,13 +284,6 @@ class OutcomeUnknown extends Error {
   }
 }
 
-const joinBatches = (batches: ReadonlyArray<QueuedBatch>): ReadonlyArray<CommitRequest> => {
-  if (batches.length === 1) return batches[0]!.requests
-  const requests: Array<CommitRequest> = []
-  for (const batch of batches) requests.push(...withOffset(batch.requests, requests.length))
-  return requests
-}
-
 /** Fails if a reply is "too old" after a first write without a response: its outcome may have been forgotten. */
 const rejectForgotten = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeLabel: string): ReadonlyArray<Reply> => {
   if (!isRetry || !replies.some(({ _tag }) => _tag === "TooOld")) return replies
@@ -324,23 +301,3 @@ const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreE
   const advice = "Send it again under the same id, or ask Store.outcome."
   return commitUnknown(`${message} ${advice}`, { client, sequence, cause })
 }
-
-/**
- * Whether a batch may follow others in one write. A range that was read on top of earlier requests of its batch names
- * only the last of them, and means all up to it. Behind another batch, these would include foreign requests.
- */
-const canFollowOthers = (batch: ReadonlyArray<CommitRequest>): boolean =>
-  batch.every(({ ranges }) => ranges.every(({ after }) => after === undefined))
-
-/** A request names earlier ones of its batch by position. Shifts these by `offset`, the number of requests before it. */
-const withOffset = (batch: ReadonlyArray<CommitRequest>, offset: number): ReadonlyArray<CommitRequest> => {
-  if (offset === 0 || batch.every(({ reads }) => reads.every(({ after }) => after === undefined))) return batch
-  return batch.map((request) => ({
-    ...request,
-    reads: request.reads.map((read) => (read.after === undefined ? read : { ...read, after: read.after + offset }))
-  }))
-}
-
-/** Undoes `withOffset` in a reply. */
-const withoutOffset = (reply: Reply, offset: number): Reply =>
-  reply._tag === "Conflict" && reply.dependsOn !== undefined ? { ...reply, dependsOn: reply.dependsOn - offset } : reply

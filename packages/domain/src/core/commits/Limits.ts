@@ -139,7 +139,9 @@ export const check = (limits: Limits, request: CommitRequest, index: number): Re
 const isValidId = ({ sequence, client }: CommitId): boolean =>
   Number.isSafeInteger(sequence) && sequence >= 0 && client.length > 0 && client.length <= maxClientIdBytes
 
-const isEarlier = (after: number, index: number): boolean => Number.isInteger(after) && after >= 0 && after < index
+/** Whether `after` names a request before the one at `index`. */
+export const isEarlier = (after: number, index: number): boolean =>
+  Number.isInteger(after) && after >= 0 && after < index
 
 /** Returns the bytes of one write, or why it is refused. */
 const sizeOf = (limits: Limits, write: Write): number | Refused => {

@@ -17,7 +17,7 @@ import * as Option from "effect/Option"
 import type { CommitRequest, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { deservesCall } from "../../backend/callsInFlight.ts"
+import { deservesCall, maxBatchesInFlight } from "../../backend/callsInFlight.ts"
 import { closedError } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { AttemptState } from "./AttemptState.ts"
@@ -39,13 +39,6 @@ import {
 } from "./PendingCommit.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import { invariant } from "../../core/invariant.ts"
-
-/**
- * Batches that may be in flight at once. The second value is for a store that syncs. There each batch may cost a sync of
- * its own, for which all later batches wait.
- */
-const maxBatches = 8
-const maxSyncedBatches = 4
 
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
@@ -290,7 +283,7 @@ export class GroupCommit {
     // The store must still know the ids of the oldest batch when that batch is sent again. And an overloaded server
     // should get no more at once than it allows for one batch.
     const maxCommits = Math.min(engine.limits.outcomesPerClient / 2, this.throttle?.maxBatchLength ?? Infinity)
-    const max = engine.backend.capabilities.durability === "memory" ? maxBatches : maxSyncedBatches
+    const max = maxBatchesInFlight(engine.backend.capabilities)
     return sentCount + queue.length <= maxCommits && inFlight.length < max && deservesCall(queue.length, sentCount, max)
   }
 

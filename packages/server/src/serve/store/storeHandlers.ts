@@ -27,6 +27,7 @@ import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
+import { withJoinedCommits } from "./withJoinedCommits.ts"
 
 /** The store as the client of this connection may use it. There is no default, because that would have all rights. */
 export class ConnectionStore extends Context.Service<ConnectionStore, Backend["Service"]>()(
@@ -109,7 +110,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
 /** Serves the whole store of the context to every client. */
 export const layerHandlers: Handlers = Layer.provide(
   Layer.fresh(layerStoreHandlers),
-  Layer.effect(ConnectionStore, Backend)
+  Layer.effect(ConnectionStore, Effect.flatMap(Backend, withJoinedCommits))
 )
 
 const encodedChanges = (store: Effect.Effect<Backend["Service"], StoreError>, request: ChangesRequest) => {
