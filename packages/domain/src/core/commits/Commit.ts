@@ -35,6 +35,8 @@ export interface ReadRequest {
   readonly ranges: ReadonlyArray<Range>
   /** The version to read at. If the store no longer has that version, the store answers at a newer version. */
   readonly at?: Version | undefined
+  /** A hint that the reader competes with other processes for a key. The read may wait to share a call with others. */
+  readonly isContended?: true | undefined
 }
 
 export interface ReadReply {

@@ -98,6 +98,8 @@ export class GroupCommit {
     const overwritten =
       reached === "impossible" ? speculativeReads.findOverwritten(attempt.journal, attempt.snapshot) : reached
     if (typeof overwritten === "object") return overwrittenBy(overwritten)
+    const known = attempt.transaction.isContended && writes.length > 0 ? this.conflictInCache(attempt) : undefined
+    if (known !== undefined) return known
     const pending = new PendingCommit(++speculativeReads.position, attempt.version, attempt.journal, writes)
     pending.atMillis = atMillis
     pending.opened = attempt.opened
@@ -105,6 +107,20 @@ export class GroupCommit {
     pending.lineage = reached === "moved" ? speculativeReads.lineage : undefined
     pending.isChained = attempt.snapshot.state === "speculative"
     return this.push(pending)
+  }
+
+  /**
+   * The response to another call may have told the read cache that a read of the attempt has changed. Returns that
+   * conflict, which the store would report a round trip later. A speculative attempt may have read those very changes.
+   */
+  private conflictInCache(attempt: AttemptState): Stale | undefined {
+    const { readCache } = this.engine.backend
+    const { state, version } = attempt.snapshot
+    const newest = readCache?.version() ?? -1
+    if (state === "empty" || state === "speculative" || newest <= version) return undefined
+    const commits = readCache?.recentKeys?.(version, newest, [...attempt.journal.readChannels()]) ?? []
+    const changed = attempt.readsAmong([...new Set(commits.flat())])
+    return changed && { ...changed, local: this.isLocalSince(version, newest) }
   }
 
   /**

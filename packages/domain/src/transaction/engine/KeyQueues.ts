@@ -21,6 +21,8 @@ export interface QueuedTransaction {
   readonly startNumber: number
   /** Whether the transaction has queued for a key before. */
   hasQueued: boolean
+  /** Whether it has queued for a key on which this process has recently lost to another one. */
+  isContended: boolean
   /** The keys that the transaction holds. */
   readonly heldKeys: Array<Key>
 }
@@ -38,10 +40,14 @@ interface KeyQueue {
   readonly waiters: Array<Waiter>
   /** How many times in a row the key was released while nobody waited. */
   idleReleases: number
+  /** So many more transactions that queue here count as contended. */
+  contendedTakes: number
 }
 
 /** A queue is removed when its key was released more than so many times in a row while no transaction waited. */
 const maxIdleReleases = 64
+/** After a conflict with another process, so many transactions on the key count as contended. */
+const maxContendedTakes = 16
 /** Idle queues are removed when there are this many queues, or twice as many as the last removal has left. */
 const minQueuesToClean = 1024
 /**
@@ -71,15 +77,17 @@ export class KeyQueues {
     return this.queues.size
   }
 
-  /** Makes transactions queue for `key` from now on. */
-  startQueue(key: Key): void {
+  /** Makes transactions queue for `key` from now on. `isForeign`: its conflict was with another process. */
+  startQueue(key: Key, isForeign = false): void {
+    const contendedTakes = isForeign ? maxContendedTakes : 0
     const queue = this.queues.get(key)
     if (queue !== undefined) {
       queue.idleReleases = 0
+      if (isForeign) queue.contendedTakes = contendedTakes
       return
     }
     if (this.queues.size >= this.maxQueues) this.removeIdleQueues()
-    this.queues.set(key, { key, holder: undefined, wasChecked: false, waiters: [], idleReleases: 0 })
+    this.queues.set(key, { key, holder: undefined, wasChecked: false, waiters: [], idleReleases: 0, contendedTakes })
   }
 
   /**
@@ -105,6 +113,10 @@ export class KeyQueues {
   take(key: Key, transaction: QueuedTransaction): Effect.Effect<void> | undefined {
     const queue = this.queues.get(key)
     if (queue === undefined || queue.holder === transaction) return undefined
+    if (queue.contendedTakes > 0) {
+      queue.contendedTakes--
+      transaction.isContended = true
+    }
     if (queue.holder !== undefined || queue.waiters.length > 0) return this.wait(key, transaction)
     queue.holder = transaction
     queue.wasChecked = false

@@ -102,6 +102,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
    * key.
    */
   hasQueued = false
+  isContended = false
   /** Number of the current attempt, from 1. */
   number = 1
   /** Why the last attempt ended without a commit. */

@@ -252,7 +252,7 @@ const queueForKeys = (transaction: RunningTransaction, conflicts: Conflicts, sta
     return Effect.void
   }
   transaction.hasQueued = true
-  for (const key of conflicts.keys) keyQueues.startQueue(key)
+  for (const key of conflicts.keys) keyQueues.startQueue(key, !stale.local)
   if (conflicts.keys.size === before && transaction.heldKeys.length === before) return Effect.void
   transaction.releaseKeys()
   return takeKeys(transaction, [...conflicts.keys].sort(), 0)

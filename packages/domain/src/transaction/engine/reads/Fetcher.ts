@@ -121,7 +121,9 @@ export class Fetcher {
 
   private request({ transaction }: AttemptState, request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
     transaction.roundTrips++
-    return this.engine.backend.read(request)
+    // Others wait for a transaction with priority, so its reads must not wait.
+    const isContended = transaction.isContended && !transaction.isPrioritized
+    return this.engine.backend.read(isContended ? { ...request, isContended } : request)
   }
 
   private read(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
