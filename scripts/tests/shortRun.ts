@@ -96,6 +96,7 @@ export const leftOut: ReadonlyArray<string> = [
   "test/billing/service.processes.test.ts",
   "test/bystanders.processes.test.ts",
   "test/callsInFlight.processes.test.ts",
+  "test/connections/outageLog.chaos.test.ts",
   "test/copies/suites.laws.test.ts",
   "test/demo/servers.chaos.test.ts",
   "test/deploy/recipes.processes.test.ts",

@@ -47,6 +47,7 @@ export class Network {
   readonly #proxies: Array<net.Server> = []
   readonly #sockets: Array<net.Socket> = []
   readonly #busyUntilMillis = { up: 0, down: 0 }
+  #isRefusing = false
 
   get open(): ReadonlyArray<Wire> {
     return this.wires.filter(({ isOpen }) => isOpen)
@@ -69,12 +70,27 @@ export class Network {
     return this
   }
 
+  /** Breaks or silences all connections, also new ones. Returns the function that ends this. */
+  beginOutage(how: "refuses" | "is silent"): () => void {
+    const breakAll = () => this.#sockets.forEach((socket) => socket.destroy())
+    for (const wire of this.wires) wire.isSilent = true
+    this.silentHandshakes = Infinity
+    this.#isRefusing = how === "refuses"
+    if (this.#isRefusing) breakAll()
+    return () => {
+      this.silentHandshakes = 0
+      this.#isRefusing = false
+      breakAll()
+    }
+  }
+
   close(): void {
     for (const proxy of this.#proxies) proxy.close()
     for (const socket of this.#sockets) socket.destroy()
   }
 
   #accept(client: net.Socket, port: number, index: number): void {
+    if (this.#isRefusing) return void client.destroy()
     const wire: Wire = { server: index, purpose: "calls", isSilent: this.silentHandshakes > 0, isOpen: true }
     if (wire.isSilent) this.silentHandshakes--
     const server = net.connect({ port, host: "127.0.0.1", noDelay: true })

@@ -23,6 +23,7 @@ import { sharedByCopies } from "@weft/domain/internal/copies"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
+import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { maxKeyBytes } from "./internal/postgres/columns.ts"
@@ -184,7 +185,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const limits = { ...asked, keyBytes: Math.min(asked.keyBytes, maxKeyBytes) }
   const place = `schema "${schema}" of ${options.url === undefined ? "the given client" : withoutPassword(options.url)}`
   const common = Struct.omit(options, ["namespace", "temporary", "limits", "recentBytes", "restartEpochs"])
-  const { notifier, server } = yield* schemas.use([common, yield* currentLeaseMillis], openSchema(common, place))
+  const { logs, notifier, server } = yield* schemas.use([common, yield* currentLeaseMillis], openSchema(common, place))
   const label = `namespace "${namespace}" in ${place}`
   if (!(yield* MayCreate) && !(yield* hasStore(server, schema, namespace, label))) return yield* noStore(label)
   if (temporary) yield* Effect.addFinalizer(() => dropStore(server, schema, namespace, label))
@@ -201,7 +202,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const open = read({ keys: [], ranges: [] })
   // The schema may have been dropped since another store of this process has installed it.
   yield* Effect.catchIf(open, isMissing, () => Effect.andThen(install(server, schema, options.migrate, place), open))
-  return Backend.of({
+  const backend = Backend.of({
     capabilities: {
       name: "postgres",
       durability: server.session()?.isDurable === true ? "disk" : "memory",
@@ -223,6 +224,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     },
     external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })
   })
+  return backendLogs.set(backend, yield* makeBackendLog(open, logs))
 })
 
 const changeSource = (store: PostgresStore, notifier: Notifier.Notifier): ChangeReader.ChangeSource => ({
@@ -291,7 +293,7 @@ type Resolved = Effect.Success<ReturnType<typeof resolve>>
 /** A development server loads this module anew at each reload. With a pool for each, the connections would run out. */
 const schemas = /* @__PURE__ */ sharedByCopies(
   "postgresSchemas",
-  () => new SharedResources<{ readonly server: Server.Server; readonly notifier: Notifier.Notifier }, StoreError>()
+  () => new SharedResources<Effect.Success<ReturnType<typeof openSchema>>, StoreError>()
 )
 
 /** Opens what the stores of one schema share. */
@@ -311,5 +313,5 @@ const openSchema = Effect.fnUntraced(function* (
     yield* Effect.logWarning(`The server of ${place} has fsync off, so a power cut can destroy the store. Turn it on.`)
   const direct = isDirect ? endpoint : undefined
   const listenAt = listenUrl === undefined ? direct : yield* endpointOf(yield* configsOf(listenUrl, tls))
-  return { server, notifier: yield* Notifier.make({ server, schema, listenAt, pollMillis }) }
+  return { server, logs: endpoint.logs, notifier: yield* Notifier.make({ server, schema, listenAt, pollMillis }) }
 })

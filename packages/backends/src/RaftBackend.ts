@@ -41,6 +41,7 @@ import * as Recovery from "@weft/raft/Recovery"
 import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
 import * as TcpTransport from "@weft/raft/TcpTransport"
 import type { Transport } from "@weft/raft/Transport"
+import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
 import { Replica } from "./internal/raft/Replica.ts"
 import { commit, fromRaftError } from "./internal/raft/commit.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
@@ -132,9 +133,20 @@ export const make = Effect.fnUntraced(function* (
   const { join, members = {}, observer = false } = nodeOptions
   if (!observer && (join !== undefined || Object.hasOwn(members, node.id))) yield* awaitPromotion(node, options)
   const reach = LocalNetwork.is(transport) ? "process" : "network"
-  return Context.make(Backend, backendOf(node, machine, { ...options, reach, clock })).pipe(
-    Context.add(Replica, { node })
+  const backend = backendLogs.set(backendOf(node, machine, { ...options, reach, clock }), yield* outageLogOf(node))
+  return Context.make(Backend, backend).pipe(Context.add(Replica, { node }))
+})
+
+/** Calls wait for a leader before they fail. So the log begins to ask as soon as the node has none. */
+const outageLogOf = Effect.fnUntraced(function* (node: RaftNode.RaftNode) {
+  const log = yield* makeBackendLog(Effect.mapError(node.read(), fromRaftError))
+  const why = `Node "${node.id}" has no leader. Check that it reaches a majority of its cluster.`
+  yield* node.events.pipe(
+    Stream.filter((event) => event._tag === "RoleChanged" && event.leader === undefined),
+    Stream.runForEach(() => Effect.sync(() => log.suspect(why))),
+    Effect.forkScoped
   )
+  return log
 })
 
 /** Returns the times of the node. Fails if an election would not fit into the failover time that was set. */

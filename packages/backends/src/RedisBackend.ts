@@ -24,6 +24,7 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { closed, commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
+import { backendLogs, makeBackendLog, type OutageLog } from "@weft/domain/internal/client"
 import { readReplies, writeBatch } from "./internal/redis/commitCodec.ts"
 import * as ChangeReader from "./internal/shared/ChangeReader.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
@@ -108,7 +109,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const options = yield* withAddress(asGiven)
   const given = MachineLimits.make({ ...defaultLimits, ...options.limits })
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
-  const { connection, failoverMillis, storeLabel } = yield* openConnection(options)
+  const { connection, failoverMillis, logs, storeLabel } = yield* openConnection(options)
   const settings = yield* checkSettings(connection, storeLabel)
   if (!connection.hasStore && !(yield* MayCreate)) return yield* noStore(storeLabel)
   const recentBytes =
@@ -138,7 +139,8 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     send: (given, asked) => read(server, given, asked),
     maxCalls: maxReadCalls
   })
-  return Backend.of({
+  server.log = yield* makeBackendLog(batchedRead({ keys: [], ranges: [] }), logs)
+  const backend = Backend.of({
     capabilities: {
       name: "redis",
       get durability() {
@@ -160,10 +162,14 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
       ),
     readCache: cache
   })
+  return backendLogs.set(backend, server.log)
 })
 
-/** The connections of this process, by their settings. */
-const topologies = new SharedResources<Topology, Cause.UnknownError>()
+/** The connections of this process, by their settings, and the logs of the stores that use them. */
+const topologies = new SharedResources<
+  { readonly topology: Topology; readonly logs: Set<OutageLog> },
+  Cause.UnknownError
+>()
 
 const openConnection = Effect.fnUntraced(function* (options: Options) {
   const { database, keys, storeLabel, target } = yield* locate(options)
@@ -174,16 +180,19 @@ const openConnection = Effect.fnUntraced(function* (options: Options) {
   }
   const warn = yield* makeWarn
   const discovered = Effect.acquireRelease(
-    retryWhileUnreachable(() => discover({ ...settings, warn })),
-    (topology) => Effect.sync(topology.close)
+    retryWhileUnreachable(async () => {
+      const logs = new Set<OutageLog>()
+      return { logs, topology: await discover({ ...settings, warn, logs }) }
+    }),
+    ({ topology }) => Effect.sync(topology.close)
   )
-  const topology = yield* Effect.mapError(topologies.use([settings], discovered), openingError(storeLabel))
+  const { logs, topology } = yield* Effect.mapError(topologies.use([settings], discovered), openingError(storeLabel))
   const connected = retryWhileUnreachable(() => connect(topology, keys, database))
   const connection = yield* Effect.mapError(connected, openingError(storeLabel))
   yield* Effect.addFinalizer(() => Effect.sync(() => connection.close()))
   const runSync = Effect.runSyncWith(yield* Effect.context<never>())
   connection.onPolling = () => runSync(warnOnce(pollingWarning, `${storeLabel}: `))
-  return { connection, storeLabel, failoverMillis: topology.failoverMillis?.() }
+  return { connection, logs, storeLabel, failoverMillis: topology.failoverMillis?.() }
 })
 
 const pollingWarning =

@@ -12,7 +12,7 @@ import { wholeOption } from "@weft/domain/extension"
 import { encodeInput, type Ending, toError, type Job, makeRefusal, runJob } from "./workers/workerJobs.ts"
 import type { TupleSpace } from "./TupleSpace.ts"
 import type * as Worker from "./Worker.ts"
-import { asPatient, Outages } from "@weft/domain/internal/client"
+import { asPatient, OutageLog, Outages } from "@weft/domain/internal/client"
 import { closedError } from "@weft/domain/internal/errors"
 
 export type { Ending, Job } from "./workers/workerJobs.ts"
@@ -75,11 +75,13 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
 
     // The space may be in a store, behind a server or in this process.
     const outages = new Outages({
-      label: () => `the tuple space "${space.name}"`,
       isClosed: () => isClosed,
       closedError,
-      probe: Effect.void,
-      fork: yield* FiberSet.makeRuntime()
+      log: new OutageLog({
+        label: `the tuple space "${space.name}"`,
+        probe: Effect.void,
+        fork: yield* FiberSet.makeRuntime()
+      })
     })
     const report = (failure: Worker.Failure<any>): Effect.Effect<void, never, R> =>
       outages

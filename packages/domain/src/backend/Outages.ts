@@ -1,6 +1,6 @@
 /**
  * The one retry by which workers, waits and streams outlive an outage. Each open store and each client has one `Outages`.
- * However many fibers retry, it logs once when an outage begins, and once when it has ended.
+ * It reports each failure to an `OutageLog`.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */
@@ -14,15 +14,13 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as Duration from "effect/Duration"
 import * as Cause from "effect/Cause"
-import { isOutage, isTransient } from "./errors.ts"
+import { isTransient } from "./errors.ts"
+import type { OutageLog } from "./OutageLog.ts"
 import { StoreError } from "./StoreError.ts"
 
 /** The backoff doubles from the first value to the second, in milliseconds. Jitter takes off up to a quarter. */
 const firstBackoffMillis = 10
 const maxBackoffMillis = 1_000
-
-/** An outage has ended if nothing has failed for so many milliseconds, in which each fiber has retried. */
-const calmMillis = 1.5 * maxBackoffMillis
 
 /** Whether a caller would rather wait than fail. After `CommitUnknown`, its calls then find out their outcome. */
 export const IsPatient = /* @__PURE__ */ Context.Reference<boolean>("@weft/IsPatient", { defaultValue: () => false })
@@ -37,20 +35,13 @@ export const asPatient = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<
 export type Retries<E> = (error: E, isFirst: boolean) => boolean
 
 interface Owner {
-  /** What is away, in messages: "the store". */
-  readonly label: () => string
   readonly isClosed: () => boolean
   readonly closedError: () => StoreError
-  /** A cheap call. A retry may hang for long, so the absence of failures does not show that the outage has ended. */
-  readonly probe: Effect.Effect<unknown, unknown>
-  /** Runs an effect until the owner closes. */
-  readonly fork: (effect: Effect.Effect<void>) => unknown
+  readonly log: OutageLog
 }
 
 export class Outages {
   readonly owner: Owner
-  /** The failures of the present outage. 0 if there is none. */
-  private failures = 0
 
   constructor(owner: Owner) {
     this.owner = owner
@@ -94,11 +85,6 @@ export class Outages {
     return Stream.retry(self, Schedule.fromStep(steps)) as Stream.Stream<A, E | StoreError, R>
   }
 
-  /** Counts a failure that will be retried. The first one of an outage is logged. */
-  notice(error: unknown): void {
-    if (StoreError.is(error) && error.isOutage && this.failures++ === 0) this.owner.fork(this.report(error))
-  }
-
   /** Returns the function that one loop calls after each failure. It waits until the next try, or fails if there is none. */
   private backoff<E>(): (error: E) => Effect.Effect<void, E | StoreError> {
     let millis = 0
@@ -106,7 +92,7 @@ export class Outages {
     return (error) =>
       Effect.gen({ self: this }, function* () {
         if (this.owner.isClosed()) return yield* this.owner.closedError()
-        this.notice(error)
+        if (StoreError.is(error) && error.isOutage) this.owner.log.callFailed(error.message)
         const nowMillis = Number(yield* Clock.monotonicTimeNanos) / 1e6
         // A wait does not return when the store is back. So a try that has lasted counts as a success.
         const hasLasted = nowMillis - retryAtMillis > maxBackoffMillis
@@ -117,24 +103,5 @@ export class Outages {
         if (Exit.isFailure(slept)) return yield* Effect.fail(error)
         if (this.owner.isClosed()) return yield* this.owner.closedError()
       })
-  }
-
-  /** Logs the beginning of an outage, waits for its end, and logs that. */
-  private report({ message }: StoreError): Effect.Effect<void> {
-    const { label, probe } = this.owner
-    return Effect.gen({ self: this }, function* () {
-      yield* Effect.logWarning(
-        `Calls to ${label()} fail. Workers, waits and streams retry until it is back. ${message}`
-      )
-      for (let isOver = false; !isOver;) {
-        const before = this.failures
-        yield* Effect.sleep(calmMillis)
-        if (this.failures > before) continue
-        const answers = yield* Effect.match(probe, { onSuccess: () => true, onFailure: (error) => !isOutage(error) })
-        isOver = answers && this.failures === before
-      }
-      this.failures = 0
-      yield* Effect.logInfo(`Calls to ${label()} succeed again.`)
-    })
   }
 }

@@ -11,6 +11,7 @@ import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Markers from "./marker.ts"
 import { closedError, isStoreFailure } from "../backend/errors.ts"
+import { OutageLog } from "../backend/OutageLog.ts"
 import { Outages } from "../backend/Outages.ts"
 import { inBackground } from "../transaction/engine/timers.ts"
 
@@ -55,6 +56,7 @@ export const make = Effect.fnUntraced(function* <E, R>(
     const built = Effect.onError(Layer.buildWithScope(layerOf(index), scope), () => Scope.close(scope, Exit.void))
     const store = Context.get(yield* Effect.provideContext(built, context), Store)
     const label = (store.engine.partitionLabel = `partition ${index} of "${name}"`)
+    store.engine.outages.owner.log.label = label
     indexes.set(store, index)
     return (slots[index]!.partition = { store, count, index, label })
   })
@@ -81,11 +83,13 @@ export const make = Effect.fnUntraced(function* <E, R>(
   const outages = slots.map(
     (_, index) =>
       new Outages({
-        label: () => `partition ${index} of "${name}"`,
         isClosed: () => background.state._tag === "Closed",
         closedError,
-        probe: at(index),
-        fork: (effect) => Effect.runFork(fork(inBackground(effect)))
+        log: new OutageLog({
+          label: `partition ${index} of "${name}"`,
+          probe: at(index),
+          fork: (effect) => Effect.runFork(fork(inBackground(effect)))
+        })
       })
   )
   const all: PartitionStores<E> = { count, at, fork, outages, indexOf: (store) => indexes.get(store) }

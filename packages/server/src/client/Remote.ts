@@ -110,20 +110,13 @@ export const make = (
   options: RemoteOptions = {}
 ): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
   Effect.gen(function* () {
-    const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis }, (error) => outages.notice(error))
+    const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
     const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
     const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
     let isClosing = false
-    const identity = [...routes.keys()].find((tag) => tag.endsWith(".identity"))
-    const outages: Outages = new Outages({
-      label: () => "the server",
-      isClosed: () => isClosing,
-      closedError,
-      probe: identity === undefined ? Effect.void : Effect.suspend(() => client.ask(identity, {})),
-      fork: client.fork
-    })
+    const outages = new Outages({ log: client.log, isClosed: () => isClosing, closedError })
     const write = writer(client, connection, yield* datedCalls, live, routes, outages)
     yield* Effect.addFinalizer(() => Effect.sync(() => (isClosing = true)))
 

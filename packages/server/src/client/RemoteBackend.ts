@@ -26,6 +26,7 @@ import { type CacheRequest, checkFormat, ReadBatcher, ReadCache, StoreClock } fr
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { backendLogs, makeBackendLog } from "@weft/domain/internal/client"
 import { type Call, connect, type Connected, type Sent } from "./connection.ts"
 import { notAnswered } from "./retry.ts"
 import { checkFailover } from "../protocol/pings.ts"
@@ -96,7 +97,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 
   const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis(), clock } as const
 
-  return Backend.of({
+  const backend = Backend.of({
     capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
@@ -105,6 +106,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     raiseEpoch: (above) => ask({ tag: "Store.raiseEpoch" }, (sent) => client("Store.raiseEpoch", { above }, sent)),
     outcome: (id) => ask({ tag: "Store.outcome" }, (sent) => client("Store.outcome", { id }, sent))
   })
+  return backendLogs.set(backend, yield* makeBackendLog(backend.read({ keys: [], ranges: [] }), connection.logs))
 })
 
 type Connection = Connected<RpcGroup.Rpcs<typeof StoreRpcs>>

@@ -17,6 +17,8 @@ export interface Servers {
   readonly onConnect: Set<() => void>
   /** Each of these is called when a connection has ended, or an attempt to connect has failed. */
   readonly onDisconnect: Set<() => void>
+  /** Each of these is called when the connection is silent, or its server says that its store is late. */
+  readonly onSilence: Set<() => void>
   /** The open streams that would fail with their connection. The renewal of a login waits for them while it can. */
   readonly unresumable: { count: number }
 }
@@ -30,6 +32,7 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
     hurry: () => {},
     onConnect: new Set(),
     onDisconnect: new Set(),
+    onSilence: new Set(),
     unresumable: { count: 0 }
   })
 })

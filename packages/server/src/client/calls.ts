@@ -7,7 +7,8 @@ import * as SchemaIssue from "effect/SchemaIssue"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
-import { invalidInput } from "@weft/domain/internal/errors"
+import { OutageLog } from "@weft/domain/internal/client"
+import { invalidInput, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Mode, waits, writes } from "../protocol/Mode.ts"
 import { payloadBytes } from "../protocol/payloadBytes.ts"
@@ -56,8 +57,7 @@ const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect
 export const make = Effect.fnUntraced(function* (
   group: RpcGroup.RpcGroup<any>,
   routes: ReadonlyMap<string, Route>,
-  options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">,
-  onOutage: (error: StoreError) => void
+  options: Pick<Options, "maxTimeoutMillis" | "retry" | "timeout">
 ) {
   /** `undefined` while the client asks, and for a store that has none. */
   const identities = new Map<string | undefined, string | undefined>()
@@ -108,10 +108,21 @@ export const make = Effect.fnUntraced(function* (
       { tag, headers, explain: () => unencodable(tag, present(payload)) },
       payload,
       (next, sent) => send(tag, present(next), sent) as Stream.Stream<unknown, unknown>,
-      resume && { resume, isPatient: true, onOutage }
+      resume && { resume, isPatient: true }
     )
 
-  return { ask, listen, fork: connection.fork, retry: connection.retry, timeoutMillis: connection.timeoutMillis }
+  const identityTag = [...routes.keys()].find((tag) => tag.endsWith(".identity"))
+  const probe = Effect.suspend(() => {
+    // A call would cut the backoff of a page short (`Backoff.ts`).
+    if (!connection.isConnected() && connection.interruption() === undefined)
+      return Effect.fail(unavailable("The client has no connection"))
+    return identityTag === undefined ? Effect.void : ask(identityTag, {})
+  })
+  const { fork, logs, retry, timeoutMillis } = connection
+  const log = new OutageLog({ label: "the server", probe, fork })
+  logs.add(log)
+
+  return { ask, listen, fork, log, retry, timeoutMillis }
 })
 
 const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)

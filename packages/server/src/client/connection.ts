@@ -21,6 +21,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { closed, overloaded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import type { OutageLog } from "@weft/domain/internal/client"
 import { orderHeader } from "../protocol/callOrder.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { receivingPushes } from "../protocol/pushes.ts"
@@ -90,6 +91,18 @@ const reporting = (protocol: Protocol, sendQueue: SendQueue): Protocol => ({
     })
 })
 
+/** Tells `logs` of each retry and each silence. The client adds its log once it is open. */
+const reportsToLogs = (servers: Servers) => {
+  const logs = new Set<OutageLog>()
+  const onRetry = (why: string) => logs.forEach((log) => log.attemptFailed(`The last attempt has failed: ${why}`))
+  const onSilence = () => logs.forEach((log) => log.suspect("The server or its store does not respond."))
+  servers.onSilence.add(onSilence)
+  return Effect.as(
+    Effect.addFinalizer(() => Effect.sync(() => servers.onSilence.delete(onSilence))),
+    { logs, onRetry }
+  )
+}
+
 const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) {
   const { identityOf, maxTimeoutMillis = Number.POSITIVE_INFINITY, waits = new Set<string>() } = options
   const [servers, clock, given] = [yield* Servers, yield* Clock.Clock, yield* RpcClient.Protocol]
@@ -150,6 +163,7 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
 
   return {
     ...servers,
+    ...(yield* reportsToLogs(servers)),
     orClosed,
     client,
     clock,
@@ -204,7 +218,8 @@ const behindBurst = (tag: string, max: number): StoreError =>
   )
 
 /** Retries a call until there is a result or its time is over. A call that was never sent fails with `Unavailable`. */
-const asking = ({ clock, hurry, leave, orClosed, sendQueue, protocol, retry, start, timeoutMillis, waits }: Opened) => {
+const asking = (opened: Opened) => {
+  const { clock, hurry, leave, onRetry, orClosed, sendQueue, protocol, retry, start, timeoutMillis, waits } = opened
   /** The way of a call that has to wait, or whose `first` copy has failed after `spentMillis`. */
   const retried = <A, E>(
     call: Call,
@@ -235,6 +250,7 @@ const asking = ({ clock, hurry, leave, orClosed, sendQueue, protocol, retry, sta
       first,
       leave,
       millis,
+      onRetry,
       retry,
       waits: waits.has(tag)
     }).pipe(Effect.mapError(orClosed))

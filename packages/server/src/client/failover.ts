@@ -68,6 +68,7 @@ class Failover<L extends Link> {
   #isDenied = false
   /** See `Servers`. */
   readonly unresumable = { count: 0 }
+  readonly onSilence = new Set<() => void>()
   readonly #shouldLeave = Latch.makeUnsafe()
 
   constructor(servers: ReadonlyArray<Server>, transport: Transport<L>, failoverMillis: number | undefined) {
@@ -165,6 +166,7 @@ class Failover<L extends Link> {
       yield* this.#shouldLeave.await
       const wasSilent = silentChecks >= maxSilentChecks()
       const order = wasSilent || this.#servers.length === 1 ? this.#order : this.#order.slice(0, -1)
+      if (wasSilent) for (const listener of this.onSilence) listener()
       const found = yield* Effect.option(dial(order, this.#transport, timeouts, timeouts.connectMillis))
       this.#shouldLeave.closeUnsafe()
       if (found._tag === "None") return
@@ -254,6 +256,7 @@ export const layerProtocol = <L extends Link>(
         hurry: failover.backoff.hurry,
         onConnect,
         onDisconnect,
+        onSilence: failover.onSilence,
         unresumable: failover.unresumable
       })
     })

@@ -5,9 +5,8 @@ import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { hasCode } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "./callTimeouts.ts"
-import { denialOf, hasLostStore, isAnswer, notAnswered, refusalForNow, wasNotSent, whyUnanswered } from "./retry.ts"
+import { denialOf, hasLostStore, isAnswer, refusalForNow, wasNotSent, whyUnanswered } from "./retry.ts"
 
 /** Returns the payload by which a stream goes on after its element `last`. */
 export type Resume<P, A> = (payload: P, last: A) => P
@@ -19,12 +18,7 @@ export interface Resumption<P, A> {
    * and as soon as its only server refuses it. That suits the engine, which has retries of its own.
    */
   readonly isPatient: boolean
-  /** Called before each retry, once the stream has been broken for `quietMillis`. */
-  readonly onOutage?: (error: StoreError) => void
 }
-
-/** A change of servers is no outage. It takes less than so many milliseconds. */
-const quietMillis = 1_000
 
 interface Options {
   readonly clock: Clock.Clock
@@ -32,14 +26,16 @@ interface Options {
   readonly timeoutMillis: () => number
   /** See `Servers`. */
   readonly leave: Effect.Effect<void> | undefined
+  /** Called with the reason before each backoff. */
+  readonly onRetry: (why: string) => void
 }
 
 /** The stream fails with the cause of its last copy. */
 export const resuming = <P, A, E>(
   open: (payload: P) => Stream.Stream<A, E>,
   payload: P,
-  { isPatient, onOutage, resume }: Resumption<P, A>,
-  { clock, leave, retry, timeoutMillis }: Options
+  { isPatient, resume }: Resumption<P, A>,
+  { clock, leave, onRetry, retry, timeoutMillis }: Options
 ): Stream.Stream<A, E> =>
   Stream.suspend(() => {
     let next = payload
@@ -66,10 +62,7 @@ export const resuming = <P, A, E>(
       return leave !== undefined && hasLostStore(refusal) ? Effect.as(leave, true) : isPatient && isTransient
     }
     const report = ({ input: cause }: { readonly input: Cause.Cause<E> }) =>
-      Effect.sync(() => {
-        if (steadyMillis(clock) - outageMillis! < quietMillis) return
-        onOutage?.(isAnswer(cause) ? refusalForNow(cause)! : notAnswered("A stream", whyUnanswered(cause)))
-      })
+      Effect.sync(() => onRetry(whyUnanswered(cause)))
     const schedule: Schedule.Schedule<unknown, Cause.Cause<E>> = retry
     return Stream.catchCause(copy, (cause) => Stream.fail(cause)).pipe(
       Stream.retry(Schedule.tap(Schedule.while(schedule, goesOn), report)),

@@ -84,6 +84,8 @@ interface Retries<E> extends Retried {
   readonly leave: Effect.Effect<void> | undefined
   /** Turns the defect of a copy into an error. */
   readonly explained: (cause: Cause.Cause<StoreError>) => Cause.Cause<StoreError>
+  /** Called with the reason before each backoff. */
+  readonly onRetry?: ((why: string) => void) | undefined
   /** Called when a copy has failed, or the time is over. Returns whether that copy has left the client. */
   readonly endCopy: () => boolean
 }
@@ -114,6 +116,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       if (refusal === undefined || !(isLost || leaving !== undefined || hasCode(refusal, "StoreLost")))
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
       lastLoss = refusal.message
+      retries.onRetry?.(lastLoss)
       return Effect.andThen(leaving ?? Effect.void, again)
     }
     refusal = undefined
@@ -125,6 +128,7 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       dated?.freeze()
       onLoss?.()
     }
+    retries.onRetry?.(lastLoss)
     return again
   }
   const next: Effect.Effect<Effect.Effect<A, StoreError>, void> = Effect.matchCauseEffect(copy, {

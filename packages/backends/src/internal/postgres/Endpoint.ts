@@ -7,6 +7,7 @@ import { typeId } from "@weft/domain/core/typeId"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
+import type { OutageLog } from "@weft/domain/internal/client"
 import { makeWarn, type Watch, Watchdog } from "../shared/Watchdog.ts"
 import { maxRowBytes, wantsOtherTls } from "./postgresError.ts"
 import { newTag, openProbe } from "./probe.ts"
@@ -33,6 +34,8 @@ export interface Endpoint {
   readonly connect: (use: Use) => Effect.Effect<Connection, SqlError, Scope.Scope>
   /** Each of these is called before a silent connection is closed. */
   readonly onSilence: Set<() => void>
+  /** The logs of the stores that use the server. */
+  readonly logs: Set<OutageLog>
 }
 
 /** The cause of the failure of a call whose connection was silent. */
@@ -142,9 +145,11 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     if (abandoned.push(tag) > maxAbandoned) abandoned.shift()
   }
   const probe = () => openProbe(inEitherWay(ways, pg.make), abandoned, run)
+  const logs = new Set<OutageLog>()
   const watchdog = new Watchdog(label, probe, {
     replyMillis,
     leaseMillis: yield* currentLeaseMillis,
+    logs,
     warn: yield* makeWarn
   })
   yield* Effect.addFinalizer(() => Effect.sync(() => watchdog.close()))
@@ -173,6 +178,7 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
   })
   const endpoint: Endpoint = {
     connect: (use) => inEitherWay(ways, (config) => connect(config, use)),
+    logs,
     onSilence: shared.onSilence
   }
   return endpoint

@@ -180,7 +180,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       Effect.suspend(() => {
         const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
         const patienceMillis = (failure: CallFailed) => Math.min(maxMillis, transientMillis(failure, isOpening))
-        return withRealClock(retried<Row>(attempt(sql, params), patienceMillis))
+        return withRealClock(retried<Row>(attempt(sql, params), patienceMillis, options.endpoint))
       }),
     session: () => newest
   }
@@ -189,7 +189,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
 
 const retried = <Row>(
   attempt: ReturnType<Attempt>,
-  patienceMillis: (failure: CallFailed) => number
+  patienceMillis: (failure: CallFailed) => number,
+  { logs }: Endpoint
 ): Effect.Effect<Response<Row>, CallFailed> => {
   // Counts from the first failure, so that a process that was paused tries once more.
   let sinceMillis: number | undefined
@@ -203,6 +204,7 @@ const retried = <Row>(
         sinceMillis ??= performance.now()
         if (performance.now() - sinceMillis >= patienceMillis(failure))
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
+        for (const log of logs) log.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
         return Effect.delay(next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun), backoffMillis)
       }
     })

@@ -10,9 +10,10 @@ import { setTimeout as sleep } from "node:timers/promises"
 import type { CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import { nextEpoch, type Version } from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { OutageLog } from "@weft/domain/internal/client"
 import type { Connection, Script } from "./Connection.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
-import { toStoreError, failureOf, isFromReplica, isOffline, type Failure } from "./redisError.ts"
+import { toStoreError, failureOf, isFromReplica, isOffline, textOf, type Failure } from "./redisError.ts"
 import { status } from "./scriptLayout.ts"
 
 export interface Options {
@@ -94,6 +95,8 @@ export class Server {
   /** The current history (see `ScriptResponse`), and the highest version seen in it. */
   history = ""
   highestVersion: Version = 0
+  /** Learns of each failed attempt, once the store is open. */
+  log: OutageLog | undefined
 
   constructor(connection: Connection, options: Options, openCall: Call, statusCall: Call) {
     this.connection = connection
@@ -129,6 +132,7 @@ export class Server {
         // A server that became a replica keeps its connections, though its address may lead to the new primary now.
         if (isFromReplica(error)) this.connection.reconnect()
         this.hasFailed = true
+        this.log?.attemptFailed(`The last attempt on ${storeLabel} has failed: ${textOf(last?.[1] ?? error)}`)
         await sleepFor(backoff, stop)
         backoff = Math.min(backoff * 2, maxRetryMillis)
       }

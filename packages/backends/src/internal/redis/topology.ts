@@ -129,6 +129,7 @@ const ofSentinels = async (redis: typeof Redis, name: string, options: Options):
     replyMillis: options.replyMillis,
     leaseMillis: options.leaseMillis,
     warn: options.warn,
+    logs: options.logs,
     sentinelClient: (url, channels, onEvent) => Clients.sentinelClient(redis, url, options, channels, onEvent),
     // The user, the password and the database in the address are those of the primary.
     primaryClient: (host) => Clients.nodeClient(redis, Object.assign(new URL(options.urls[0]!), { host }).href, options)

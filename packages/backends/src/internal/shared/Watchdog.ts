@@ -13,6 +13,7 @@
  */
 import * as Effect from "effect/Effect"
 import { checksPerSilence, type Timeouts, timeoutsOf, timeoutsOfLease } from "@weft/domain/core/sessions/Timeouts"
+import type { OutageLog } from "@weft/domain/internal/client"
 import { type Probe, Prober } from "./Prober.ts"
 
 export const defaultReplyMillis = timeoutsOf().leaseMillis
@@ -23,6 +24,8 @@ export interface Options {
   /** The other times are parts of this, or of `replyMillis` if that is shorter. */
   readonly leaseMillis: number
   readonly warn: (message: string) => void
+  /** The logs of the stores that use the server. They learn of each probe that fails. */
+  readonly logs?: ReadonlySet<OutageLog> | undefined
 }
 
 /** Returns a `warn` that logs with the caller's services. */
@@ -188,8 +191,12 @@ export class Watch {
   private async probe(silence: Silence): Promise<void> {
     const nextAt = silence.checks + checksPerSilence
     silence.probeAt = Infinity
-    // A probe that fails proves nothing.
-    const isOvertaken = await this.overtakes(silence).catch(() => false)
+    // A probe that fails proves nothing about the connection. But the whole server may be away.
+    const isOvertaken = await this.overtakes(silence).catch(() => {
+      const { label, options } = this.watchdog
+      for (const log of options.logs ?? []) log.suspect(`No response comes from ${label}.`)
+      return false
+    })
     if (isOvertaken) silence.replaceAt = silence.checks + graceChecks
     else silence.probeAt = nextAt
   }

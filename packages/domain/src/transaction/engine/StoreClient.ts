@@ -19,6 +19,8 @@ import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
 import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
 import { weftVersion } from "../../backend/copies.ts"
 import { closed, closedError } from "../../backend/errors.ts"
+import { backendLogs } from "../../backend/backendLogs.ts"
+import { OutageLog } from "../../backend/OutageLog.ts"
 import { Outages } from "../../backend/Outages.ts"
 import { patientReads, type Reads } from "../../backend/patientReads.ts"
 import { inBackground } from "./timers.ts"
@@ -84,13 +86,7 @@ export class StoreClient {
   isClosed = false
   /** Fails with that error then. */
   readonly closed: Deferred.Deferred<never, StoreError> = Deferred.makeUnsafe()
-  readonly outages: Outages = new Outages({
-    label: () => this.partitionLabel ?? "the store",
-    isClosed: () => this.isClosed,
-    closedError: () => this.closedError(),
-    probe: Effect.suspend(() => askForTime(this.backend)),
-    fork: (effect) => this.fork(inBackground(effect), true)
-  })
+  readonly outages: Outages
   /** Reads of `backend` that wait for the end of an outage. */
   readonly patient: Reads
   /** Set if a defect has closed the store. */
@@ -138,6 +134,14 @@ export class StoreClient {
     clientId: string
   ) {
     this.backend = backend
+    const log =
+      backendLogs.get(backend) ??
+      new OutageLog({
+        label: "the store",
+        probe: Effect.suspend(() => askForTime(backend)),
+        fork: (effect) => this.fork(inBackground(effect), true)
+      })
+    this.outages = new Outages({ log, isClosed: () => this.isClosed, closedError: () => this.closedError() })
     this.patient = patientReads(backend, this.outages, Deferred.await(this.closed))
     this.sync = backend.sync
     this.limits = backend.capabilities.limits

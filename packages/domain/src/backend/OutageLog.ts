@@ -1,0 +1,125 @@
+/**
+ * Logs once when an outage begins, and once when it has ended, however many calls fail.
+ *
+ * A store on a network retries a call for half a minute before it fails. So such a store has the log, tells it of each
+ * failed attempt, and shares it with its engines. One failed attempt is no outage: the log first asks the store itself.
+ *
+ * Some calls may fail for ever while the store answers others. The log goes on asking then, so that it sees the next outage.
+ */
+import * as Effect from "effect/Effect"
+import { isOutage } from "./errors.ts"
+
+/** Between two probes, in milliseconds. Each loop that still fails has retried in this time (`Outages.ts`). */
+const roundMillis = 1_500
+
+/** A probe is late after another round. That is counted in so many steps, because this process may itself be blocked. */
+const stepsPerRound = 6
+
+/** If the store answers so many probes in a row while failures go on, these concern only some calls. */
+const steadyRounds = 3
+
+export interface Options {
+  /** What is away, in messages: "the store". */
+  readonly label: string
+  /** A cheap call. A retry may hang for long, so the absence of failures does not show that the outage has ended. */
+  readonly probe: Effect.Effect<unknown, unknown>
+  /** Runs an effect until the owner closes. */
+  readonly fork: (effect: Effect.Effect<void>) => unknown
+}
+
+/**
+ * - `calm`: nothing fails, and nothing is asked.
+ * - `suspect`: probes run, and nothing is logged yet.
+ * - `failing`: the warning is logged.
+ * - `down`: a probe has failed, too.
+ * - `partial`: the store has answered for `steadyRounds`, and some calls still fail.
+ */
+type State = "calm" | "suspect" | "failing" | "down" | "partial"
+
+export class OutageLog {
+  label: string
+  readonly #options: Options
+  #state: State = "calm"
+  #hasFailedInRound = false
+  /** Probes in a row that were answered in time. */
+  #answered = 0
+  /** The message of the last failure. */
+  #why = ""
+
+  constructor(options: Options) {
+    this.label = options.label
+    this.#options = options
+  }
+
+  /** The store may be away. That is logged if it does not answer a probe. */
+  suspect(why: string): void {
+    if (this.#state !== "calm") return
+    this.#state = "suspect"
+    this.#why = why
+    this.#answered = 0
+    this.#options.fork(this.#watch())
+  }
+
+  /** A call is sent again, and its caller still waits. That is also logged if it goes on for `steadyRounds`. */
+  attemptFailed(why: string): void {
+    this.#hasFailedInRound = this.#state !== "calm"
+    this.#why = why
+    this.suspect(why)
+  }
+
+  /** A call has failed. That is logged at once. */
+  callFailed(why: string): void {
+    this.attemptFailed(why)
+    if (this.#state !== "suspect") return
+    this.#state = "failing"
+    this.#options.fork(this.#warning())
+  }
+
+  #warning(): Effect.Effect<void> {
+    return Effect.logWarning(
+      `Calls to ${this.label} fail. Workers, waits and streams retry until it is back. ${this.#why}`
+    )
+  }
+
+  #watch(): Effect.Effect<void> {
+    return Effect.gen({ self: this }, function* () {
+      for (;;) {
+        yield* Effect.sleep(roundMillis)
+        const error = yield* Effect.raceFirst(
+          Effect.match(this.#options.probe, { onSuccess: () => undefined, onFailure: (failure) => failure }),
+          this.#noteLateProbe()
+        )
+        if (isOutage(error)) yield* this.#moveTo("down")
+        else if (!this.#hasFailedInRound) return yield* this.#moveTo("calm")
+        else if (++this.#answered === steadyRounds) yield* this.#moveTo("partial")
+        this.#hasFailedInRound = false
+      }
+    })
+  }
+
+  /** The probe goes on, because its link may only be slow. */
+  #noteLateProbe(): Effect.Effect<never> {
+    return Effect.gen({ self: this }, function* () {
+      for (let step = 0; step < stepsPerRound; step++) yield* Effect.sleep(roundMillis / stepsPerRound)
+      yield* this.#moveTo("down")
+      return yield* Effect.never
+    })
+  }
+
+  /** Changes the state, and returns what to log. */
+  #moveTo(next: "calm" | "down" | "partial"): Effect.Effect<void> {
+    const last = this.#state
+    this.#state = next
+    const recovery = `Calls to ${this.label} succeed again.`
+    switch (next) {
+      case "calm":
+        return last === "suspect" ? Effect.void : Effect.logInfo(recovery)
+      case "down":
+        this.#answered = 0
+        return last === "suspect" || last === "partial" ? this.#warning() : Effect.void
+      case "partial":
+        if (last === "down") return Effect.logInfo(`${recovery} Only some still fail. ${this.#why}`)
+        return last === "suspect" ? this.#warning() : Effect.void
+    }
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * An outage of a real store is logged while the calls still wait, once, and once at its end. The stores have their default
+ * settings. The tests mostly wait, so they run together.
+ */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Logger } from "effect"
+import * as RaftBackend from "@weft/backends/RaftBackend"
+import { DCounter, Store } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
+import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
+import { networkTo } from "./Network.ts"
+import { type Place, stores, typedClients } from "./places.ts"
+
+const makeLog = () => {
+  const lines: Array<string> = []
+  const logger = Logger.make(({ message }) => {
+    const [, what] = /^Calls to the \w+ (fail|succeed again)/.exec(String(message)) ?? []
+    if (what !== undefined) lines.push(what)
+  })
+  const has = (what: string) => until(() => lines.includes(what), { what, pause: Effect.sleep(50), maxPauses: 1000 })
+  /** `call` succeeds, so the warning came before any caller saw a failure. */
+  const check = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown>, mend: Effect.Effect<unknown>) {
+    const since = performance.now() //T
+    const waiting = yield* Effect.forkChild(call)
+    yield* has("fail")
+    console.log("T", performance.now() - since) //T
+    yield* mend
+    yield* Fiber.join(waiting)
+    yield* has("succeed again")
+    assert.deepStrictEqual(lines, ["fail", "succeed again"])
+  })
+  return { layer: Logger.layer([logger]), check }
+}
+
+const law = Effect.fnUntraced(function* <R>({ layer, office, start }: Place<R>, how: "refuses" | "is silent") {
+  const { servers, url } = yield* start
+  const network = yield* networkTo(servers)
+  const log = makeLog()
+  const process = yield* Layer.build(Layer.provideMerge(layer(network.through(url)), log.layer))
+  const write = Effect.provideContext(office.writes.increment, process)
+  yield* write
+  yield* log.check(write, Effect.sync(network.beginOutage(how)))
+})
+
+const register = <R>(place: Place<R>) =>
+  describeUnless(
+    place.lacking,
+    place.name,
+    () => {
+      for (const how of ["refuses", "is silent"] as const) it.live(`the server ${how}`, () => law(place, how), 120_000)
+    },
+    { concurrent: true }
+  )
+
+stores.forEach(register)
+typedClients.forEach(register)
+
+const raftLaw = Effect.fnUntraced(function* () {
+  const log = makeLog()
+  const transport = new LocalNetwork()
+  const logger = yield* Layer.build(log.layer)
+  const node = (id: string) => RaftBackend.layer({ id, transport, members: { a: "a", b: "b", c: "c" } })
+  const [process] = yield* Effect.all(
+    [
+      Effect.provideContext(Layer.build(Store.layer(node("a"))), logger),
+      Layer.build(node("b")),
+      Layer.build(node("c"))
+    ],
+    { concurrency: "unbounded" }
+  )
+  const read = Effect.provideContext(DCounter.make("count").get, process)
+  yield* read
+  transport.isolated.add("a")
+  yield* log.check(
+    read,
+    Effect.sync(() => transport.isolated.clear())
+  )
+})
+
+it.live("a Raft node loses its majority", raftLaw, { concurrent: true, timeout: 120_000 })
