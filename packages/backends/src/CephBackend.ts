@@ -143,6 +143,7 @@ const changes = (store: CephStore, request: ChangesRequest): Stream.Stream<Chang
       try: async (signal) => {
         const { logReader, localState } = store
         const hasStarted = from !== request.from
+        store.assertOpen()
         if (!hasStarted) await logReader.catchUpSafely()
         for (;;) {
           store.assertOpen()

@@ -165,6 +165,7 @@ const runLaw = <E>(
     const seed = chooseSeed()
     const context: LawContext = {
       store: withTestedMethods(first),
+      close: Effect.suspend(() => Scope.close(scope, Exit.void)),
       reopen: layers.reopen && Effect.map(openAgain(layers.reopen), withTestedMethods),
       newEpoch: layers.newEpoch && Effect.map(openAgain(layers.newEpoch), withTestedMethods),
       seed,

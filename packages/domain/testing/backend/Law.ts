@@ -27,6 +27,7 @@ export interface Law {
 
 export interface LawContext {
   readonly store: Store
+  readonly close: Effect.Effect<void>
   /** Closes the store and opens it again. `undefined` if nothing survives that. */
   readonly reopen: Effect.Effect<Store, StoreError> | undefined
   /** Closes the store and opens it in a higher epoch, as after a loss of data. */

@@ -3,6 +3,8 @@
  * acknowledged earlier and may be lost in a power cut.
  */
 import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "../../src/backend/StoreError.ts"
 import { commitToArray } from "./changeLaws.ts"
 import { entryToArray } from "./values.ts"
 import {
@@ -31,6 +33,29 @@ const skipIfVolatile: Law["skip"] = (_, { reopen }) =>
   reopen === undefined ? "nothing is promised to survive" : undefined
 
 export const durabilityLaws: ReadonlyArray<Law> = [
+  {
+    name: "a closed store fails each call with Closed, and writes nothing",
+    skip: ({ durability, reach }) =>
+      durability === "memory" && reach === "process" ? "the store has no file or connection to close" : undefined,
+    run: Effect.fnUntraced(function* ({ close, reopen, store }) {
+      const client = new Client(store, "one")
+      const version = yield* client.write(set("a", "1"))
+      const request = client.request(version, { writes: [set("a", "2")] })
+      yield* close
+      const calls: Record<string, Effect.Effect<unknown, StoreError>> = {
+        read: store.read({ keys: ["a"], ranges: [] }),
+        commit: store.commit([request]),
+        outcome: store.outcome(request.id!),
+        changes: Stream.runDrain(store.changes({ from: version, values: true })),
+        ...(store.raiseEpoch && { raiseEpoch: store.raiseEpoch(version) })
+      }
+      for (const [name, call] of Object.entries(calls)) {
+        const result = yield* Effect.match(call, { onSuccess: () => "success", onFailure: ({ reason }) => reason._tag })
+        assert.equal(result, "Closed", `${name} has ended with ${result}`)
+      }
+      if (reopen !== undefined) assert.deepEqual(yield* contents(yield* reopen, "a"), ["1"])
+    })
+  },
   law("a relaxed commit is checked, visible, streamed and remembered like any other", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")

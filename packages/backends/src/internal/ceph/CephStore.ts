@@ -145,6 +145,7 @@ export class CephStore {
   /** Begins the epoch after that of `above`, unless the store has reached it. */
   async raiseEpoch(above: Version.Version): Promise<void> {
     const { logReader, localState } = this
+    this.assertOpen()
     await logReader.catchUpSafely()
     while (Version.epochOf(localState.version) <= Version.epochOf(above)) {
       this.assertOpen()
