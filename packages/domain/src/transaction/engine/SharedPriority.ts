@@ -147,7 +147,7 @@ export class SharedPriority {
   acquire(footprint: Footprint): Effect.Effect<Key | undefined, StoreError> {
     return Effect.matchEffect(this.write(footprint.toValue(this.engine.clientId)), {
       onSuccess: (key) =>
-        Effect.onInterrupt(this.waitForEarlier(key, footprint), () => Effect.sync(() => this.release(key))),
+        Effect.onError(this.waitForEarlier(key, footprint), () => Effect.sync(() => this.release(key))),
       onFailure: (error) => (error.reason._tag === "Denied" ? Effect.undefined : Effect.fail(error))
     })
   }

@@ -117,7 +117,6 @@ export class SpeculativeReads {
       if (snapshot.state === "speculative" && snapshot.lineage !== lineage) return "impossible"
       if (snapshot.version > version || snapshot.version < this.startVersion) return "impossible"
       if (snapshot.version === version && snapshot.position === position) return "moved"
-      if (snapshot.position < this.forgottenUpTo) return "impossible"
       const overwritten = this.findOverwritten(journal, snapshot)
       if (overwritten !== undefined) return overwritten
     }
