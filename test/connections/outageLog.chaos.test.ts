@@ -21,10 +21,8 @@ const makeLog = () => {
   const has = (what: string) => until(() => lines.includes(what), { what, pause: Effect.sleep(50), maxPauses: 1000 })
   /** `call` succeeds, so the warning came before any caller saw a failure. */
   const check = Effect.fnUntraced(function* (call: Effect.Effect<unknown, unknown>, mend: Effect.Effect<unknown>) {
-    const since = performance.now() //T
     const waiting = yield* Effect.forkChild(call)
     yield* has("fail")
-    console.log("T", performance.now() - since) //T
     yield* mend
     yield* Fiber.join(waiting)
     yield* has("succeed again")
@@ -78,4 +76,5 @@ const raftLaw = Effect.fnUntraced(function* () {
   )
 })
 
-it.live("a Raft node loses its majority", raftLaw, { concurrent: true, timeout: 120_000 })
+// The start of a server blocks this process, which would be an outage for the nodes in it. So this test runs alone.
+it.live("a Raft node loses its majority", raftLaw, 120_000)

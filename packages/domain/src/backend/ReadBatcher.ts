@@ -129,8 +129,10 @@ export const make = Effect.fnUntraced(function* (
     })
 })
 
-const areAllContended = (queue: ReadonlySet<QueuedRead>): boolean =>
-  queue.values().every(({ request }) => request.isContended === true)
+const areAllContended = (queue: ReadonlySet<QueuedRead>): boolean => {
+  for (const { request } of queue) if (request.isContended !== true) return false
+  return true
+}
 
 const resultWithoutCall = (cache: ReadCache, request: ReadRequest): Exit.Exit<ReadReply, StoreError> | undefined => {
   const invalid = request.ranges.find(hasInvalidLimit)
