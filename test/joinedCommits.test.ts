@@ -2,7 +2,7 @@
  * A server joins the batches of its clients. The law: each batch has the replies and the effect that it would have had alone,
  * and only its own errors.
  */
-import { Array, Context, Effect, Exit, Fiber, Layer, Redacted, type Scope, Semaphore } from "effect"
+import { Array, Clock, Context, Effect, Exit, Fiber, Layer, Redacted, type Scope } from "effect"
 import { expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import { Backend, type Capabilities } from "@weft/domain/Backend"
@@ -36,12 +36,16 @@ const slowStore = (
   durability: Capabilities["durability"] = "disk"
 ) => {
   const inner = MemoryBackend.make({ limits: { batchRequests: 24 } })
-  const disk = Semaphore.makeUnsafe(1)
+  let busyUntilMillis = 0
+  const sync = Effect.flatMap(Clock.currentTimeMillis, (now) => {
+    busyUntilMillis = Math.max(now, busyUntilMillis) + 5
+    return Effect.sleep(busyUntilMillis - now)
+  })
   const calls: Array<Requests> = []
   const commit = (requests: Requests) =>
     Effect.suspend(() => {
       calls.push(requests)
-      return around(Effect.tap(inner.commit(requests), disk.withPermit(Effect.sleep(5))), requests)
+      return around(Effect.tap(inner.commit(requests), sync), requests)
     })
   return { calls, store: { ...inner, sync: undefined, commit, capabilities: { ...inner.capabilities, durability } } }
 }
@@ -152,6 +156,14 @@ test("a client that leaves withdraws its waiting batch, and does not end a joine
   yield* Effect.delay(Fiber.interrupt(late), 7)
   yield* Fiber.join(staying)
   expect(yield* contents(joined, "early", "n")).toEqual([undefined, 2])
+})
+
+test("on a disk, batches wait for a joined call, however small", function* () {
+  const { calls, occupy, start } = yield* setUp()
+  const first = yield* occupy
+  yield* Effect.all([start(1), start(2), Fiber.awaitAll(first)])
+  yield* Fiber.awaitAll([yield* start(3), yield* start(4)])
+  expect(calls.map(({ length }) => length)).toEqual([1, 1, 1, 1, 2, 2])
 })
 
 test("batches pass calls that hang", function* () {

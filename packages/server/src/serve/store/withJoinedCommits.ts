@@ -2,7 +2,7 @@
  * Joins the small batches of a server's clients into one call of the store, so that they share a sync. Rights and limits
  * are checked before, for each client.
  *
- * A batch is sent at once while fewer are in flight than one client may have. So a lone client never waits. Further
+ * Joining begins when as many batches are in flight as one client may have. So a lone client never waits. Further
  * batches wait for a call to end, and share the next one. With 16 quiet clients, a sync then has 8 commits instead of 1.
  *
  * The failure of a joined call may be the fault of one batch, and its error may name that batch's keys. So no client
@@ -54,6 +54,8 @@ class Joiner {
   readonly #waiting = new Set<WaitingBatch>()
   /** The number of small batches in the calls in flight. */
   #inFlight = 0
+  /** The number of these calls that have several batches. */
+  #joinedCalls = 0
   /** Runs while batches wait. */
   #timer: Fiber.Fiber<void> | undefined
 
@@ -77,8 +79,11 @@ class Joiner {
     if (size === 0) return
     const { capabilities } = this.#store
     const max = maxBatchesInFlight(capabilities)
-    // One disk makes one sync at a time, so a further call would only wait in the store.
-    const isDue = capabilities.durability === "disk" ? this.#inFlight < max : deservesCall(size, this.#inFlight, max)
+    // One disk makes one sync at a time, so beside a joined call a further one would only wait in the store.
+    const isDue =
+      capabilities.durability === "disk"
+        ? this.#joinedCalls === 0 && this.#inFlight < max
+        : deservesCall(size, this.#inFlight, max)
     if (isDue) this.#sendAll()
     else this.#timer ??= this.#fork(this.#sendLater)
   }
@@ -101,8 +106,10 @@ class Joiner {
   #send(batches: ReadonlyArray<WaitingBatch>): void {
     const store = this.#store
     this.#inFlight += batches.length
+    if (batches.length > 1) this.#joinedCalls++
     this.#fork(Effect.suspend(() => store.commit(joinBatches(batches)))).addObserver((exit) => {
       this.#inFlight -= batches.length
+      if (batches.length > 1) this.#joinedCalls--
       this.#sendIfDue()
       if (batches.length === 1) batches[0]!.resume(exit)
       else if (Exit.isSuccess(exit))
