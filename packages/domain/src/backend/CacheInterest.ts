@@ -9,7 +9,6 @@
 import type { CommitKeys } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { type Channel, everything, prefixesOf } from "../core/keys/Channels.ts"
-import { perCollection } from "../core/SystemKeys.ts"
 
 /** What a channel begins with, and the most that it saves up, in keys. */
 const firstCredit = 128
@@ -30,16 +29,6 @@ const patienceCalls = 1024
 const commitBytes = 16
 
 const allKeys: ReadonlyArray<Channel> = [everything]
-
-/**
- * Returns fewer channels that have all keys of the given ones. A collection has the keys of its parts. Each collection
- * also has a channel for its Schemas, which change so rarely that it is cheaper to hear those of all.
- */
-const shortened = (channels: ReadonlyArray<Channel>): ReadonlyArray<Channel> => {
-  const { schemas } = perCollection
-  const all = new Set(channels.map((channel) => (channel.startsWith(schemas) ? schemas : channel)))
-  return [...all].filter((channel) => prefixesOf(channel).every((wider) => wider === channel || !all.has(wider)))
-}
 
 interface Used {
   /** The channels that have its keys, too, and itself. */
@@ -69,7 +58,12 @@ export class CacheInterest {
     if (++this.calls % patienceCalls === 0)
       for (const [channel, { usedAt }] of this.used) if (usedAt < this.calls - patienceCalls) this.used.delete(channel)
     const heard = this.calls > this.filtersUntil ? allKeys : this.heard()
-    return heard.includes(everything) ? allKeys : shortened(heard)
+    return heard.includes(everything) ? allKeys : heard.filter((channel) => !this.isPartOfHeard(channel))
+  }
+
+  /** A call need not name a part of a collection that it names as a whole. */
+  private isPartOfHeard(channel: Channel): boolean {
+    return this.used.get(channel)!.within.some((wider) => wider !== channel && (this.used.get(wider)?.credit ?? 0) > 0)
   }
 
   private heard(): ReadonlyArray<Channel> {

@@ -76,13 +76,7 @@ it("a retry sends no commit whose conflict the read cache knows", () => {
   return new Sim().run(Effect.scoped(program))
 })
 
-it("a call names one channel for each collection, and one for all Schemas", () => {
-  const keys = ["a", "b"].flatMap((name) => [
-    encode([name, true, 1]),
-    encode([name, null, "indexes"]),
-    encode([null, "schema", name])
-  ])
-  const onlyPart = encode(["c", null, "indexes"])
-  const { channels } = new ReadCache().ask({ keys: [...keys, onlyPart], ranges: [] })
-  expect(channels).toEqual([encode(["a"]), encode([null, "schema"]), encode(["b"]), onlyPart])
+it("a call does not name the parts of a collection that it names", () => {
+  const keys = [encode(["a", true, 1]), encode(["a", null, "indexes"]), encode(["b", null, "indexes"])]
+  expect(new ReadCache().ask({ keys, ranges: [] }).channels).toEqual([encode(["a"]), keys[2]])
 })
