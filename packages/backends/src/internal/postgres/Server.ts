@@ -204,7 +204,9 @@ const retried = <Row>(
         sinceMillis ??= performance.now()
         if (performance.now() - sinceMillis >= patienceMillis(failure))
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
-        for (const log of logs) log.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
+        // Each log probes the server, and a process may have a thousand tenants there. So one speaks for all.
+        const [log] = logs
+        log?.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
         return Effect.delay(next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun), backoffMillis)
       }
     })
