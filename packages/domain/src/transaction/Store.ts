@@ -118,7 +118,7 @@ export interface StoreStatics<Id> {
   /**
    * Runs an effect as a transaction while all other writers wait, including those of other processes. They wait for at
    * most about ten times `priorityLeaseMillis`. After that the transaction competes with them as usual. Use it for
-   * maintenance only.
+   * maintenance only. Can't run inside another kind of transaction.
    *
    * - Errors: as `Tx.transact`.
    * - Conflicts: none while the others wait.

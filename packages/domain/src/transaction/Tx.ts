@@ -51,7 +51,7 @@ export interface Options {
    * flight.
    */
   readonly timeout?: Duration.Input
-  /** Name of the transaction in messages, spans and metrics. */
+  /** Name of the transaction in messages, spans and metrics. A nested one has no span and no metrics of its own. */
   readonly label?: string
   /** `false`: after repeated conflicts, don't make other processes wait for this transaction. Default: `true`. */
   readonly escalate?: boolean
@@ -118,7 +118,8 @@ const noOptions = {}
 /** Runs a transaction with options. */
 export const transactWith: {
   /**
-   * Runs a transaction with options. In a nested transaction they have no effect, but their errors stay in the type.
+   * Runs a transaction with options. They also hold in a nested transaction: its `retry` and `timeout` count the
+   * conflicts and waits of the transaction around it, and their errors come from the nested call.
    *
    * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was
    *   written then.

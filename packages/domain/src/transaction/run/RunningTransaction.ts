@@ -13,12 +13,13 @@ import { Footprint } from "../../core/commits/Footprint.ts"
 import type { Durability, Taken } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import type { Conflict, Policy } from "../RetryPolicy.ts"
+import type { Policy } from "../RetryPolicy.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { AttemptState, CommitHook, TransactionState } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { PrioritizedTransaction } from "../engine/LocalPriority.ts"
 import { labelOf, type OperationEffect } from "./OperationSpec.ts"
+import type { NestedLimits, PolicyState } from "./NestedLimits.ts"
 import type { Progress } from "./timeLimit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
@@ -71,7 +72,7 @@ const noOptions: TransactOptions = {}
 const maxCountedKeys = 8
 
 /** The conflicts of a transaction. Created at the first one. */
-export interface Conflicts {
+export interface Conflicts extends PolicyState {
   /**
    * The keys that the transaction queues for: each key that had a conflict, and the bounds of each range that had one.
    */
@@ -82,8 +83,6 @@ export interface Conflicts {
   readonly startMillis: number
   /** The time of the first conflict with another process since the last wait. */
   foreignSinceMillis: number
-  /** The state of the caller's retry policy. */
-  policyStep: ((now: number, input: Conflict) => Effect.Effect<[unknown, Duration.Duration], unknown>) | undefined
 }
 
 export class RunningTransaction implements PrioritizedTransaction, TransactionState {
@@ -142,6 +141,10 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   /** For how many calls its time stands. If that is 0, it is not timed. */
   private timeWeight = 0
   declare private beganMillis: number
+  /** Set by the first nested transaction with `retry` or `timeout`. */
+  declare nested: NestedLimits | undefined
+  /** The option `escalate` of nested transactions. `false` if one of them says so. */
+  declare nestedEscalate: boolean | undefined
 
   constructor(
     engine: Engine,
@@ -171,6 +174,16 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
 
   get isOneOperation(): boolean {
     return typeof this.operationOrLabel === "object"
+  }
+
+  /** The option `escalate`. If this transaction and its nested ones disagree, `false` holds. */
+  get escalate(): boolean | undefined {
+    return this.nestedEscalate === false ? false : (this.options.escalate ?? this.nestedEscalate)
+  }
+
+  /** Limits a wait between two attempts by the `timeout` of nested transactions. */
+  withinNestedTimeouts<E>(wait: Effect.Effect<void, E>): Effect.Effect<void, E> {
+    return this.nested?.untilFirstTimeout(wait, () => this.releaseAll()) ?? wait
   }
 
   clock(): Clock.Clock {
@@ -232,6 +245,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     if (conflicts === undefined) return
     conflicts.local = conflicts.foreign = 0
     conflicts.policyStep = undefined
+    this.nested?.resetPolicies()
     this.footprint = undefined
   }
 

@@ -10,6 +10,7 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import * as Schedule from "effect/Schedule"
 import { Footprint } from "../../core/commits/Footprint.ts"
@@ -19,6 +20,7 @@ import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { RetriesExhausted } from "../TxError.ts"
 import type { Attempt } from "./Attempt.ts"
+import type { PolicyState } from "./NestedLimits.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
 import { IsYielding, ProgramPolicy } from "../engine/Policy.ts"
 import type { Conflicts, RunningTransaction } from "./RunningTransaction.ts"
@@ -90,8 +92,7 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
     }
     engine.metrics.conflict(stale.keys, stale.local)
     transaction.countConflict(stale)
-    const policy = transaction.options.retry ?? programPolicyOf(transaction)
-    const delayed = policy === undefined ? undefined : applyPolicy(transaction, policy, conflicts, stale)
+    const delayed = applyPolicies(transaction, conflicts, stale)
     transaction.number++
     transaction.reason = "conflict"
     const next = Effect.suspend(() => prepareNextAttempt(transaction, attempt, conflicts, stale))
@@ -110,15 +111,15 @@ const prepareNextAttempt = (
   conflicts: Conflicts,
   stale: Stale
 ): Effect.Effect<void, StoreError> => {
-  const { engine, options } = transaction
+  const { engine, escalate, options } = transaction
   if (Context.get(transaction.context, IsYielding)) return Effect.void
   // A transaction with priority makes other writers wait. The body of an external transaction may be slow, so it gets
   // priority only if its caller asks for it with `escalate`.
-  if (options.external !== undefined && options.escalate !== true) return Effect.void
+  if (options.external !== undefined && escalate !== true) return Effect.void
   const footprint = transaction.addToFootprint(attempt.journal)
   const hasManyKeys = conflicts.keys.size > maxQueuedKeys
   const needsSharedPriority =
-    conflicts.foreign >= sharedPriorityAfter && options.escalate !== false && starves(transaction, conflicts, footprint)
+    conflicts.foreign >= sharedPriorityAfter && escalate !== false && starves(transaction, conflicts, footprint)
   if (!needsSharedPriority && conflicts.local < (hasManyKeys ? priorityAfterManyKeys : priorityAfter))
     return queueForKeys(transaction, conflicts, stale)
   transaction.releaseKeys()
@@ -154,8 +155,8 @@ const starves = (
  * Whether a transaction can afford to wait longer for priority: it has no retry policy and no timeout that could end it
  * first, and has not asked for priority by `escalate`.
  */
-const isPatient = ({ conflicts, options }: RunningTransaction): boolean =>
-  conflicts?.policyStep === undefined && options.timeout === undefined && options.escalate !== true
+const isPatient = ({ conflicts, escalate, nested, options }: RunningTransaction): boolean =>
+  conflicts?.policyStep === undefined && options.timeout === undefined && nested === undefined && escalate !== true
 
 const acquireSharedPriority = (
   transaction: RunningTransaction,
@@ -205,28 +206,41 @@ const programPolicyOf = ({ context, engine }: RunningTransaction): Policy | unde
   return policy === "default" ? undefined : policy
 }
 
+/** Returns the delay that a policy gives after a conflict, or nothing if it gives up. */
+const nextDelay = Effect.fnUntraced(function* (state: PolicyState, policy: Policy, now: number, conflict: Conflict) {
+  state.policyStep ??= yield* Schedule.toStep(toSchedule(policy))
+  return Option.map(yield* Effect.option(state.policyStep(now, conflict)), ([, delay]) => delay)
+})
+
 /**
- * Asks the caller's policy what to do after a conflict, and sleeps for its delay. Returns whether there was a delay.
- * Fails if the policy gives up.
+ * Asks the policies of a transaction and of its nested ones what to do after a conflict, and sleeps for the longest
+ * delay. The effect returns whether there was a delay, and fails if the transaction's own policy gives up. Returns
+ * `undefined` if there is no policy.
  */
-const applyPolicy = (
+const applyPolicies = (
   transaction: RunningTransaction,
-  policy: Policy,
   conflicts: Conflicts,
   stale: Stale
-): Effect.Effect<boolean, any> => {
+): Effect.Effect<boolean, any> | undefined => {
+  const nested = transaction.nested?.open.filter(({ options }) => options.retry !== undefined) ?? []
+  const policy = transaction.options.retry ?? (nested.length === 0 ? programPolicyOf(transaction) : undefined)
+  if (policy === undefined && nested.length === 0) return undefined
   const attempt = transaction.number
   return Effect.gen(function* () {
     const now = yield* Clock.currentTimeMillis
     const conflict: Conflict = { ...stale, attempt, elapsedMillis: now - conflicts.startMillis }
-    conflicts.policyStep ??= yield* Schedule.toStep(toSchedule(policy))
-    const next = yield* Effect.result(conflicts.policyStep(now, conflict))
-    if (next._tag === "Failure") {
+    const own = policy === undefined ? Option.some(Duration.zero) : yield* nextDelay(conflicts, policy, now, conflict)
+    if (Option.isNone(own)) {
       const cause = new RetriesExhausted({ label: transaction.label, conflict })
       const isInType = transaction.options.retry !== undefined
       return yield* Effect.fail(isInType ? cause : unavailable(cause.message, { cause, code: "Contended" }))
     }
-    const [, delay] = next.success
+    let delay = own.value
+    for (const call of nested) {
+      const next = yield* nextDelay(call, call.options.retry!, now, conflict)
+      if (Option.isSome(next)) delay = Duration.max(delay, next.value)
+      else call.failure = new RetriesExhausted({ label: call.options.label, conflict })
+    }
     if (!Duration.isPositive(delay)) return false
     // Other transactions must not wait while this transaction sleeps, so it releases its keys and priorities. The delay
     // replaces the queue, so its next attempt does not queue either.

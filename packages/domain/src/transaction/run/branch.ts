@@ -10,10 +10,33 @@ import * as StoreError from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import { Attempt } from "./Attempt.ts"
 import { restart, restartExit, retryExit } from "../engine/signals.ts"
+import { NestedLimits } from "./NestedLimits.ts"
+import type { TransactOptions } from "./RunningTransaction.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { isPromise, returnedPromise } from "./promises.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
+
+/** Runs a nested transaction. Each of its options holds, or is refused. */
+export const nestedTransaction = (
+  self: AnyEffect,
+  parent: Attempt,
+  fiber: Fiber.Fiber<any, any>,
+  options: TransactOptions
+): AnyEffect => {
+  const { transaction } = parent
+  if (options.locked === true && transaction.options.locked !== true)
+    return Exit.die(
+      new Error(
+        "Store.runLocked can't stop other writers inside a transaction that has begun. Put it around the outermost transaction."
+      )
+    )
+  if (options.escalate !== undefined && transaction.nestedEscalate !== false)
+    transaction.nestedEscalate = options.escalate
+  if (options.retry === undefined && options.timeout === undefined) return branch(self, parent, fiber)
+  transaction.nested ??= new NestedLimits(transaction.clock())
+  return Effect.flatMap(transaction.nested.limit(self, options), (limited) => branch(limited, parent, fiber))
+}
 
 /**
  * Runs `self` as a branch of an attempt. The branch's writes are kept only if it succeeds. If the branch asks to wait

@@ -14,7 +14,7 @@ import { requeueTaken, itemsTakenBy, splitTaken, type TakenItems } from "../../c
 import { StoreError } from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import { Attempt } from "./Attempt.ts"
-import { branch } from "./branch.ts"
+import { nestedTransaction } from "./branch.ts"
 import { NamespaceMismatch, NothingToWaitFor } from "./defects.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { type Fence, Fences, fencesOf, firstLost } from "./LockFences.ts"
@@ -169,7 +169,7 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
     }
     if (attempt.engine !== engine)
       return inOtherEngine(transact(self, store, options), options.label ?? "transaction", store, engine, attempt)
-    return branch(self, attempt, fiber)
+    return nestedTransaction(self, attempt, fiber, options)
   })
 
 /**
@@ -270,7 +270,10 @@ const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommi
 const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffect => {
   const { engine, fiber, operationOrLabel } = transaction
   const attempt = new Attempt(engine, transaction)
-  if (transaction.attempt !== undefined) engine.reader.prepareRetry(attempt, transaction.attempt)
+  if (transaction.attempt !== undefined) {
+    engine.reader.prepareRetry(attempt, transaction.attempt)
+    transaction.nested?.beginAttempt()
+  }
   transaction.attempt = attempt
   engine.stats.attempts++
   let body = self
@@ -364,7 +367,8 @@ const commitInMemory = (
 /** Starts the next attempt after a conflict. `afterConflict` first backs off, queues for keys or gets priority. */
 const startAgain = (transaction: RunningTransaction, attempt: Attempt, self: AnyEffect): AnyEffect => {
   transaction.endAttempt()
-  return Effect.flatMap(afterConflict(transaction, attempt), () => startAttempt(transaction, self))
+  const prepared = transaction.withinNestedTimeouts(afterConflict(transaction, attempt))
+  return Effect.flatMap(prepared, () => startAttempt(transaction, self))
 }
 
 /**
@@ -381,7 +385,7 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
   // first. A body of several operations may also wait for something else. A transaction under a lock must also notice
   // the loss of the lock.
   const turn = operationOrLabel === self ? engine.waitQueues.join(transaction) : undefined
-  const changed = turn ?? waitForChange(engine, attempt)
+  const changed = turn ?? transaction.withinNestedTimeouts(waitForChange(engine, attempt))
   const announced = Effect.withFiber((fiber) => {
     fiber.getRef(OnWait)?.()
     return transaction.options.aroundWait?.(changed) ?? changed
