@@ -13,7 +13,7 @@ import * as Option from "effect/Option"
 import * as Persistence from "effect/persistence/Persistence"
 import * as Schema from "effect/Schema"
 import * as JsonCodec from "../schema/json/JsonCodec.ts"
-import { independently } from "../transaction/external/strayWrites.ts"
+import { withoutCommit, withOwnCommits } from "../transaction/run/ownCommits.ts"
 import { Store } from "../transaction/Store.ts"
 import * as DMap from "../collections/map/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -28,7 +28,7 @@ export interface Options {
 
 /**
  * Provides the `BackingPersistence` that `Persistence.layer` needs. Results that have expired are deleted. `setMany`
- * sets all entries or none.
+ * sets all entries or none. All callers share the results, so it never joins a caller's transaction.
  */
 export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.Layer<
   Persistence.BackingPersistence,
@@ -47,7 +47,11 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
     Effect.map(Store, (store) => {
       const run = <A>(self: Effect.Effect<A, StoreError, Store>) =>
         Effect.mapError(
-          independently(Effect.provideService(self, Store, store)),
+          Effect.provideService(
+            withOwnCommits("WeftPersistence", self, () => withoutCommit(self, Store)),
+            Store,
+            store
+          ),
           (cause) => new Persistence.PersistenceError({ message: cause.message, cause })
         )
       const make = (storeId: string): Persistence.BackingPersistenceStore => {

@@ -1,6 +1,7 @@
 /**
  * Transactions. `transact`, `transactWith` and `fn` run one. Inside, use `retry`, `check`, `orElse`, `onCommit` and
- * `attempt`. `live` streams the results of one that only reads. `explain` says what one would do.
+ * `attempt`. `live` streams the results of one that only reads. `explain` says what one would do. `outside` and
+ * `resolver` are for Effect's caches and batches.
  *
  * Each operation of a collection is a transaction of its own, unless it runs inside another one. Then it joins that
  * one.
@@ -8,11 +9,13 @@
  * The body may run several times, but its writes take effect once. Put side effects that can't be undone into
  * `onCommit`.
  */
-import * as Context from "effect/Context"
+import type * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { dual } from "effect/Function"
 import type * as Fiber from "effect/Fiber"
+import type * as Request from "effect/Request"
+import type { RequestResolver } from "effect/RequestResolver"
 import * as Stream from "effect/Stream"
 import type { Attempt } from "./run/Attempt.ts"
 import { branch } from "./run/branch.ts"
@@ -21,7 +24,9 @@ import { liveQuery } from "./run/liveQuery.ts"
 import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./run/withVersion.ts"
 import { TransactionEnded } from "./run/defects.ts"
-import { retryExit } from "./engine/signals.ts"
+import { outsideTransactions, withoutTransaction } from "./run/outsideTransactions.ts"
+import { perTransaction } from "./sharing/resolver.ts"
+import { refuseSharedWork } from "./sharing/sharedWork.ts"
 import type { StoreKey } from "./engine/StoreKey.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Explanation } from "./Explanation.ts"
@@ -29,7 +34,7 @@ import type { Needs } from "./Needs.ts"
 import type { Policy } from "./RetryPolicy.ts"
 import { Store } from "./Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { Transaction } from "./Transaction.ts"
+import type { Transaction } from "./Transaction.ts"
 import type { RetriesExhausted, TransactionTimeout } from "./TxError.ts"
 import type { NoPromise } from "./run/promises.ts"
 
@@ -191,8 +196,8 @@ export const versioned = <A, E, R, const O extends Options = {}>(
  *
  * The round trips are those to a remote store if nothing is in the cache. So a test in memory finds the same ones as
  * production. The body runs at least twice, and its `onCommit` effects never. A `WeftRateLimiter` answers as it would, but
- * takes no token, and is not in the result. What the body does outside the store or on another runtime, such as your own
- * SQL, is not undone. Can't run inside another transaction.
+ * takes no token, and is not in the result. What the body does in `Tx.outside`, on another runtime, or outside the
+ * store, such as your own SQL, is not undone. Can't run inside another transaction.
  *
  * - Errors: those of the effect, and `StoreError`.
  * - Conflicts: those of a transaction that only reads.
@@ -388,8 +393,9 @@ export const fn: {
  * ```
  */
 export const retry: Effect.Effect<never, never, Transaction> = Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
-  current(fiber).addWaitingFiber(fiber)
-  return retryExit
+  const attempt = current(fiber)
+  attempt.addWaitingFiber(fiber)
+  return refuseSharedWork(fiber, attempt) ?? attempt.retryExit
 })
 
 /**
@@ -495,10 +501,52 @@ export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Ef
   Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
     const attempt = current(fiber)
     const after = attempt.transaction.options.external?.contextAfterCommit(fiber.context) ?? fiber.context
-    const context = Context.omit(Transaction)(after as Context.Context<any>) as Context.Context<R>
+    const context = withoutTransaction(after) as Context.Context<R>
     attempt.onCommit({ effect: Effect.provideContext(effect, context) as Effect.Effect<unknown> })
-    return Effect.void
+    return refuseSharedWork(fiber, attempt) ?? Effect.void
   })
+
+/**
+ * Runs an effect outside the current transaction, if there is one. Use it for work whose result other callers share, such
+ * as the lookup of a `Cache`. The effect sees only committed data. Its writes commit at once, stay after a rollback, and
+ * happen again if the body calls it again. It stays under the caller's locks.
+ *
+ * - Errors: those of the effect.
+ * - Conflicts: what it reads is not checked when the current transaction commits. If it writes what that transaction
+ *   has read, that one runs again, perhaps without end.
+ * - Cost: that of the effect.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DRef, Store, Tx } from "@weft/domain"
+ *
+ * const tax = DRef.make("tax", { value: Schema.Int, initial: 19 })
+ *
+ * const program = Effect.gen(function* () {
+ *   const cachedTax = yield* Effect.cachedWithTTL(Tx.outside(tax.get), "1 minute")
+ *   console.log(yield* Tx.transact(Effect.andThen(tax.set(7), cachedTax))) // => 19
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const outside = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.withFiber((fiber) => {
+    const withoutSql = attemptOf(fiber)?.transaction.options.external?.contextAfterCommit(fiber.context)
+    return Effect.setContext(outsideTransactions(self), (withoutSql ?? fiber.context) as Context.Context<R>)
+  })
+
+/**
+ * Makes a `RequestResolver` run one batch for each transaction, inside that transaction. A nested transaction has its own
+ * batch, and requests outside of transactions share one. A transaction that uses the store through a plain resolver dies
+ * with `SharedWorkInTransaction`. So does one whose resolver keeps its results (`withCache`, `asCache`, `persisted`).
+ *
+ * - Errors: if a batch fails, only its own requests do.
+ * - Conflicts: what a batch reads and writes counts for its transaction.
+ * - Cost: a fiber for each batch.
+ */
+export const resolver = <A extends Request.Any>(self: RequestResolver<A>): RequestResolver<A> => perTransaction(self)
 
 /**
  * Returns the number of this attempt, counted from 1, and why the previous one ended.

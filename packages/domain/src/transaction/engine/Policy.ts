@@ -6,7 +6,7 @@ import * as Context from "effect/Context"
 import type * as Schedule from "effect/Schedule"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { hideSqlTransaction } from "../external/CurrentSqlTransaction.ts"
+import { hideForeignTransactions } from "../external/strayWrites.ts"
 
 /** A conflict, as a policy sees it. It does not fail the transaction by itself. */
 export interface Conflict {
@@ -49,10 +49,10 @@ export const ProgramPolicy = Context.Reference<Policy | "default" | undefined>("
 /**
  * Returns the context for background work of a store, such as heartbeats and cleanups. The application's retry policy
  * may wait long or give up, which would cost a session its lease. So this resets the policy. It also hides the SQL
- * transaction in which the work was started.
+ * transaction or the `Effect.tx` in which the work was started.
  */
 export const withDefaultPolicy = <R>(context: Context.Context<R>): Context.Context<R> =>
-  Context.add(hideSqlTransaction(context), ProgramPolicy, "default")
+  Context.add(hideForeignTransactions(context), ProgramPolicy, "default")
 
 /**
  * Whether the caller's transactions give way to all others: they don't queue for keys, take priority or index tuples. A

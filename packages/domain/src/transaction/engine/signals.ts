@@ -4,6 +4,9 @@
  * The signals travel as defects, so `Effect.catch`, `catchTag` and `Effect.retry` inside a body never see them.
  * `catchCause` may see a signal but can't swallow it, because the attempt remembers that it is stale or waiting.
  * Signals are never interruptions, so `onInterrupt` handlers run for real interruptions only.
+ *
+ * A `Deferred` or a fiber can pass a signal on to another attempt, where it must have no effect. So an attempt restarts
+ * only if it is stale itself, and waits only for the signal that it has made itself (`Attempt.retryExit`).
  */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
@@ -20,7 +23,7 @@ export class TransactionSignal {
     this.kind = kind
   }
   toString(): string {
-    return `TransactionSignal(${this.kind}): this attempt is given up and its body will run again`
+    return `TransactionSignal(${this.kind}): an attempt is given up and its body will run again. If you got this from a shared result, wrap its work in Tx.outside`
   }
 }
 
@@ -33,14 +36,9 @@ export const restart: TransactionSignal = sharedByCopies("restart", () => new Tr
 /** `restart` as the result of an effect. */
 export const restartExit: Exit.Exit<never> = Exit.die(restart)
 
-/** The result of an effect that asks to wait for a change. */
-export const retryExit: Exit.Exit<never> = Exit.die(new TransactionSignal("retry"))
-
-const isRetryReason = (reason: Cause.Reason<unknown>): boolean =>
-  Cause.isDieReason(reason) && TransactionSignal.is(reason.defect) && reason.defect.kind === "retry"
-
-/** Whether a cause contains the signal that the body asked to wait. */
-export const isRetry = (cause: Cause.Cause<unknown>): boolean => cause.reasons.some(isRetryReason)
+/** Whether a cause contains this very signal. */
+export const hasSignal = (cause: Cause.Cause<unknown>, signal: TransactionSignal | undefined): boolean =>
+  signal !== undefined && cause.reasons.some((reason) => Cause.isDieReason(reason) && reason.defect === signal)
 
 /** Whether a fiber has ended with a signal or by interruption, and so has no result. */
 export const hasEndedBySignal = (fiber: Fiber.Fiber<unknown, unknown>): boolean => {

@@ -6,10 +6,3 @@ import type { TransactionConnection } from "effect/sql/SqlClient"
 export const CurrentSqlTransaction = Context.Reference<
   Context.Key<TransactionConnection, TransactionConnection.Service> | undefined
 >("effect/sql/CurrentTransactionService", { defaultValue: () => undefined })
-
-/**
- * Hides the SQL transaction around an effect, so that the effect's writes are allowed to outlast its rollback. A SQL
- * transaction that the effect begins itself is seen as usual.
- */
-export const hideSqlTransaction = <R>(context: Context.Context<R>): Context.Context<R> =>
-  Context.add(context, CurrentSqlTransaction, undefined)

@@ -18,7 +18,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import { refusedError } from "../engine/commitSync.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { checksOf, PendingCommit, type Stale, unknownCommit } from "../engine/PendingCommit.ts"
-import { restartExit, retryExit } from "../engine/signals.ts"
+import { restartExit } from "../engine/signals.ts"
 import { checkWriteFences } from "../engine/writeFences.ts"
 import type { Attempt } from "../run/Attempt.ts"
 import { awaitDependencies } from "../run/commitAsync.ts"
@@ -100,7 +100,7 @@ export class ExternalCommit {
     const { attempt, engine } = this
     if (this.failure !== undefined) return Effect.fail(this.failure)
     if (attempt.stale !== undefined) return restartExit
-    if (attempt.isBlocked(Exit.void)) return retryExit
+    if (attempt.isBlocked(Exit.void)) return attempt.retryExit
     attempt.active = false
     this.result = Exit.succeed(value)
     // The request is in no batch, so it can't name a pending commit that it has read from. These commits must have

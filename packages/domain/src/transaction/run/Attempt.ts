@@ -12,8 +12,8 @@
  * them on. Branches can run concurrently. If another branch has changed what a branch read, that branch runs again.
  * What a branch reads from the store is in the read set of the whole transaction, even if the branch fails.
  *
- * The fiber of the body and fibers forked inside it can use an attempt. Any use after its end is the defect
- * `TransactionEnded`.
+ * The fiber of the body and fibers forked inside it can use an attempt, except shared work (`sharedWork.ts`). Any use
+ * after its end is the defect `TransactionEnded`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -30,13 +30,15 @@ import type { TransactionHandle } from "../Transaction.ts"
 import { AttemptState, type CommitHook } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { writesData } from "../external/strayWrites.ts"
+import { isInEffectTx, writeInEffectTx } from "../sharing/effectTx.ts"
+import { refuseSharedWork } from "../sharing/sharedWork.ts"
 import { TransactionEnded } from "./defects.ts"
 import type { ExpiringCollection, EvictionCause } from "../engine/Evictor.ts"
 import { maxAppendIndex } from "../../core/commits/Limits.ts"
 import type { Reader } from "../engine/SyncReader.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
 import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, valueTooLarge } from "./refusals.ts"
-import { hasEndedBySignal, isRetry, restart, restartExit, retryExit, suspend } from "../engine/signals.ts"
+import { hasEndedBySignal, hasSignal, restart, restartExit, suspend, TransactionSignal } from "../engine/signals.ts"
 import { concat } from "../engine/reads/Fetched.ts"
 import { IsReleasing, type WriteFence } from "../engine/writeFences.ts"
 import type { Opening } from "./OperationSpec.ts"
@@ -94,6 +96,10 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   declare savepoint: Savepoint | undefined
   /** Only in a branch: called once, when the branch has merged or is discarded. */
   declare onEnd: ((isMerged: boolean) => void) | undefined
+  /** Only in a stale root: the defect with which the transaction ends, instead of running again. */
+  declare refusal: Error | undefined
+  /** Only in the root: the signal by which this attempt and its branches ask to wait. */
+  declare private retrySignal: TransactionSignal | undefined
 
   constructor(engine: Engine, transaction: RunningTransaction, parent?: Attempt) {
     super()
@@ -140,6 +146,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     if (this.parent !== undefined) this.parent.check()
   }
 
+  /** The result of an effect that asks this attempt to wait for a change. */
+  get retryExit(): Exit.Exit<never> {
+    return Exit.die((this.root.retrySignal ??= new TransactionSignal("retry")))
+  }
+
   /** Records that a fiber of the body asks to wait (`Tx.retry`). */
   addWaitingFiber(fiber: Fiber.Fiber<unknown, unknown>): void {
     if (this.waitingFibers === undefined) this.waitingFibers = [fiber]
@@ -154,7 +165,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
    * forked fiber that has ended with the signal does not count: the body may go on without that fiber, as a race does when another fiber wins.
    */
   isBlocked(exit: Exit.Exit<unknown, unknown>): boolean {
-    if (Exit.isFailure(exit) && isRetry(exit.cause)) return true
+    if (Exit.isFailure(exit) && hasSignal(exit.cause, this.root.retrySignal)) return true
     return this.waitingFibers !== undefined && !this.waitingFibers.every(hasEndedBySignal)
   }
 
@@ -171,13 +182,15 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     fiber: Fiber.Fiber<any, any>,
     opening?: Opening<unknown>
   ): Effect.Effect<A, StoreError> {
+    const refused = refuseSharedWork(fiber, this)
+    if (refused !== undefined) return refused
     try {
       this.begin()
       const { changeCount } = this.journal
       const value = operation(this)
       if (this.journal.changeCount !== changeCount) {
         if (opening !== undefined) this.noteWriteTo(opening)
-        if (this.engine.backend.external !== undefined) this.checkWrite(fiber)
+        this.checkWrite(fiber)
       }
       return Exit.succeed(value)
     } catch (thrown) {
@@ -187,15 +200,17 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
         return Effect.flatMap(this.root.suspension!, () => this.perform(operation, fiber, opening))
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
-        return retryExit
+        return this.retryExit
       }
       return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }
   }
 
-  /** Refuses a write inside a SQL transaction of the user that this attempt is not part of. A rollback would not undo it. */
+  /** Refuses a write inside `Effect.tx`, or a SQL transaction that this attempt is not part of. A rollback would not undo it. */
   private checkWrite({ context }: Fiber.Fiber<any, any>): void {
-    const error = this.engine.backend.external?.refuseWrite(context)
+    const error = isInEffectTx(this.transaction.context)
+      ? writeInEffectTx()
+      : this.engine.backend.external?.refuseWrite(context)
     if (error !== undefined && writesData(this.journal)) throw error
   }
 

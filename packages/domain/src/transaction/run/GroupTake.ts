@@ -19,6 +19,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { WaitList } from "../../core/WaitList.ts"
 import { isInTransaction } from "./runTransaction.ts"
 import type { Engine } from "../engine/Engine.ts"
+import { isInEffectTx } from "../sharing/effectTx.ts"
 import { eventually } from "./eventually.ts"
 import { fencesOf } from "./LockFences.ts"
 import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
@@ -239,7 +240,7 @@ export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, sto
   if (engine.weftVersion !== weftVersion) return undefined
   if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined
   if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
-  if (engine.backend.external?.refuseWrite(context) !== undefined) return undefined
+  if (isInEffectTx(context) || engine.backend.external?.refuseWrite(context) !== undefined) return undefined
   return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? shape : undefined
 }
 

@@ -20,6 +20,7 @@ import type { Engine } from "../engine/Engine.ts"
 import type { PrioritizedTransaction } from "../engine/LocalPriority.ts"
 import { labelOf, type OperationEffect } from "./OperationSpec.ts"
 import type { NestedLimits, PolicyState } from "./NestedLimits.ts"
+import { noteStoreUser } from "../sharing/sharedWork.ts"
 import type { Progress } from "./timeLimit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
@@ -158,6 +159,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     this.operationOrLabel = named
     this.options = options
     this.startNumber = engine.transactionCount++
+    noteStoreUser(fiber)
   }
 
   /** Name for messages: the given label, or that of the only operation. */

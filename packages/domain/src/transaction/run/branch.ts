@@ -8,8 +8,9 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as StoreError from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
+import { refuseSharedWork } from "../sharing/sharedWork.ts"
 import { Attempt } from "./Attempt.ts"
-import { restart, restartExit, retryExit } from "../engine/signals.ts"
+import { restart, restartExit } from "../engine/signals.ts"
 import { NestedLimits } from "./NestedLimits.ts"
 import type { TransactOptions } from "./RunningTransaction.ts"
 import { isPauseNear } from "./withoutYield.ts"
@@ -48,6 +49,8 @@ export const branch = (
   fiber: Fiber.Fiber<any, any>,
   orElse?: () => AnyEffect
 ): AnyEffect => {
+  const refused = refuseSharedWork(fiber, parent)
+  if (refused !== undefined) return refused
   const { context } = fiber
   const { external } = parent.transaction.options
   let attempt = parent
@@ -78,7 +81,7 @@ export const branch = (
       discard()
       if (orElse !== undefined) return branch(Effect.suspend(orElse), parent, fiber)
       parent.addWaitingFiber(fiber)
-      return retryExit
+      return parent.retryExit
     }
     if (Exit.isFailure(exit)) return exit
     // If the scheduler paused this fiber right after the merge, a race could declare the branch a loser although its

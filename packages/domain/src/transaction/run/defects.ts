@@ -1,11 +1,13 @@
 /** Defects: mistakes in a program, which no error handler should expect. Each one names what was used wrongly. */
 
+const shown = (label: string | undefined): string => (label === undefined ? "(no label)" : `"${label}"`)
+
 /** A transaction was used after its end, by a fiber that was forked inside it. Nothing was read or written. */
 export class TransactionEnded extends Error {
   readonly _tag = "TransactionEnded"
   constructor(label: string | undefined) {
     super(
-      `The transaction ${label === undefined ? "(no label)" : `"${label}"`} has ended, but a fiber that it forked still uses it. ` +
+      `The transaction ${shown(label)} has ended, but a fiber that it forked still uses it. ` +
         `Wait for such fibers, or interrupt them, before the body ends.`
     )
     this.name = "TransactionEnded"
@@ -20,7 +22,7 @@ export class NothingToWaitFor extends Error {
   readonly _tag = "NothingToWaitFor"
   constructor(label: string | undefined) {
     super(
-      `The transaction ${label === undefined ? "(no label)" : `"${label}"`} waits for a change of something it read, ` +
+      `The transaction ${shown(label)} waits for a change of something it read, ` +
         `but it has read nothing from its store. It would wait forever. Inside the transaction, read what the condition ` +
         `depends on from a collection of that store. A Ref or a variable can't wake it.`
     )
@@ -44,5 +46,57 @@ export class NamespaceMismatch extends Error {
             `A transaction can use only one store. Move the operation out of it, or provide the same store to both.`
     )
     this.name = "NamespaceMismatch"
+  }
+}
+
+/** The kinds of work that Effect does once for several callers. */
+export type SharedKind = "cache" | "resource" | "batch"
+
+const sharedWorkAdvice: Record<SharedKind, string> = {
+  cache:
+    "fills a cache from the store (Cache, ScopedCache, PersistedCache, Effect.cached, or a resolver with a cache). " +
+    "The cache could keep a value that is never committed, so the transaction was refused. " +
+    "Wrap the lookup in Tx.outside. If the transaction needs the current value, read it without the cache.",
+  resource:
+    "acquires a shared resource that uses the store (RcRef, RcMap, LayerMap or Stream.share). " +
+    "The resource would outlive a rollback, so the transaction was refused. " +
+    "Wrap the acquisition and the release in Tx.outside, or get the resource before the transaction.",
+  batch:
+    "uses the store through a plain RequestResolver. " +
+    "Its batch does not run in the transaction of each caller, so the transaction was refused. " +
+    "Wrap the whole resolver in Tx.resolver."
+}
+
+/** Work that Effect shares between callers has used the transaction of one of them. That transaction wrote nothing. */
+export class SharedWorkInTransaction extends Error {
+  readonly _tag = "SharedWorkInTransaction"
+  constructor(label: string | undefined, kind: SharedKind) {
+    super(`The transaction ${shown(label)} ${sharedWorkAdvice[kind]}`)
+    this.name = "SharedWorkInTransaction"
+  }
+}
+
+/** One of Effect's `Tx…` types was used inside a transaction of Weft. It was not changed. */
+export class TxRefInTransaction extends Error {
+  readonly _tag = "TxRefInTransaction"
+  constructor() {
+    super(
+      "A TxRef, a TxQueue or another type of Effect.tx was used inside a transaction of Weft, which could not undo that. It was not changed. " +
+        "Use a DRef or a DQueue instead, or move the call into Tx.onCommit. If it may run again with each attempt, wrap it in Tx.outside."
+    )
+    this.name = "TxRefInTransaction"
+  }
+}
+
+/** A body has failed with the signal that ended another attempt. Nothing was written. */
+export class ForeignSignal extends Error {
+  readonly _tag = "ForeignSignal"
+  constructor(label: string | undefined, signal: unknown) {
+    super(
+      `The transaction ${shown(label)} got the signal that has ended another attempt, from a Deferred, a fiber or a stored Exit. ` +
+        "Nothing was written. Wrap work whose result is shared in Tx.outside.",
+      { cause: signal }
+    )
+    this.name = "ForeignSignal"
   }
 }

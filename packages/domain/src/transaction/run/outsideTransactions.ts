@@ -1,14 +1,22 @@
+/** Runs effects outside the transaction of their caller. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { hideForeignTransactions } from "../external/strayWrites.ts"
+import { withoutEffectTx } from "../sharing/effectTx.ts"
+import { Transaction } from "../Transaction.ts"
+
+/** Whether an effect is meant to be outside the transactions of its callers, so that it may be shared work. */
+export const IsOutside = Context.Reference<boolean>("@weft/domain/IsOutside", { defaultValue: () => false })
+
+/** Returns the context of a body without its transaction. */
+export const withoutTransaction = <R>(context: Context.Context<R>): Context.Context<R> =>
+  withoutEffectTx(Context.omit(Transaction)(context)) as Context.Context<R>
+
 /**
  * Runs an effect in transactions of its own, even if the caller is inside one. That is for reads and for Weft's upkeep,
  * such as an opening. To change the user's data, use `withOwnCommits`.
  */
-import * as Context from "effect/Context"
-import * as Effect from "effect/Effect"
-import { hideSqlTransaction } from "../external/CurrentSqlTransaction.ts"
-import { Transaction } from "../Transaction.ts"
-
 export const outsideTransactions = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.updateContext(
-    self,
-    (context: Context.Context<R>) => hideSqlTransaction(Context.omit(Transaction)(context)) as typeof context
+  Effect.updateContext(self, (context: Context.Context<R>) =>
+    Context.add(hideForeignTransactions(withoutTransaction(context)), IsOutside, true)
   )

@@ -15,7 +15,7 @@ import { StoreError } from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import { Attempt } from "./Attempt.ts"
 import { nestedTransaction } from "./branch.ts"
-import { NamespaceMismatch, NothingToWaitFor } from "./defects.ts"
+import { ForeignSignal, NamespaceMismatch, NothingToWaitFor } from "./defects.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { type Fence, Fences, fencesOf, firstLost } from "./LockFences.ts"
 import { afterConflict, blockAllWriters } from "./afterConflict.ts"
@@ -30,6 +30,8 @@ import { withTimeout, type Progress } from "./timeLimit.ts"
 import { RunningTransaction, type TransactOptions } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
+import { isInEffectTx } from "../sharing/effectTx.ts"
+import { enterAttempt } from "../sharing/sharedWork.ts"
 import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
 import { otherVersion, weftVersion } from "../../backend/copies.ts"
@@ -119,7 +121,7 @@ export const runAlone = (spec: OperationEffect<unknown>, engine: Engine, fiber: 
 /**
  * Runs and commits an operation on a store in memory, in one synchronous call. Returns `undefined` and commits nothing
  * if the general path is needed: the caller holds a lock, a transaction has priority, or the operation must wait, has a
- * conflict, or has hooks to run after the commit.
+ * conflict, has hooks to run after the commit, or writes inside `Effect.tx`.
  */
 const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: AnyFiber): AnyEffect | undefined => {
   if (engine.isClosed) return Exit.fail(engine.closedError())
@@ -130,7 +132,7 @@ const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: Any
   transaction.attempt = attempt
   try {
     const value = spec.run(attempt)
-    if (attempt.hooks !== undefined) return undefined
+    if (attempt.hooks !== undefined || (attempt.journal.hasWrites && isInEffectTx(fiber.context))) return undefined
     if (spec.opening !== undefined && attempt.journal.hasWrites) attempt.noteWriteTo(spec.opening)
     // The operation takes items, and the scheduler is about to pause this fiber. An interruption during that pause
     // would lose the committed items. The general path yields before the commit instead.
@@ -281,7 +283,7 @@ const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffe
   // operation as an effect, because a new epoch may require its collection to be opened again.
   if (typeof operationOrLabel === "object" && operationOrLabel === self && transaction.number === 1)
     body = attempt.perform(operationOrLabel.run, fiber, operationOrLabel.opening)
-  else fiber.setContext(Context.add(transaction.context, Transaction, attempt))
+  else enterAttempt(fiber, transaction.context, attempt)
   return Effect.matchCauseEffect(body, {
     onSuccess: (value) =>
       handleBodyEnd(transaction, attempt, self, isPromise(value) ? returnedPromise.transaction() : Exit.succeed(value)),
@@ -315,8 +317,11 @@ const handleBodyEnd = (
         : startAgain(transaction, attempt, self)
     )
   }
+  // This attempt is neither stale nor blocked, so the signal is that of another one. The next attempt would get it again.
+  if (Exit.isFailure(exit) && isSignal(exit.cause))
+    return Exit.die(new ForeignSignal(attempt.label, Cause.squash(exit.cause)))
   if (engine.groupCommit !== undefined) return commitToAsyncStore(transaction, attempt, self, exit)
-  if (Exit.isFailure(exit)) return isSignal(exit.cause) ? startAgain(transaction, attempt, self) : exit
+  if (Exit.isFailure(exit)) return exit
   // If the scheduler paused this fiber right after the commit, an interruption could lose taken items or skip the
   // hooks. So a pause that is near happens before the commit.
   return isPauseNear(fiber) && (attempt.hooks !== undefined || itemsTakenBy(attempt) !== undefined)
@@ -367,6 +372,7 @@ const commitInMemory = (
 /** Starts the next attempt after a conflict. `afterConflict` first backs off, queues for keys or gets priority. */
 const startAgain = (transaction: RunningTransaction, attempt: Attempt, self: AnyEffect): AnyEffect => {
   transaction.endAttempt()
+  if (attempt.refusal !== undefined) return Exit.die(attempt.refusal)
   const prepared = transaction.withinNestedTimeouts(afterConflict(transaction, attempt))
   return Effect.flatMap(prepared, () => startAttempt(transaction, self))
 }
@@ -410,10 +416,7 @@ const commitToAsyncStore = (
   exit: Exit.Exit<any, any>
 ): AnyEffect => {
   const { engine } = transaction
-  if (Exit.isFailure(exit)) {
-    if (isSignal(exit.cause)) return startAgain(transaction, attempt, self)
-    if (Cause.hasInterruptsOnly(exit.cause)) return exit
-  }
+  if (Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)) return exit
   attempt.active = false
   const writes = Exit.isSuccess(exit) && attempt.journal.hasWrites ? attempt.journal.writes() : []
   if (writes.length === 0 && !attempt.snapshot.needsCheck) {

@@ -1,0 +1,82 @@
+/**
+ * Implements `Tx.resolver`. It splits a batch when that runs. A `batchKey` would be lost if the user added
+ * `RequestResolver.grouped`, which replaces the key.
+ */
+import type { NonEmptyArray } from "effect/Array"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import type * as Request from "effect/Request"
+import * as RequestResolver from "effect/RequestResolver"
+import { Fences } from "../run/LockFences.ts"
+import { attemptOf } from "../run/runTransaction.ts"
+import { Transaction } from "../Transaction.ts"
+import { assignWork, type SharedWork, sharedWorkOf } from "./sharedWork.ts"
+
+/** What is known of a request when its caller makes it. */
+interface Origin {
+  /** The caller's attempt. Unlike the one in its context, that may be a savepoint of the user's SQL. */
+  readonly attempt: object | undefined
+  /** Set if the caller is shared work itself, such as the lookup of a cache. */
+  readonly work: SharedWork | undefined
+  /** `withCache` and `persisted` replace this function of a request, to keep the result. */
+  readonly complete: unknown
+}
+
+export const perTransaction = <A extends Request.Any>(
+  self: RequestResolver.RequestResolver<A>
+): RequestResolver.RequestResolver<A> => {
+  type Entry = Request.Entry<A>
+  const origins = new WeakMap<Entry, Origin>()
+
+  const preCheck = (entry: Entry): boolean => {
+    const caller = Fiber.getCurrent()
+    const attempt = caller?.context === entry.context ? attemptOf(caller) : undefined
+    origins.set(entry, { attempt, work: attempt && sharedWorkOf(caller!, attempt), complete: entry.completeUnsafe })
+    return self.preCheck?.(entry) ?? true
+  }
+
+  /** Requests outside of transactions share a batch if they run under the same locks. */
+  const partOf = (entry: Entry): object =>
+    origins.get(entry)?.attempt ??
+    Context.getOrUndefined(entry.context, Transaction) ??
+    Context.getOrUndefined(entry.context, Effect.Transaction) ??
+    Context.get(entry.context, Fences)
+
+  /** Returns the shared work that gets a result of these requests, if any. */
+  const workOf = (entries: ReadonlyArray<Entry>, keepers: SharedWork["keepers"]): SharedWork | undefined => {
+    for (const entry of entries) {
+      const origin = origins.get(entry)
+      // `RequestResolver.race` around this resolver skips `preCheck`.
+      if (origin === undefined) return { kind: "batch", keepers }
+      if (origin.work !== undefined) return origin.work
+      if (origin.complete !== entry.completeUnsafe) return { kind: "cache", keepers }
+    }
+    return undefined
+  }
+
+  const runPart = (entries: NonEmptyArray<Entry>, key: unknown, batch: Fiber.Fiber<unknown, unknown>) =>
+    Effect.withFiber((fiber) => {
+      assignWork(fiber, () => workOf(entries, [batch, fiber]))
+      return self.runAll(entries, key)
+    }).pipe(
+      Effect.setContext(entries[0].context),
+      Effect.onError((cause) =>
+        Effect.sync(() => entries.forEach((entry) => entry.completeUnsafe(Exit.failCause(cause))))
+      )
+    )
+
+  const runAll = Effect.fnUntraced(function* (entries: NonEmptyArray<Entry>, key: unknown) {
+    const parts = new Map<object, NonEmptyArray<Entry>>()
+    for (const entry of entries) {
+      const part = parts.get(partOf(entry))
+      if (part === undefined) parts.set(partOf(entry), [entry])
+      else part.push(entry)
+    }
+    const batch = yield* Effect.fiber
+    yield* Fiber.awaitAll(yield* Effect.forEach(parts.values(), (part) => Effect.forkChild(runPart(part, key, batch))))
+  })
+
+  return RequestResolver.makeWith({ ...self, preCheck, runAll })
+}
