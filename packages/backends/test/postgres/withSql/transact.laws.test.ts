@@ -395,6 +395,14 @@ onPostgres("PostgresTx", (on) => {
     assert.include((yield* Effect.flip(Effect.ensuring(open, rename(key)))).message, "UnsupportedEffect")
   })
 
+  test("Tx.outside leaves both sides, and a refused cache rolls both back", function* (t) {
+    const write = (name: string) => Effect.andThen(t.insert(name), names.set(name, 1))
+    const cached = yield* Effect.cached(names.size)
+    const body = Effect.all([write("inside"), Tx.outside(write("outside")), Effect.exit(cached)])
+    assert.include(String(yield* Effect.exit(PostgresTx.transact(body))), "SharedWorkInTransaction")
+    assert.deepStrictEqual(yield* t.written, both("outside"))
+  })
+
   test("reads, locks, caches and later writes are not refused there", function* (t) {
     const users = DMap.indexed("users", {
       key: Schema.Int,

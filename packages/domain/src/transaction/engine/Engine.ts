@@ -53,6 +53,9 @@ export class Engine extends StoreClient {
   /** Only there, too: the program's own engine, and the store that takes its place in the body. */
   standsIn: { readonly own: Engine; readonly store: object } | undefined = undefined
   private isWatching = false
+  /** The contexts of the latest attempt (`enterAttempt`). */
+  lastContexts: { readonly ofCaller: Context.Context<never>; readonly ofBody: Context.Context<never> } | undefined =
+    undefined
 
   constructor(...store: ConstructorParameters<typeof StoreClient>) {
     super(...store)

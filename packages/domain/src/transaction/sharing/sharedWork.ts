@@ -43,8 +43,7 @@ const state = sharedByCopies("sharedWork", () => ({
   /** Number of fibers that are blocked in a body. */
   blocked: 0,
   /** The fibers that have begun a transaction while a body was blocked, and the `cache` of each. */
-  storeUsers: new WeakSet<object>(),
-  bodyContexts: new WeakMap<Context.Context<never>, Context.Context<never>>()
+  storeUsers: new WeakSet<object>()
 }))
 
 // The cast is right: this service is always an `Attempt`.
@@ -135,14 +134,14 @@ const beside = (other: Supervisor.Supervisor | undefined): Supervisor.Supervisor
  * ignores a fiber that is in no transaction.
  */
 export const enterAttempt = (fiber: AnyFiber, context: Context.Context<never>, attempt: Attempt): void => {
-  let inside = state.bodyContexts.get(context)
-  // A new supervisor makes Effect compute the fiber's `cache` again, so the transactions of one caller share this context.
-  if (inside === undefined) {
-    const supervised = Context.add(context, Supervisor.Supervisor, beside(Context.get(context, Supervisor.Supervisor)))
-    inside = Context.add(supervised, Effect.Transaction, refusingTxRefs)
-    state.bodyContexts.set(context, inside)
+  const { engine } = attempt
+  // A new supervisor makes Effect compute the fiber's `cache` again, so successive transactions of a caller share this
+  // context. A `WeakMap` of all callers would cost more than it saves.
+  if (engine.lastContexts?.ofCaller !== context) {
+    const supervised = Context.add(context, Supervisor.Supervisor, beside(fiber.cache.supervisor))
+    engine.lastContexts = { ofCaller: context, ofBody: Context.add(supervised, Effect.Transaction, refusingTxRefs) }
   }
   const internals = fiber as Internals
   if (internals.supervisor !== supervisor) internals.supervisor = beside(internals.supervisor)
-  fiber.setContext(Context.add(inside, Transaction, attempt))
+  fiber.setContext(Context.add(engine.lastContexts.ofBody, Transaction, attempt))
 }

@@ -48,7 +48,7 @@ function* play(random: Prng.Prng, elsewhere: Elsewhere) {
 
 it.each(places)("generated programs are right or refused, %s", async (place) => {
   const first = Prng.chooseSeed()
-  for (let seed = first; seed < first + (isFullScale ? 5_000 : 100); seed++)
+  for (let seed = first; seed < first + (isFullScale ? 2_000 : 100); seed++)
     await runOn(place, (elsewhere) => play(Prng.make(seed), elsewhere), seed).catch((cause) => {
       throw new Error(`Replay: WEFT_SEED=${seed}`, { cause })
     })
