@@ -64,7 +64,10 @@ describe.each(places)("a kept result %s", (place) => {
 describe.each(places)("a signal in a Deferred %s", (place) => {
   const once = (work: Work) =>
     Effect.map(Deferred.make<number, unknown>(), (result) =>
-      Effect.andThen(Deferred.into(work, result), Deferred.await(result))
+      Effect.andThen(
+        Effect.suspend(() => (Deferred.isDoneUnsafe(result) ? Effect.void : Deferred.into(work, result))),
+        Deferred.await(result)
+      )
     )
 
   it("restarts no later attempt", () =>
