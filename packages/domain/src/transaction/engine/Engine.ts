@@ -2,6 +2,7 @@
  * The transaction engine of one open store. It has everything that all transactions of this process on that store
  * share: queues, priorities, the reader and the group commit.
  */
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as Deferred from "effect/Deferred"

@@ -16,6 +16,7 @@ import * as Request from "effect/Request"
 import * as RequestResolver from "effect/RequestResolver"
 import * as Scope from "effect/Scope"
 import * as ScopedCache from "effect/ScopedCache"
+import { sharedByCopies } from "../../backend/copies.ts"
 import type { SharedKind } from "../run/defects.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
@@ -88,19 +89,19 @@ const warning = Effect.logWarning(
     "Make sure that yours use Tx.outside or Tx.resolver, and upgrade Weft."
 )
 
-let frames: Frames | undefined
+const sampled = sharedByCopies("fiberFrames", (): { frames?: Frames } => ({}))
 
 /** Returns which shared work a running fiber was started for, if any. */
 export const sharedKindOf = (fiber: AnyFiber): SharedKind | undefined => {
   const own = firstFrameOf(fiber)
   if (own === undefined) return undefined
-  return (frames ??= sampleFrames(fiber)).first.find(({ text }) => text === own)?.kind
+  return (sampled.frames ??= sampleFrames(fiber)).first.find(({ text }) => text === own)?.kind
 }
 
 /** Whether a blocked fiber waits in `Effect.request`. */
 export const waitsForRequest = (fiber: AnyFiber): boolean => {
   const own = lastFrameOf(fiber)
-  return own !== undefined && own === (frames ??= sampleFrames(fiber)).request
+  return own !== undefined && own === (sampled.frames ??= sampleFrames(fiber)).request
 }
 
 /**

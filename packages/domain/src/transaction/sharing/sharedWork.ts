@@ -16,10 +16,11 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
 import { sharedByCopies } from "../../backend/copies.ts"
-import type { Attempt } from "../run/Attempt.ts"
+import type { AttemptState } from "../engine/AttemptState.ts"
+import type { Engine } from "../engine/Engine.ts"
 import { type SharedKind, SharedWorkInTransaction } from "../run/defects.ts"
 import { IsOutside } from "../run/outsideTransactions.ts"
-import { Transaction } from "../Transaction.ts"
+import { Transaction, type TransactionHandle } from "../Transaction.ts"
 import { refusingTxRefs } from "./effectTx.ts"
 import { isLookupOfRcMap, sharedKindOf, waitsForRequest } from "./fiberFrames.ts"
 
@@ -29,6 +30,14 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 interface Internals {
   supervisor?: Supervisor.Supervisor | undefined
   _interruptedCause?: Cause.Cause<never> | undefined
+}
+
+/** What this module needs of an `Attempt`. */
+interface Attempt extends TransactionHandle, Pick<AttemptState, "active" | "stale"> {
+  readonly engine: Engine
+  readonly transaction: { readonly fiber: AnyFiber }
+  readonly root: Attempt
+  refusal: Error | undefined
 }
 
 export interface SharedWork {
