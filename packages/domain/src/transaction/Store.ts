@@ -1,8 +1,8 @@
 /**
  * The store that collections live in. To run a program on another backend, give `Store.layer` another backend Layer.
  *
- * `Store.layer` is a function, memoised by the backend's Layer and the options. It can't be a constant: Effect shares Layers by
- * reference, so a constant that needs a `Backend` would give one tenant's store to another tenant.
+ * Effect shares Layers by reference, so a plain Layer that needs a `Backend` would give one tenant's store to another
+ * tenant. `Store.layer` therefore has a Layer for each backend and its options.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -71,17 +71,24 @@ type ReadableServices<C> =
  *   refuses.
  */
 export interface StoreStatics<Id> {
-  /**
-   * Opens a store on a backend. The same backend Layer with equal options gives the same store Layer, so everything
-   * below one `Effect.provide` shares one store. With other options it gives a second store on the same data, which works
-   * as that of another process does. Two calls of `Effect.provide` beside each other open two stores.
-   *
-   * Throws `RangeError` for an unknown option, and for a value that is no whole number.
-   *
-   * - Errors: those of the backend's Layer.
-   * - Cost: opens the backend. Collections are opened at their first operation.
-   */
-  readonly layer: <E, R>(backend: Layer.Layer<Backend, E, R>, options?: StoreOptions) => Layer.Layer<Id, E, R>
+  /** Opens a store on a backend: `Store.layer(backend)`, or `Store.layer().pipe(Layer.provide(backend))`. */
+  readonly layer: {
+    /**
+     * Opens a store on a backend. The same backend Layer with equal options gives the same store Layer, so everything
+     * below one `Effect.provide` shares one store. With other options it gives a second store on the same data, which works
+     * as that of another process does. Two calls of `Effect.provide` beside each other open two stores.
+     *
+     * Without a backend, the Layer requires one: `Store.layer().pipe(Layer.provide(backend))`. You can provide different
+     * backends to the same Layer, and each gets its own store.
+     *
+     * Throws `RangeError` for an unknown option, and for a value that is no whole number.
+     *
+     * - Errors: those of the backend's Layer.
+     * - Cost: opens the backend. Collections are opened at their first operation.
+     */
+    (options?: StoreOptions): Layer.Layer<Id, never, Backend>
+    <E, R>(backend: Layer.Layer<Backend, E, R>, options?: StoreOptions): Layer.Layer<Id, E, R>
+  }
   /**
    * A store in memory, for everything below one `Effect.provide`. Its data is lost when that ends. The next one begins
    * with an empty store.
@@ -137,7 +144,14 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
   const use = <A>(f: (engine: Engine.Engine) => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError, Id> =>
     Effect.flatMap(storeIn(key()), ({ engine }) => f(engine))
   return {
-    layer: (backend, options) => layerFor(key(), backend, options),
+    layer: (
+      first?: Layer.Layer<Backend, any, any> | StoreOptions,
+      options?: StoreOptions
+    ): Layer.Layer<Id, never, any> =>
+      // The signatures of `layer` have the exact types.
+      Layer.isLayer(first)
+        ? layerFor(key(), first as Layer.Layer<Backend>, options)
+        : layerOnContext(key(), first as StoreOptions),
     layerMemory: Layer.suspend(() => layerFor(key(), memory)),
     outcome: (id) => use((engine) => engine.outcome(id)),
     changes: (options) =>
@@ -248,21 +262,32 @@ const readAll = (readable: unknown): Effect.Effect<unknown, StoreError, any> => 
   return Effect.isEffect(get) ? (get as Effect.Effect<unknown, StoreError, any>) : values!()
 }
 
-/** The Layers of each backend Layer, by the key of their store and their options. */
+/** The Layers of each backend or backend Layer, by the key of their store and their options. */
 const layers = sharedByCopies("storeLayers", () => new WeakMap<object, Map<string, Layer.Layer<any, any, any>>>())
 
 const layerFor = <Id, E, R>(
   key: StoreKey<Id>,
   backend: Layer.Layer<Backend, E, R>,
-  given?: StoreOptions
+  given?: StoreOptions,
+  identity: object = backend
 ): Layer.Layer<Id, E, R> => {
   const options = withDefaults(given)
   const id = [key.key, ...Object.values(options)].join()
-  const known = layers.get(backend) ?? new Map<string, Layer.Layer<any, any, any>>()
+  const known = layers.get(identity) ?? new Map<string, Layer.Layer<any, any, any>>()
   if (!known.has(id))
     known.set(id, Layer.provide(Layer.effect(key as Context.Service<Id, StoreShape>, makeShape(options)), backend))
-  layers.set(backend, known)
+  layers.set(identity, known)
   return known.get(id)!
+}
+
+/** Effect does not share the result of `fromBuild`. So each use of this Layer looks at the backend that it was given. */
+const layerOnContext = <Id>(key: StoreKey<Id>, given: StoreOptions | undefined): Layer.Layer<Id, never, Backend> => {
+  const options = withDefaults(given)
+  return Layer.fromBuild((memoMap, scope) =>
+    Effect.flatMap(Backend, (backend) =>
+      Layer.buildWithMemoMap(layerFor(key, Layer.succeed(Backend, backend), options, backend), memoMap, scope)
+    )
+  )
 }
 
 const makeShape = (options: EngineOptions) =>

@@ -333,8 +333,8 @@ export const fn: {
    * const accounts = DMap.make("accounts", { key: Schema.String, value: Schema.Int })
    *
    * const transfer = Tx.fn("transfer")(function* (from: string, to: string, cents: number) {
-   *   yield* accounts.modify(from, (balance) => balance - cents)
-   *   yield* accounts.modify(to, (balance) => balance + cents)
+   *   yield* accounts.update(from, (balance) => balance - cents)
+   *   yield* accounts.update(to, (balance) => balance + cents)
    * })
    *
    * const program = Effect.gen(function* () {

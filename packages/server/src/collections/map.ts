@@ -4,6 +4,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { DMap, MapIndex, MapTotal, SetOptions } from "@weft/domain/DMap"
+import { failIfMissing } from "@weft/domain/internal/client"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -160,6 +161,7 @@ const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value, known }, options),
     remove: (key) => send("remove", { key }),
     removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
+    update: (key, f, options) => failIfMissing(name, key, swap(key, Option.map(f), options)),
     modify: (key, f, options) => swap(key, Option.map(f), options),
     modifyAt: (key, f, options) => Effect.asVoid(swap(key, f, options)),
     entries,

@@ -58,6 +58,8 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["getOrSet", "c", () => 3, life],
       ["compareAndSet", "c", "empty", 3],
       ["compareAndSet", "c", 1, kept],
+      ["update", "a", next, life],
+      ["update", "c", next],
       ["modify", "a", next, life],
       ["modify", "c", next],
       ["modifyAt", "a", Option.map(next), life],

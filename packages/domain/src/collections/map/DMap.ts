@@ -44,6 +44,7 @@ import type { Migration } from "../../schema/SchemaRegistry.ts"
 import { indexHandle } from "./indexReads.ts"
 import { IndexUpkeep } from "./indexUpkeep.ts"
 import { formatEntry } from "./IndexCells.ts"
+import { failIfMissing } from "./KeyNotFound.ts"
 import { type Declarations, MapIndexes } from "./MapIndexes.ts"
 import type {
   DMap,
@@ -74,6 +75,7 @@ export type {
   TotalOptions,
   Versioned
 } from "./MapTypes.ts"
+export { KeyNotFound } from "./KeyNotFound.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
 export type { SetOptions } from "../base/Collection.ts"
@@ -390,8 +392,13 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       return before
     })
 
-  readonly modify = (key: K, f: (value: V) => V, options?: SetOptions) =>
-    this.base.operation("modify", (tx): Option.Option<V> => {
+  readonly update = (key: K, f: (value: V) => V, options?: SetOptions) =>
+    failIfMissing(this.name, key, this.#modify("update", key, f, options))
+
+  readonly modify = (key: K, f: (value: V) => V, options?: SetOptions) => this.#modify("modify", key, f, options)
+
+  #modify(label: string, key: K, f: (value: V) => V, options: SetOptions | undefined) {
+    return this.base.operation(label, (tx): Option.Option<V> => {
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
@@ -402,6 +409,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       this.base.write(tx, cellKey, stored, next, expiry)
       return Option.some(before)
     })
+  }
 
   readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) =>
     this.base.operation("modifyAt", (tx) => {

@@ -13,6 +13,7 @@ import type * as Changes from "../base/Changes.ts"
 import type { SetOptions } from "../base/Collection.ts"
 import type { Check } from "../../schema/Key.ts"
 import type { Bounds, Range } from "../../schema/KeyRange.ts"
+import type { KeyNotFound } from "./KeyNotFound.ts"
 
 /** A value and the version of the commit that wrote it. Pass the version to `compareAndSet`. */
 export interface Versioned<out V> {
@@ -243,8 +244,37 @@ export interface DMap<in out K, in out V, out R = Store> {
    */
   readonly removeMany: (keys: Iterable<K>) => Effect.Effect<number, StoreError, R>
   /**
+   * Replaces a value by `f` of it, and fails if there is none. Keeps its expiry time unless `options` has a time to live.
+   *
+   * - Errors: `KeyNotFound` if the key is absent or has expired. Unless you catch it, the whole transaction writes nothing.
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read, 1 write.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* stock.set("tea", 3)
+   *   yield* stock.update("tea", (count) => count + 10)
+   *   const error = yield* Effect.flip(stock.update("rum", (count) => count + 10))
+   *   console.log(error._tag, yield* stock.entries()) // => KeyNotFound [ [ 'tea', 13 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
+  readonly update: (
+    key: K,
+    f: (value: V) => V,
+    options?: SetOptions
+  ) => Effect.Effect<void, KeyNotFound | StoreError, R>
+  /**
    * Replaces an existing value by `f` of it and returns the previous one. Keeps its expiry time unless `options` has a
-   * time to live. Returns `None` and writes nothing if the key is absent.
+   * time to live. Returns `None` and writes nothing if the key is absent. If it must be there, use `update`.
    *
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.

@@ -1,0 +1,27 @@
+/** The error of `DMap.update`. Remote handles use it, too, so this file imports nothing of the engine. */
+import * as Effect from "effect/Effect"
+import { format } from "effect/Formatter"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+
+/** A map has no entry for the key, so `update` has changed nothing. A server function can declare it as its `error`. */
+export class KeyNotFound extends Schema.TaggedError<KeyNotFound>()("KeyNotFound", {
+  /** The name of the map. */
+  collection: Schema.String,
+  /** The key, as text for people. */
+  key: Schema.String
+}) {
+  override get message(): string {
+    return `Map ${format(this.collection)} has no entry ${this.key}. It was not updated. Check the key, or set the entry first`
+  }
+}
+
+/** Makes `update` of a `modify`, which returns `None` for a missing key. */
+export const failIfMissing = <E, R>(
+  collection: string,
+  key: unknown,
+  modify: Effect.Effect<Option.Option<unknown>, E, R>
+): Effect.Effect<void, E | KeyNotFound, R> =>
+  Effect.flatMap(modify, (before) =>
+    Option.isSome(before) ? Effect.void : Effect.fail(new KeyNotFound({ collection, key: format(key) }))
+  )
