@@ -24,6 +24,7 @@ import { describer } from "./internal/describer.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
 import { type SpaceLimits, limitsOf } from "./internal/limits.ts"
 import type { Definition, Interest, Leased, LocalTupleSpace, Notice, TupleSpace } from "./TupleSpace.ts"
+import { reportListening } from "@weft/domain/internal/client"
 
 /** Makes a space in this process. Every call makes a new space, even with the same name. */
 export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
@@ -146,6 +147,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
           Effect.sync(() => this.listeners.add(listener)),
           () => Effect.sync(() => this.listeners.delete(listener))
         )
+        yield* reportListening
         // Notices carry tuples that matched the template.
         return noticesOf(listener) as Stream.Stream<Notice<Match<T, P>>>
       })

@@ -225,6 +225,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   ) => Effect.Effect<number, StoreError, R>
   /**
    * Emits every new tuple that matches. A listener that falls behind by more than `listenerBuffer` gets `Missed`.
+   * `Changes.listen` waits until the stream listens.
    *
    * - Conflicts: none, it joins no transaction.
    * - Cost: follows the store's change feed, and decodes every new tuple of the space.

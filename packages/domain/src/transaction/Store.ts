@@ -11,7 +11,7 @@ import * as Stream from "effect/Stream"
 import { Backend } from "../backend/Backend.ts"
 import type { Change, CommitId, Outcome, Range } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
-import { startOf } from "./engine/ChangeFeed.ts"
+import { startChanges } from "./run/startChanges.ts"
 import * as Engine from "./engine/Engine.ts"
 import { startReports } from "./reports/Reporter.ts"
 import { transact } from "./run/runTransaction.ts"
@@ -28,7 +28,7 @@ export type StoreOptions = Partial<EngineOptions>
 
 /** Options of `Store.changes`. */
 export interface ChangesOptions {
-  /** Starts after this version. Default: the current version. */
+  /** Starts after this version. Default: the current version. `Changes.listen` waits until the stream has found it. */
   readonly from?: Version | undefined
   /** Only changes of keys in these ranges. Default: all keys. */
   readonly ranges?: ReadonlyArray<Pick<Range, "start" | "end">> | undefined
@@ -157,7 +157,7 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
     changes: (options) =>
       Stream.unwrap(
         Effect.map(
-          use((engine) => Effect.map(startOf(engine.patient, options?.from), (from) => ({ engine, from }))),
+          use((engine) => Effect.map(startChanges(engine, options?.from), (from) => ({ engine, from }))),
           ({ engine, from }) =>
             engine.patient.changes({ from, ranges: options?.ranges, values: options?.values ?? true })
         )

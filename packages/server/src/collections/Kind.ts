@@ -76,7 +76,7 @@ export interface ServerCall {
   ifWriter(write: Effect.Effect<unknown, StoreError, any>): Effect.Effect<void, StoreError, any>
   /** Inside a transaction: waits for a change unless the condition holds. */
   check(condition: boolean): Effect.Effect<void, never, any>
-  /** The present version of the member's store. */
+  /** The version of the member's store after which a stream begins that starts now. */
   readonly version: Effect.Effect<number, StoreError, any>
   /** Adds elements to a stream of the store's changes after `from`, which only tell how far the stream has come. */
   withPositions<A>(

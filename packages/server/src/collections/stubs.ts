@@ -12,6 +12,7 @@ import { ServerDefect } from "../protocol/protocolError.ts"
 import { inChunks } from "../protocol/readChunks.ts"
 import type { Stub, Member } from "./Kind.ts"
 import type { Plan } from "./plan.ts"
+import { reportListening } from "@weft/domain/internal/client"
 
 const withTimes = (payload: object, { delay, timeToLive }: OfferOptions): Effect.Effect<object, StoreError> =>
   Effect.try({
@@ -48,7 +49,9 @@ const stubOf = (tag: string, { name, store, table }: Member): Stub<any> => ({
     const operation = table[name]!
     const resume = operation.mode === "feed" ? operation.resume : undefined
     const parts = Stream.unwrap(Effect.map(currentRemote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
-    return Stream.catchIf(parts, isServerDefect, Stream.die)
+    // A stream that begins "now" has its start as its first element.
+    const reporting = Stream.onFirst(parts, () => reportListening)
+    return Stream.catchIf(reporting, isServerDefect, Stream.die)
   }
 })
 

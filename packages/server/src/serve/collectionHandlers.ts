@@ -140,7 +140,7 @@ class MemberCall implements ServerCall {
 
   get version() {
     return Effect.flatMap(this.#member.store!, ({ engine }) =>
-      Effect.map(engine.backend.read({ keys: [], ranges: [] }), ({ version }) => version)
+      engine.streamStarts.version(Effect.map(engine.backend.read({ keys: [], ranges: [] }), ({ version }) => version))
     )
   }
 

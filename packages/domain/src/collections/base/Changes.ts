@@ -14,7 +14,7 @@ import { expiryOf, isExpired } from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { toCounter, type Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { startOf } from "../../transaction/engine/ChangeFeed.ts"
+import { startChanges } from "../../transaction/run/startChanges.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
@@ -39,6 +39,8 @@ export interface Options {
   /**
    * Starts after this version, or after this change. Default: from now on. To resume later, keep the `version`, `index` and
    * `origin` of the last change that you handled. The `version` alone would skip other changes of the same commit.
+   *
+   * On a remote store, it takes a round trip to find out what "now" is. `Changes.listen` waits for that.
    */
   readonly from?: Version | Position | undefined
 }
@@ -220,8 +222,8 @@ export const commits = <C>(
     // The saved position to resume from. It is cleared when the stream reaches the position's commit.
     let position = typeof given === "object" ? given : undefined
     // A position may be in the middle of a commit. So the stream starts before that commit, and skips what was handled.
-    const from = yield* startOf(
-      engine.patient,
+    const from = yield* startChanges(
+      engine,
       position === undefined ? (given as Version | undefined) : position.version - 1
     )
     // The consumer expects `Evicted` for expired items, but the process that wrote them may have ended. So from now on

@@ -19,7 +19,7 @@ import { encodePart, placeholderStamp } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import { withExpiry } from "../../core/values/ValueMetadata.ts"
-import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Store } from "../../transaction/Store.ts"
@@ -35,6 +35,7 @@ import { maxPageMessages, Retention } from "./Retention.ts"
 import { type NoPromise, withoutPromise } from "../../transaction/run/promises.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
+import { reportListening } from "../../transaction/listen.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -150,7 +151,7 @@ export interface DTopic<in out A, out R = Store> {
   readonly publishAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
   /**
    * Streams messages: those published from now on, or from a position on. Fails with `InvalidInput` if the position is of
-   * another store, or an import has replaced its message.
+   * another store, or an import has replaced its message. `Changes.listen` waits until the stream has found its start.
    *
    * - Conflicts: none, each page is a transaction of its own.
    * - Cost: 1 read and up to 2 ranges per page of at most 256 messages.
@@ -268,8 +269,8 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   /** Returns the cursor from which a reader gets exactly the newest `count` messages, or all if there are fewer. */
-  #beforeLast(tx: TxView, count: number): Cursor {
-    let end = this.#committedEnd
+  #beforeLast(tx: TxView, count: number, until: Key = this.#committedEnd): Cursor {
+    let end = until
     // The first page is small, because the size of the messages is not known yet. Too many large messages would not fit
     // into one response of the store.
     for (let left = count + 1, limit = 16; ;) {
@@ -439,7 +440,20 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   readonly messages = ({ from }: { readonly from?: From | undefined } = {}) =>
-    Stream.unwrap(Effect.map(this.messagesFrom(from), ({ messages }) => messages))
+    Stream.unwrap(Effect.flatMap(this.messagesFrom(from), ({ messages }) => Effect.as(reportListening, messages)))
+
+  /** Moves the start of a reader back before the messages that this process has published during the search for it. */
+  #beforeOwnMessages(search: Effect.Effect<{ cursor: Cursor; epoch: number }, StoreError, any>) {
+    return Effect.gen({ self: this }, function* () {
+      const { items, store } = this.#base
+      const { engine } = yield* storeIn(store)
+      const { firstOwn, found } = yield* engine.streamStarts.around(search)
+      if (found.cursor === "" || positionOf(found.cursor).version < firstOwn) return found
+      const until = items + this.#cursorAt({ version: firstOwn, index: 0 })
+      const earlier = this.#base.operation("messages", (tx) => this.#beforeLast(tx, 0, until))
+      return { cursor: yield* patiently(store, earlier), epoch: epochOf(firstOwn) }
+    })
+  }
 
   /**
    * Like `messages`, and also returns the position at which the stream begins. A client of a server needs that to
@@ -455,7 +469,7 @@ class Impl<A> implements DTopic<A, any> {
         return { cursor, epoch: epochOfCursor(cursor) }
       })
     )
-    return Effect.map(begin, (first) => {
+    return Effect.map(from === undefined ? this.#beforeOwnMessages(begin) : begin, (first) => {
       let { cursor, epoch } = first
       const page = inSmallSteps(maxPageMessages, (limit) =>
         patiently(

@@ -29,6 +29,7 @@ import { Waiters } from "./Waiters.ts"
 import { WaitQueues } from "./WaitQueues.ts"
 import type { Reporter } from "../reports/Reporter.ts"
 import { backendVersions } from "../../backend/copies.ts"
+import { StreamStarts } from "./StreamStarts.ts"
 
 export class Engine extends StoreClient {
   /** Number of transactions so far. */
@@ -38,6 +39,7 @@ export class Engine extends StoreClient {
   readonly sharedPriority: SharedPriority
   readonly waiters: Waiters = new Waiters()
   readonly waitQueues: WaitQueues = new WaitQueues()
+  readonly streamStarts: StreamStarts = new StreamStarts()
   /** Removes expired values. */
   readonly evictor: Evictor = new Evictor(this)
   readonly futureTimes: FutureTimes = new FutureTimes(this)

@@ -100,6 +100,7 @@ export const submit = (
           : untilKnown(transaction, resolution, requeueAtEnd)
       )
     )
+    engine.streamStarts.noteCommit(pending)
     engine.reporter?.onCommit?.()
     transaction.options.onQueued?.()
     return Effect.suspend(() => {

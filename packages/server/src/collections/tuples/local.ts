@@ -1,8 +1,10 @@
 /** Tuple spaces in the memory of a server, over RPC. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import * as Changes from "@weft/domain/Changes"
 import type { StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/internal/client"
 import { isLocal } from "@weft/tuplespace/LocalTupleSpace"
@@ -37,8 +39,13 @@ const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, 
     readIfPresent: templates.rpc("read", {}, Schema.Option(tuple), (template) => space.readIfPresent(template)),
     readAll: templates.rpc("read", {}, tuples, (template) => space.readAll(template)),
     count: templates.rpc("read", {}, Schema.Int, (template) => space.count(template)),
-    notify: feed(templateField, noticeOf(tuple), (p, server) =>
-      Stream.unwrap(Effect.map(templates.decode(p, server), space.notify))
+    /** The first element is `null`, and says that the server listens. */
+    notify: feed(templateField, Schema.NullOr(noticeOf(tuple)), (p, server) =>
+      templates.decode(p, server).pipe(
+        Effect.flatMap((template) => Changes.listen(space.notify(template))),
+        Effect.map(Stream.prepend([null])),
+        Stream.unwrap
+      )
     ),
     requeue: requeueCall()
   }
@@ -67,7 +74,8 @@ const tupleHandle = (
     takeAll: ask((p) => send("takeUpTo", { ...p, max: Number.MAX_SAFE_INTEGER })),
     readAll: ask((p) => send("readAll", p)),
     count: ask((p) => send("count", p)),
-    notify: (template) => Stream.unwrap(ask((p) => Effect.succeed(listen("notify", p)))(template))
+    notify: (template) =>
+      Stream.unwrap(ask((p) => Effect.succeed(Stream.filter(listen("notify", p), Predicate.isNotNull)))(template))
   }
 }
 
