@@ -28,6 +28,7 @@ import type { DTopic } from "@weft/domain/DTopic"
 import type { StoreKey } from "@weft/domain/extension"
 import type { Tool } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
+import type * as Tx from "@weft/domain/Tx"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { bytesKind } from "./collections/bytes.ts"
 import { handlesOf } from "./collections/stubs.ts"
@@ -272,9 +273,16 @@ export const query = <const O extends OfCalls>(
 ): Declaration<ServerQuery<Schema.Struct.Type<O["payload"]>, TypeAt<O, "success">, TypeAt<O, "error">, any>, O> =>
   declaration(queryMember({ ...options, name, store: storeOf(options) }), options)
 
-/** Declares a `ServerFunction`. The server adds `run` to the options. */
-export const fn = <const O extends OfCalls>(
+/** Declares a `ServerFunction`. The server adds `run` to the options. `retry` and `timeout` add their errors. */
+export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout">>(
   name: string,
   options: O
-): Declaration<ServerFunction<Schema.Struct.Type<O["payload"]>, TypeAt<O, "success">, TypeAt<O, "error">, any>, O> =>
-  declaration(functionMember({ ...options, name, store: storeOf(options) }), options)
+): Declaration<
+  ServerFunction<
+    Schema.Struct.Type<O["payload"]>,
+    TypeAt<O, "success">,
+    TypeAt<O, "error"> | Tx.RetryError<O> | Tx.TimeoutError<O>,
+    any
+  >,
+  O
+> => declaration(functionMember({ ...options, name, store: storeOf(options) }), options)

@@ -18,6 +18,7 @@ import type * as Schema from "effect/Schema"
 import type { DJobs, JobLost, Run } from "@weft/domain/DJobs"
 import { ClientSessions, Description, millisOption } from "@weft/domain/internal"
 import type { StoreKey } from "@weft/domain/extension"
+import type { Policy } from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -30,16 +31,22 @@ import { hasNoSession } from "./protocol/sessionHeaders.ts"
 export { JobLease } from "./collections/jobs.ts"
 export type { CallOptions, Options, ServerFunction } from "./collections/serverFunction.ts"
 
+/** The errors that the options `retry` and `timeout` add. */
+type BoundErrors<Retry, Timeout> =
+  | ([Retry] extends [undefined] ? never : Tx.RetriesExhausted)
+  | ([Timeout] extends [undefined] ? never : Tx.TransactionTimeout)
+
 /**
  * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
  * directly, also within a transaction.
  *
- * `run` commits once for each call, even if the client retries the call at another server. It should not wait by
- * `Tx.retry`: after the client's `timeout`, the caller gets `CommitUnknown`. A caller that gives an `idempotencyKey` can
- * then call again.
+ * `run` commits once for each call, even if the client retries the call at another server. If it waits by `Tx.retry`,
+ * give it a `timeout` below the client's. After the client's, the caller gets `CommitUnknown`. A caller that gives an
+ * `idempotencyKey` can then call again.
  *
  * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
  *   right. If `run` has a defect, or its result does not fit `success`, the client's call dies with `ServerDefect`.
+ *   `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was written then.
  * - Conflicts: writers of what `run` reads. Then it runs again on the server.
  * - Cost: 1 round trip for a client, and the transaction on the server.
  */
@@ -48,27 +55,41 @@ export const make = <
   S extends Schema.Constraint,
   ES extends Schema.Constraint = Schema.Never,
   R = never,
-  Id = Store
+  Id = Store,
+  Retry extends Policy | undefined = undefined,
+  Timeout extends Duration.Input | undefined = undefined
 >(
   name: string,
   {
     error,
     payload,
     rememberKeysFor = "1 day",
+    retry,
     run,
     store: given,
-    success
-  }: Options<F, S, ES, R, Id> & {
+    success,
+    timeout
+  }: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>> & {
+    /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
+    readonly retry?: Retry & (Policy | undefined)
+    /** Time limit for all attempts and waits on the server. Adds the error `TransactionTimeout`. */
+    readonly timeout?: Timeout
     /** How long the server remembers the `idempotencyKey` of a call, and its outcome. Default: a day. */
     readonly rememberKeysFor?: Duration.Input | undefined
   }
-): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R, Id>> => {
+): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"] | BoundErrors<Retry, Timeout>, Id | Tx.Needs<R, Id>> => {
   const store: StoreKey<any> = given ?? Store
   const keyMillis = millisOption("rememberKeysFor", rememberKeysFor)
-  const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
+  const options: Tx.Options = {
+    label: name,
+    store,
+    ...(retry !== undefined && { retry }),
+    ...(timeout !== undefined && { timeout: millisOption(`The timeout of function ${JSON.stringify(name)}`, timeout) })
+  }
+  const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], any, any> =>
     Tx.transactWith(
       Effect.suspend(() => run(input)),
-      { label: name, store }
+      options
     )
   return Object.assign(call, { "~serverFunction": { name, store, payload, success, error, keyMillis } })
 }

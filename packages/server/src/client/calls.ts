@@ -73,7 +73,12 @@ export const make = Effect.fnUntraced(function* (
     return void connection.fork(learned)
   }
   const waiting = new Set([...routes].flatMap(([tag, { mode }]) => (waits(mode) ? [tag] : [])))
-  const connection: Connected<any> = yield* connect(group, { ...options, waits: waiting, identityOf })
+  const connection: Connected<any> = yield* connect(group, {
+    ...options,
+    waits: waiting,
+    identityOf,
+    sendsTraces: true
+  })
   // Here the group is known only by its tags. `Collections.remote` has the types.
   const send = connection.client as unknown as Send
 

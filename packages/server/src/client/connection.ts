@@ -33,10 +33,13 @@ import { type Resumption, resuming } from "./resume.ts"
 import * as Retry from "./retry.ts"
 import { Servers } from "./Servers.ts"
 import { RandomNames } from "./CallIds.ts"
+import { withTraces } from "./withTraces.ts"
 
 export type Headers = Readonly<Record<string, string>>
 
 export interface Options {
+  /** Whether calls name the span of their caller. A batch of the raw store has many callers, so it names none. */
+  readonly sendsTraces?: boolean | undefined
   /** Tags of calls that may take any time. */
   readonly waits?: ReadonlySet<string> | undefined
   readonly retry?: Schedule.Schedule<unknown> | undefined
@@ -128,7 +131,8 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
   })
   const protocol = reporting(yield* withCallTimeouts(receivingPushes(given), timeoutMillis, waits), sendQueue)
   const made = RpcClient.make(group.add(Probe), { flatten: true, disableTracing: true })
-  const untyped: unknown = yield* Effect.provideService(made, RpcClient.Protocol, protocol)
+  const sending = options.sendsTraces === true ? withTraces(protocol) : protocol
+  const untyped: unknown = yield* Effect.provideService(made, RpcClient.Protocol, sending)
   const client = untyped as RpcClient.RpcClient.Flat<R, RpcClientError>
   const probe = (untyped as RpcClient.RpcClient.Flat<typeof Probe>)("probe", undefined)
   // After the client has closed, no call gets a response.

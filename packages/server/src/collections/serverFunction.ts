@@ -10,13 +10,14 @@ import { wire } from "../protocol/Wire.ts"
 import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
 import { patiently } from "../client/patiently.ts"
 
-/** The options of `ServerFunction.make` and of `ServerQuery.make`. */
+/** The options of `ServerFunction.make` and of `ServerQuery.make`. `E`: errors that need no Schema. */
 export interface Options<
   F extends Schema.Struct.Fields,
   S extends Schema.Constraint,
   ES extends Schema.Constraint,
   R,
-  Id
+  Id,
+  E = never
 > {
   /** The fields of the input. */
   readonly payload: F
@@ -29,7 +30,7 @@ export interface Options<
   /** The body of the transaction. It may run several times. `login.identity` and `Rights.User` name the caller. */
   readonly run: (
     payload: NoInfer<Schema.Struct.Type<F>>
-  ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"]> | StoreError, R>
+  ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"] | E> | StoreError, R>
 }
 
 /** What a client knows of a function or a query. */

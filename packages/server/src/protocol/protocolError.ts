@@ -4,6 +4,7 @@
  */
 import type * as Cause from "effect/Cause"
 import * as Schema from "effect/Schema"
+import { RetriesExhausted, TransactionTimeout } from "@weft/domain/internal/client"
 import { denied } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { wire } from "./Wire.ts"
@@ -25,8 +26,10 @@ export class FenceLost extends Schema.TaggedError<FenceLost>()("@weft/FenceLost"
 
 export const isClockSkew: (error: unknown) => error is ClockSkew = Schema.is(ClockSkew)
 export const isFenceLost: (error: unknown) => error is FenceLost = Schema.is(FenceLost)
+export const isRetriesExhausted: (error: unknown) => error is RetriesExhausted = Schema.is(RetriesExhausted)
+export const isTransactionTimeout: (error: unknown) => error is TransactionTimeout = Schema.is(TransactionTimeout)
 
-const commonFailures = [StoreError, ServerDefect, ClockSkew, FenceLost]
+const commonFailures = [StoreError, ServerDefect, ClockSkew, FenceLost, RetriesExhausted, TransactionTimeout]
 
 /** All that a call can fail with. `error`: the errors that its operation declares. */
 export const failuresOf = (error: Schema.Constraint | undefined) =>

@@ -50,19 +50,22 @@ export const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
 
 const isTraced = ({ cache }: Fiber.Fiber<unknown, unknown>) => cache.tracer !== undefined && cache.tracerEnabled
 
-/**
- * Returns the ids of a fiber's current span as a string, for the record of a job. Returns `undefined` if there is no
- * span, or it is a local span that no tracer collects.
- */
+/** Returns the current span of a fiber, unless that is a local span which no tracer collects. */
+export const tracedSpanOf = (fiber: Fiber.Fiber<unknown, unknown>): Tracer.AnySpan | undefined => {
+  const { span } = fiber.cache
+  return span?._tag === "Span" && !isTraced(fiber) ? undefined : span
+}
+
+/** Returns the ids of that span as a string, for the record of a job. */
 export const traceOf = (fiber: Fiber.Fiber<unknown, unknown> | undefined): string | undefined => {
-  const span = fiber?.cache.span
-  if (span === undefined || (span._tag === "Span" && !isTraced(fiber!))) return undefined
+  const span = fiber && tracedSpanOf(fiber)
+  if (span === undefined) return undefined
   const trace = `${span.traceId} ${span.spanId} ${span.sampled ? 1 : 0}`
   return tracePattern.test(trace) ? trace : undefined
 }
 
 /** Returns the span that `traceOf` has named. */
-export const spanOf = (trace: string): Tracer.ExternalSpan => {
+const spanOf = (trace: string): Tracer.ExternalSpan => {
   const [traceId = "", spanId = "", sampled] = trace.split(" ")
   return Tracer.externalSpan({ traceId, spanId, sampled: sampled === "1" })
 }

@@ -8,7 +8,7 @@ import * as Schema from "effect/Schema"
 import type { AddOptions, DeclaredSchedule, DJobs, JobOptions, RepeatOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
-import { JobSchemas, keepDeclared, Look, spanOf, Standing, traceOf } from "@weft/domain/internal/client"
+import { JobSchemas, keepDeclared, Look, Standing } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import type { Remote } from "../../client/Remote.ts"
@@ -63,16 +63,12 @@ const requireChildren = (server: ServerCall, jobs: ReadonlyArray<AddOptions>) =>
   return queues.length === 0 ? Effect.void : Effect.andThen(server.requireQueues(queues), server.requireWrite(queues))
 }
 
-/** Lets jobs name the client's span that added them. */
-const addedBy = <A, E, R>(trace: string | undefined, self: Effect.Effect<A, E, R>) =>
-  trace === undefined ? self : Effect.withParentSpan(self, spanOf(trace))
-
 export const addingTable = <A, B>(
   h: DJobs<A, B, any> & { readonly forClients: JobsForClients<A, B> },
   value: Wire<A>
 ) => {
   const repeated = { id: Schema.String, times: Times, value, ...repeatOptions }
-  const job = { value, ...addOptions, trace: maybeString }
+  const job = { value, ...addOptions }
   const schedule = Schema.Struct({
     id: Schema.String,
     value: Schema.Option(value),
@@ -88,10 +84,10 @@ export const addingTable = <A, B>(
   })
   return {
     add: rpc("write", job, JobSchemas.Added, (p, server) =>
-      Effect.andThen(requireChildren(server, [p]), addedBy(p.trace, h.submit(p.value, p)))
+      Effect.andThen(requireChildren(server, [p]), h.submit(p.value, p))
     ),
     addMany: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
-      Effect.andThen(requireChildren(server, p.jobs), addedBy(p.jobs[0]?.trace, h.addMany(p.jobs)))
+      Effect.andThen(requireChildren(server, p.jobs), h.addMany(p.jobs))
     ),
     repeat: rpc("write", repeated, Schema.Void, (p) => h.repeat(p.id, fromTimes(p.times), p.value, p)),
     declare: rpc(
@@ -165,9 +161,8 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
       at: yield* dateMillis("A job cannot start", options.at),
       children,
       onChildFailure,
-      trace: traceOf(yield* Effect.fiber),
       keepResult: yield* millis("The time of keepResult", options.keepResult)
-    } satisfies Each<AddOptions & { value: A; trace: string }>
+    } satisfies Each<AddOptions & { value: A }>
   })
 
 export const addingHandle = <A, B>(

@@ -26,7 +26,7 @@ import { ifPermitted, type Permit } from "../../auth/permitted.ts"
 import type { IdempotencyKey, Requeuing } from "../../collections/Kind.ts"
 import { type CallId, late, maxAgeMillis, maxLeadMillis, clockSkew } from "../../protocol/callId.ts"
 import { reportingDefects } from "../errors/defects.ts"
-import { finalErrorOf, type Outcome, outcomeCodec } from "./outcomes.ts"
+import { finalErrorOf, hasGivenUp, type Outcome, outcomeCodec } from "./outcomes.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { fingerprint } from "./secrets.ts"
 import { entryOf, left, storedCalls } from "./storedCalls.ts"
@@ -153,6 +153,8 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
       if (text.startsWith(payload)) return yield* decode(text.slice(payload.length), secret, id ?? noId)
       if (text !== "") return Exit.fail(usedKey(name))
       const outcome = yield* next
+      // The error tells the caller to try again later, so the key must stay free.
+      if (hasGivenUp(outcome)) return outcome
       yield* calls.write(entry, payload + (yield* encode(outcome, secret)), { timeToLive: key.millis })
       return outcome
     })

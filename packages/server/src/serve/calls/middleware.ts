@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
+import type { ExternalSpan } from "effect/Tracer"
 import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
 import type { RequestId } from "effect/rpc/RpcMessage"
@@ -26,6 +27,8 @@ export interface Call {
   readonly client: ServerClient
   readonly headers: Headers
   readonly requestId?: RequestId | undefined
+  /** The span in which the client has made the call. */
+  readonly remoteParentSpan?: ExternalSpan | undefined
   /** Only for a call that its client wants in order. */
   readonly pipelined?: PipelinedCall | undefined
 }
@@ -63,6 +66,10 @@ const turnsIn = (workload: Workload) => {
       )
   }
 }
+
+/** Runs a call in the trace of its client. With the option `traces`, it has a span in that trace already. */
+const inTraceOf = <A, E, R>(parent: ExternalSpan, call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.withFiber(({ cache }) => (cache.span?.traceId === parent.traceId ? call : Effect.withParentSpan(call, parent)))
 
 /** The guards of one server, for calls with one result and for streams. */
 export interface Guards {
@@ -113,11 +120,13 @@ export const guards = (limits: WorkLimits): Guards => {
         return withoutDefects(name, answerWhenRead(counted, isRead))
       }
       return (payload, call) => {
-        const { client, headers } = call
+        const { client, headers, remoteParentSpan } = call
         const order = isRead || lane === "wait" || lane === "upkeep" ? undefined : orderOf(headers[orderHeader])
-        return order === undefined
-          ? guarded(payload, call)
-          : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
+        const handled =
+          order === undefined
+            ? guarded(payload, call)
+            : pipelines.call(client, order, (pipelined) => guarded(payload, { client, headers, pipelined }))
+        return remoteParentSpan === undefined ? handled : inTraceOf(remoteParentSpan, handled)
       }
     },
     stream: (name, target, handler) => (payload, call) => {

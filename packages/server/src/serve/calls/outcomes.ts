@@ -8,7 +8,7 @@ import { JsonCodec } from "@weft/domain/internal"
 import { commitUnknown, isRefusedBy, isStoreFailure } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { type CallId, shownId } from "../../protocol/callId.ts"
-import { failuresOf, isClockSkew } from "../../protocol/protocolError.ts"
+import { failuresOf, isClockSkew, isRetriesExhausted, isTransactionTimeout } from "../../protocol/protocolError.ts"
 import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { decrypt, encrypt, hasRedacted } from "./secrets.ts"
@@ -25,6 +25,10 @@ export const finalErrorOf = (cause: Cause.Cause<unknown>): Option.Option<unknown
       ? isRefusedBy(error, "maxWaiters") || !(isStoreFailure(error) || hasNoSession(error))
       : !isClockSkew(error)
   )
+
+/** Whether a function has reached its `retry` or its `timeout`. */
+export const hasGivenUp = (outcome: Outcome<unknown>): boolean =>
+  Option.exists(Exit.findErrorOption(outcome), (error) => isRetriesExhausted(error) || isTransactionTimeout(error))
 
 /** The first character of a text says what follows. A result is plain JSON, which begins with neither. */
 const [failed, encrypted] = ["!", "*"]

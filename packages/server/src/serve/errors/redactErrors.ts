@@ -18,8 +18,10 @@ import {
   unsupportedEffect
 } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import { RetriesExhausted } from "@weft/domain/Tx"
 import { currentCaller } from "../../auth/Caller.ts"
 import { refusals } from "../../auth/refusals.ts"
+import { isRetriesExhausted } from "../../protocol/protocolError.ts"
 
 /** Returns `undefined` for a reason that is only about the caller. */
 const hidden = (label: string, { reason }: StoreError): StoreError | undefined => {
@@ -60,6 +62,10 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
   }
 }
 
+/** The keys of a conflict may be those of other users. */
+const withoutKeys = ({ conflict: { attempt, elapsedMillis, local }, label }: RetriesExhausted) =>
+  new RetriesExhausted({ label, conflict: { keys: [], ranges: [], attempt, elapsedMillis, local } })
+
 /** Whether an error is about the entries or the Schema of a collection. No store has these reasons. */
 export const isAboutCollection = (error: unknown): boolean =>
   StoreError.is(error) && ["NotUnique", "Undecodable", "SchemaMismatch"].includes(error.reason._tag)
@@ -71,6 +77,8 @@ type RedactErrors = <E>(error: E) => Effect.Effect<E | StoreError>
 export const redactErrors = (label: string): RedactErrors => {
   const refused = refusals()
   return (error) => {
+    // The cast is right, because the class stays the same.
+    if (isRetriesExhausted(error)) return Effect.succeed(withoutKeys(error) as typeof error)
     if (!StoreError.is(error)) return Effect.succeed(error)
     const shown = hidden(label, error)
     if (shown === undefined) return Effect.succeed(error)
