@@ -137,8 +137,8 @@ export const FoundJobs = ({
   readonly list: JobList
   readonly here: Params
 }) => {
-  const search = { value: here.value || undefined, error: here.error || undefined, group: here.group || undefined }
-  const isSearch = Object.values(search).some((each) => each !== undefined)
+  const search: JobSearch = Object.fromEntries(fields.flatMap(([name]) => (here[name] ? [[name, here[name]]] : [])))
+  const isSearch = Object.keys(search).length > 0
   const question = { queue: queue.name, list, search }
   const page = { ...question, cursor: here.cursor }
   // A search may have to read every job of the list.

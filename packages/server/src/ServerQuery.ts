@@ -15,7 +15,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
-import { liveQuery, readOnly } from "@weft/domain/internal"
+import { checkFeatures, liveQuery, readOnly } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -44,8 +44,10 @@ export const make = <
   Id = Store
 >(
   name: string,
-  { error, payload, run, store: given, success }: Options<F, S, ES, R, Id>
+  options: Options<F, S, ES, R, Id>
 ): ServerQuery<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R, Id>> => {
+  checkFeatures("ServerQuery.make", options, [])
+  const { error, payload, run, store: given, success } = options
   type Input = Schema.Struct.Type<F>
   const store: StoreKey<any> = given ?? Store
   const body = (input: Input) => Effect.suspend(() => run(input))

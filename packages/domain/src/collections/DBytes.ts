@@ -23,6 +23,7 @@ import { codecOf, Collection } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
 import { blockBytes, clearItems } from "./base/Items.ts"
 import { isTooLarge } from "../backend/errors.ts"
+import { checkFeatures } from "./base/features.ts"
 
 /** A part of the bytes: from the offset `from` (0) to before `until` (the end). */
 export interface Part {
@@ -88,6 +89,7 @@ export interface DBytes<out R = Store> {
 
 /** Makes a sequence of bytes called `name`. Nothing is read or written until its first operation. */
 export const make = <Id = Store>(name: string, options?: { readonly store?: StoreKey<Id> | undefined }): DBytes<Id> => {
+  checkFeatures("DBytes.make", options, [])
   const store = options?.store
   const base = new Collection<Uint8Array>({ name, kind: "DBytes", store, value: codecOf(Schema.Uint8Array) })
   return withDescription(new Impl(base), { kind: "DBytes", base, store })

@@ -15,6 +15,7 @@ import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
 import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { checkFeatures } from "./base/features.ts"
 
 /**
  * A whole number in a store. Each method is a transaction, or joins the one that it runs in.
@@ -159,6 +160,7 @@ export const make = <Id = Store>(
   name: string,
   options?: { readonly store?: StoreKey<Id> | undefined }
 ): DCounter<Id> => {
+  checkFeatures("DCounter.make", options, [])
   const store = options?.store
   const base = new Collection<number>({ name, kind: "DCounter", store })
   return withDescription(new Impl(base), { kind: "DCounter", base, store })

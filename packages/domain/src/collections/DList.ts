@@ -34,6 +34,7 @@ import { clearItems, listEndKey } from "./base/Items.ts"
 import { nextPageLength } from "../transaction/scan.ts"
 import { newerReads } from "../schema/newerValues.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
+import { checkFeatures } from "./base/features.ts"
 
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
 
@@ -204,6 +205,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>
 ): DList<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DList.make", options, ["migrations"])
   const { store, value } = options
   const hooks: Hooks = { removal: () => Impl.removalOf(list) }
   const base = new Collection<S["Type"]>({ ...options, name, kind: "DList", value: codecOf(value) }, hooks)

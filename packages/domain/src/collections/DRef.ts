@@ -22,6 +22,7 @@ import { newerReads } from "../schema/newerValues.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 import type { Store } from "../transaction/Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { checkFeatures } from "./base/features.ts"
 
 export type { SetOptions } from "./base/Collection.ts"
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
@@ -164,6 +165,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>
 ): DRef<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DRef.make", options, ["migrations", "timeToLive"])
   const { initial, store, value } = options
   const base: Collection<S["Type"]> = new Collection(
     { ...options, name, kind: "DRef", value: codecOf(value) },

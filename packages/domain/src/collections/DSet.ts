@@ -24,6 +24,8 @@ import { type Check, KeyOf } from "../schema/Key.ts"
 import type { Bounds, Range } from "../schema/KeyRange.ts"
 import type { Store } from "../transaction/Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { boundFields, unlessUndefined } from "../backend/selections.ts"
+import { checkFeatures } from "./base/features.ts"
 
 export type { SetOptions } from "./base/Collection.ts"
 export type { Range } from "../schema/KeyRange.ts"
@@ -177,6 +179,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>
 ): DSet<S["Type"], Id> => {
+  checkFeatures("DSet.make", options, ["timeToLive"])
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
   const { store, timeToLive } = options
   const hooks: Hooks = { evict: () => evict, removal: () => Items.removalOf(base, key) }
@@ -218,7 +221,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
     this.base.checkedOperation("values", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
 
   #first(tx: TxView, range: Range<A> | undefined, take: boolean): Option.Option<A> {
-    const item = this.range(tx, { ...range, limit: 1 })[0]
+    const item = this.firstItem(tx, range)
     if (item === undefined) return Option.none()
     if (take) this.base.remove(tx, item.key, item.value)
     return Option.some(this.keyOf(item))
@@ -226,7 +229,13 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
 
   readonly first = (range?: Range<A>) => this.base.checkedOperation("first", (tx) => this.#first(tx, range, false))
 
-  readonly takeFirst = (range?: Range<A>) => this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
+  readonly takeFirst = (range?: Range<A>) =>
+    unlessUndefined(
+      "takeFirst",
+      range,
+      boundFields,
+      this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
+    )
 
   get clear() {
     return Items.clear(this.base)

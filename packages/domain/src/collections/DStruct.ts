@@ -25,6 +25,7 @@ import type { Store } from "../transaction/Store.ts"
 import { invalidInput, undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
+import { checkFeatures } from "./base/features.ts"
 
 /**
  * A record in a store. Each method is a transaction, or joins the one that it runs in.
@@ -159,6 +160,7 @@ export const make = <const F extends Fields, Id = Store>(
   name: string,
   options: MakeOptions<F, Id>
 ): DStruct<TypeOf<F>, Id | ServicesOf<F>> => {
+  checkFeatures("DStruct.make", options, ["migrations"])
   const { fields, initial, migrations, store } = options
   const value = codecOf(schemaOf(fields))
   const hooks: Hooks = { prepareRewrite: (tx, items) => parts.prepareRewrite(tx, items) }

@@ -42,6 +42,7 @@ import type { OutputKind } from "./stored/OutputCells.ts"
 import { makeOutputs } from "./stored/Outputs.ts"
 import { KeyOf } from "../schema/Key.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
+import { checkFeatures } from "../collections/base/features.ts"
 
 export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate, SqlCall } from "./types/AddTypes.ts"
 export type { BulkOptions, BulkProgress, Filter } from "./types/BulkTypes.ts"
@@ -147,6 +148,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   name: string,
   options: MakeOptions<S, B, Id, F, C>
 ): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"], F, C> => {
+  checkFeatures("DJobs.make", options, ["migrations", "retry", "timeout"])
   const { keepCompleted, keepDead, maxActive, migrations, rateLimit, result, retry = defaultRetry, store } = options
   const label = `job queue ${JSON.stringify(name)}`
   const ids = new KeyOf<string>(Schema.String, label)

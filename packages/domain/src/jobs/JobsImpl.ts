@@ -72,6 +72,7 @@ import { Maintenance } from "./worker/Maintenance.ts"
 import { withoutPromise } from "../transaction/run/promises.ts"
 import { isStoreFailure } from "../backend/errors.ts"
 import { storeIn } from "../transaction/engine/StoreKey.ts"
+import { unlessUndefined } from "../backend/selections.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -247,13 +248,15 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       putSchedule(this.#queue, tx, planSchedule(this.#queue, tx, id, times, value, options))
     )
 
-  readonly declareSchedules: JobTypes.DJobs<A, B, any>["declareSchedules"] = (given, { name = "" } = {}) => {
+  readonly declareSchedules: JobTypes.DJobs<A, B, any>["declareSchedules"] = (given, options) => {
+    const name = options?.name ?? ""
     const schedules = Array.from(given)
-    return Effect.withFiber(({ context }) =>
+    const declared = Effect.withFiber(({ context }) =>
       isInTransaction(context)
         ? Effect.fail(invalidJobInput("`declareSchedules` goes on in the background, so it can't join a transaction"))
         : keepDeclared(this.name, (last) => this.forClients.declare(name, schedules, last), outsideLocks)
     )
+    return unlessUndefined("declareSchedules", options, ["name"], declared)
   }
 
   readonly schedules: JobTypes.DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>

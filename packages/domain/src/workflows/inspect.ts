@@ -219,4 +219,4 @@ export const change = Effect.fnUntraced(function* (
 
 /** Resumes the failed executions whose error contains `error`, and returns how many. They start within the queue's limits. */
 export const resumeFailed = ({ executions, tag }: Found, error?: string) =>
-  executions.queue(tag).retryAll({ state: ["dead", "cancelled"], error })
+  executions.queue(tag).retryAll({ state: ["dead", "cancelled"], ...(error !== undefined && { error }) })

@@ -36,12 +36,16 @@ export interface SomeJobs {
   readonly search?: JobSearch | undefined
 }
 
-export const isSearch = ({ search = {} }: SomeJobs): boolean => Object.values(search).some((each) => each !== undefined)
+export const isSearch = ({ search = {} }: SomeJobs): boolean => Object.keys(search).length > 0
 
 export const filterOf = ({ toJson }: EntryOf<"DJobs">, { list, search: { error, group, value } = {} }: SomeJobs) => {
-  const where = value === undefined ? undefined : valueTest(toJson, value)
-  if (list === "failing") return { state: "delayed", group, error: error ?? true, where } as const
-  if (list !== "planned") return { state: list, group, error, where }
+  const given = {
+    ...(group !== undefined && { group }),
+    ...(error !== undefined && { error }),
+    ...(value !== undefined && { where: valueTest(toJson, value) })
+  }
+  if (list === "failing") return { state: "delayed", error: true, ...given } as const
+  if (list !== "planned") return { state: list, ...given }
   // No planned job has an error.
-  return { state: "delayed", group, error: false, where: error === undefined ? where : () => false } as const
+  return { state: "delayed", ...given, error: false, ...(error !== undefined && { where: () => false }) } as const
 }

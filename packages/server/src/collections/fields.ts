@@ -10,9 +10,6 @@ export const limitField = { limit: omittable(Schema.Int) }
 export const Version = Schema.Int
 export const Expected = Schema.Union([Schema.Literal("empty"), Version])
 
-/** `first` and `takeFirst` ignore the limit of their range, so the wire must not refuse it. */
-export const firstPayload = <R>(range: R | undefined) => ({ range: range && { ...range, limit: undefined } })
-
 /** Converts options from the wire to `SetOptions`. */
 export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonly delayMillis?: number }) => ({
   ...(payload.timeToLiveMillis === undefined ? {} : { timeToLive: payload.timeToLiveMillis }),

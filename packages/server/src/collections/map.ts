@@ -4,7 +4,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { DMap, MapIndex, MapTotal, SetOptions } from "@weft/domain/DMap"
-import { failIfMissing } from "@weft/domain/internal/client"
+import { boundFields, failIfMissing, unlessUndefined } from "@weft/domain/internal/client"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -169,8 +169,8 @@ const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }
     page: ({ cursor, untilCursor, ...range }) => send("page", { range, cursor, untilCursor }),
     keys: (range) => send("keys", { range }),
     values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
-    first: (range) => send("first", Fields.firstPayload(range)),
-    takeFirst: (range) => send("takeFirst", Fields.firstPayload(range)),
+    first: (range) => send("first", { range }),
+    takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),
     size: send("size", {}),
     isEmpty: Effect.map(send("keys", { range: { limit: 1 } }), ({ length }) => length === 0),
     clear: send("clear", {}),
@@ -197,7 +197,7 @@ type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
 
 const indexHandle = <I, K, V>({ listen, send }: Stub<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
   entries: (range) => send("by", { range }),
-  get: (key) => send("by", { range: { from: key, through: key } }),
+  get: (key) => unlessUndefined("get", { key }, ["key"], send("by", { range: { from: key, through: key } })),
   results: (range) => send("resultsBy", { range }),
   page: ({ cursor, untilCursor, ...range }) => send("pageBy", { range, cursor, untilCursor }),
   follow: (range) => listen("followBy", { range })

@@ -22,7 +22,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { Dropped, endCall, leasing, remoteHandlers } from "./leases.ts"
-import { withoutPromise } from "@weft/domain/internal/client"
+import { withOptionalSelection, withoutPromise } from "@weft/domain/internal/client"
 import { beginWait, patiently, stepsOfStream } from "../client/patiently.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
@@ -33,7 +33,7 @@ const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly pr
 
 type LocalQueue<A> = DPriorityQueue<A, any> & { readonly forClients: QueueForClients<A> }
 
-/** Also for priority queues. Others ignore the priority. */
+/** Also for priority queues. Others refuse the priority. */
 const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
   const values = Schema.Array(value)
   const offering = {
@@ -80,8 +80,12 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
     deadLetters: rpc("read", { ...limitField, after: omittable(StampWire) }, undelivered, (p) => h.deadLetters(p)),
-    retryDeadLetters: rpc("write", which, Schema.Int, (p) => h.retryDeadLetters(p.which)),
-    removeDeadLetters: rpc("write", which, Schema.Int, (p) => h.removeDeadLetters(p.which)),
+    retryDeadLetters: rpc("write", which, Schema.Int, (p) =>
+      "which" in p ? h.retryDeadLetters(p.which) : h.retryDeadLetters()
+    ),
+    removeDeadLetters: rpc("write", which, Schema.Int, (p) =>
+      "which" in p ? h.removeDeadLetters(p.which) : h.removeDeadLetters()
+    ),
     lease: rpc("wait", { id: RequestId }, Schema.Option(delivery), (p) => lease(p.id), leasing),
     end: endCall((id, exit) => h.forClients.end(id, exit), wire<unknown>(Dropped)),
     requeue: requeueCall({ needsRight: false }),
@@ -157,8 +161,8 @@ const queueHandle = <A>({ listen, name, send, store }: Stub<QueueTable<A>>): DPr
     takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
     delayed: (page) => send("delayed", { limit: page?.limit }),
     deadLetters: ({ after, limit } = {}) => send("deadLetters", { after, limit }),
-    retryDeadLetters: (which) => send("retryDeadLetters", { which }),
-    removeDeadLetters: (which) => send("removeDeadLetters", { which }),
+    retryDeadLetters: withOptionalSelection("retryDeadLetters", (which) => send("retryDeadLetters", { which })),
+    removeDeadLetters: withOptionalSelection("removeDeadLetters", (which) => send("removeDeadLetters", { which })),
     changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }

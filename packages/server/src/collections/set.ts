@@ -4,10 +4,11 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
+import { boundFields, unlessUndefined } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { firstPayload, fromStart, limitField, optionsOf, requeueCall } from "./fields.ts"
+import { fromStart, limitField, optionsOf, requeueCall } from "./fields.ts"
 import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
@@ -41,8 +42,8 @@ const setHandle = <A>({ listen, name, send }: Stub<SetTable<A>>): DSet<A, Remote
   remove: (value) => send("remove", { value }),
   removeMany: (values) => send("removeMany", { values: Array.from(values) }),
   values: (range) => send("values", { range }),
-  first: (range) => send("first", firstPayload(range)),
-  takeFirst: (range) => send("takeFirst", firstPayload(range)),
+  first: (range) => send("first", { range }),
+  takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),
   size: send("size", {}),
   isEmpty: Effect.map(send("first", {}), Option.isNone),
   clear: send("clear", {}),

@@ -159,7 +159,12 @@ export const JobList = Literals([
 export type JobList = typeof JobList.Type
 
 /** Narrows a list. `value` is a part of any field, or `field=text`. `error` is a part of the last error. */
-export const JobSearch = Struct({ value: optional(Text), error: optional(Text), group: optional(Text) })
+/** A search also selects the jobs to remove. So a condition can't be `null`, or the empty string, which every job contains. */
+export const JobSearch = Struct({
+  value: Schema.optionalKey(Schema.NonEmptyString),
+  error: Schema.optionalKey(Schema.NonEmptyString),
+  group: Schema.optionalKey(Text)
+})
 export type JobSearch = typeof JobSearch.Type
 
 export const Jobs = Struct({

@@ -85,7 +85,7 @@ const queue = Schema.String
 const id = Schema.String
 /** `next` of the page before. */
 const cursor = Schema.optional(Schema.String)
-const someJobs = { list: Answers.JobList, search: Schema.optional(Answers.JobSearch) }
+const someJobs = { list: Answers.JobList, search: Schema.optionalKey(Answers.JobSearch) }
 
 export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */

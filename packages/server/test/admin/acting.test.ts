@@ -59,7 +59,7 @@ it.live("the page changes exactly the jobs that it has found", () =>
   Effect.gen(function* () {
     const admin = yield* client
     yield* failRefunds
-    const idsOf = Effect.fnUntraced(function* (list: JobList, search?: JobSearch) {
+    const idsOf = Effect.fnUntraced(function* (list: JobList, search: JobSearch = {}) {
       const ids: Array<number> = []
       let cursor: string | undefined
       do {

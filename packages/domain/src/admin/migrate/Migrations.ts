@@ -208,6 +208,10 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
     yield* outsideTransactions("drop")
     const { name, store } =
       typeof collection === "string" ? { name: collection, store: options?.store ?? Store } : yield* baseOf(collection)
+    if (options?.store !== undefined && options.store.key !== store.key)
+      return yield* invalidInput(
+        `${JSON.stringify(name)} belongs to another store than the option \`store\` names. Nothing was removed. To drop it in that store, give only its name`
+      )
     if (name === "" || !name.isWellFormed()) {
       return yield* invalid(`${JSON.stringify(name)} can't be the name of a collection. Nothing was done`)
     }

@@ -33,6 +33,12 @@ export class KeyedCollection<K, V> {
     return Items.liveItems(this.base, tx, rangeOf(this.base.items, this.key, range))
   }
 
+  /** A range with the limit 0 has no first item. */
+  protected firstItem(tx: TxView, range: Range<K> | undefined): Item | undefined {
+    const cells = rangeOf(this.base.items, this.key, range)
+    return Items.liveItems(this.base, tx, { ...cells, limit: Math.min(cells.limit ?? 1, 1) })[0]
+  }
+
   readonly has = (key: K) =>
     this.base.checkedOperation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
 

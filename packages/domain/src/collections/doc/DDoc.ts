@@ -31,6 +31,7 @@ import { Codec } from "../../schema/Codec.ts"
 import { fromKeyError } from "../../schema/Key.ts"
 import { newerReads, noteHalfOfMove, wouldLoseFields } from "../../schema/newerValues.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
+import { checkFeatures } from "../base/features.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -112,6 +113,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>
 ): DDoc<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DDoc.make", options, ["migrations"])
   const { initial, store, value } = options
   const node = new DocNode(value.ast)
   const codec = new Codec<S["Type"]>(value, false, (ast) => new DocNode(ast).cells())

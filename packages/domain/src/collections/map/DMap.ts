@@ -62,6 +62,8 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
+import { boundFields, unlessUndefined } from "../../backend/selections.ts"
+import { checkFeatures } from "../base/features.ts"
 
 export type {
   DMap,
@@ -115,8 +117,10 @@ export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Con
 export const make = <KS extends Schema.Constraint, VS extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<KS, VS, Id>
-): DMap<KS["Type"], VS["Type"], Id | VS["DecodingServices"] | VS["EncodingServices"]> =>
-  build<KS["Type"], VS["Type"]>(name, options, undefined).map
+): DMap<KS["Type"], VS["Type"], Id | VS["DecodingServices"] | VS["EncodingServices"]> => {
+  checkFeatures("DMap.make", options, ["migrations", "timeToLive"])
+  return build<KS["Type"], VS["Type"]>(name, options, undefined).map
+}
 
 type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["EncodingServices"]] extends [never]
   ? unknown
@@ -190,6 +194,7 @@ export const indexed = <
   readonly by: { readonly [N in keyof IS]: MapIndex<IS[N]["Type"], KS["Type"], VS["Type"], Id> }
   readonly totals: { readonly [N in keyof TS]: MapTotal<TS[N]["Type"], Id> }
 } => {
+  checkFeatures("DMap.indexed", options, ["indexes", "migrations", "timeToLive", "totals"])
   const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, options)
   const by = mapValues<unknown, unknown>(options.indexes ?? {}, (_, name) => indexHandle(indexes, name))
   const totals = mapValues<unknown, unknown>(options.totals ?? {}, (_, name) => totalHandle(indexes, name))
@@ -235,9 +240,14 @@ export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<Readon
  */
 export const dropUnusedIndexes = <K, V, R>(
   map: DMap<K, V, R>,
-  options?: { readonly id?: number | undefined }
+  options?: { readonly id?: number }
 ): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, R> =>
-  Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.dropUnused(options?.id))
+  unlessUndefined(
+    "dropUnusedIndexes",
+    options,
+    ["id"],
+    Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.dropUnused(options?.id))
+  )
 
 /** Makes a map, and its indexes and totals if any are declared. */
 const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared: Declarations<K, V> | undefined) => {
@@ -465,7 +475,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     this.base.operation("values", (tx) => this.#valuesOf(tx, this.range(tx, range)))
 
   #first(tx: TxView, range: Range<K> | undefined, take: boolean): Option.Option<readonly [K, V]> {
-    const item = this.range(tx, { ...range, limit: 1 })[0]
+    const item = this.firstItem(tx, range)
     if (item === undefined) return Option.none()
     const value = this.base.values.decode(tx, item.value, item.key)
     if (take) this.base.remove(tx, item.key, item.value)
@@ -474,7 +484,13 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   readonly first = (range?: Range<K>) => this.base.operation("first", (tx) => this.#first(tx, range, false))
 
-  readonly takeFirst = (range?: Range<K>) => this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
+  readonly takeFirst = (range?: Range<K>) =>
+    unlessUndefined(
+      "takeFirst",
+      range,
+      boundFields,
+      this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
+    )
 
   get clear() {
     return Items.clear(this.base, (tx) => this.#indexes.clear(tx))

@@ -158,6 +158,10 @@ export class QueueCells {
     tx.append(prefix, tx.nextIndex(), order, value)
   }
 
+  get hasPriorities(): boolean {
+    return this.#first !== undefined
+  }
+
   /** Returns the number by which a priority sorts in keys. Items with a lower number are taken first. */
   orderOf(priority: number): number {
     return this.#first === "highest" ? -priority : priority

@@ -32,6 +32,7 @@ import type { StoreError, Undecodable } from "../../backend/StoreError.ts"
 import { withoutPromise } from "../../transaction/run/promises.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
+import { withOptionalSelection } from "../../backend/selections.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -99,6 +100,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     if (typeof priority !== "number" || Number.isNaN(priority)) {
       throw invalidInput(`A priority must be a number, not ${priority}. Nothing was offered`)
     }
+    if (priority !== 0 && !cells.hasPriorities)
+      throw invalidInput(
+        `Queue ${JSON.stringify(this.name)} has no priorities. Nothing was offered. Use a DPriorityQueue`
+      )
     const delay = options?.delay === undefined ? 0 : millisOf("A delay", options.delay)
     const due = delay === 0 ? undefined : tx.nowMillis() + delay
     let reserved = cells.reserve(tx, encoded.length)
@@ -440,24 +445,30 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return [...new Map(found.map((item) => [item.key, item])).values()]
   }
 
-  readonly retryDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
-    this.base.operation("retryDeadLetters", (tx) => {
-      const items = this.#selectDeadLetters(tx, which)
-      for (const { key, value } of items) {
-        tx.delete(key)
-        tx.set(this.cells.availableKey(this.cells.keySuffix(key)), ValueMetadata.withDeliveries(value, 0))
-      }
-      if (items.length > 0) tx.add(this.cells.taken, -items.length)
-      return items.length
-    })
+  readonly retryDeadLetters = withOptionalSelection(
+    "retryDeadLetters",
+    (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
+      this.base.operation("retryDeadLetters", (tx) => {
+        const items = this.#selectDeadLetters(tx, which)
+        for (const { key, value } of items) {
+          tx.delete(key)
+          tx.set(this.cells.availableKey(this.cells.keySuffix(key)), ValueMetadata.withDeliveries(value, 0))
+        }
+        if (items.length > 0) tx.add(this.cells.taken, -items.length)
+        return items.length
+      })
+  )
 
-  readonly removeDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
-    this.base.operation("removeDeadLetters", (tx) => {
-      const items = this.#selectDeadLetters(tx, which)
-      for (const { key } of items) {
-        newerReads.noteRemoval(tx, key)
-        this.cells.removeTaken(tx, key)
-      }
-      return items.length
-    })
+  readonly removeDeadLetters = withOptionalSelection(
+    "removeDeadLetters",
+    (which: number | ReadonlyArray<Stamp> = defaultPageItems) =>
+      this.base.operation("removeDeadLetters", (tx) => {
+        const items = this.#selectDeadLetters(tx, which)
+        for (const { key } of items) {
+          newerReads.noteRemoval(tx, key)
+          this.cells.removeTaken(tx, key)
+        }
+        return items.length
+      })
+  )
 }

@@ -11,6 +11,7 @@ import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
 import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { checkFeatures } from "../base/features.ts"
 
 /** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
 const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
@@ -67,6 +68,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   options: MakeOptions<S, any>,
   first?: "lowest" | "highest"
 ): QueueImpl<S["Type"]> => {
+  checkFeatures(`${kind}.make`, options, ["capacity", "migrations", "timeToLive"])
   const { capacity, maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
   const label = `queue ${JSON.stringify(name)}`
   if (capacity !== undefined) wholeOption(`The capacity of ${label}`, capacity, 1)

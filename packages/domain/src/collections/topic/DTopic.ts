@@ -36,6 +36,8 @@ import { type NoPromise, withoutPromise } from "../../transaction/run/promises.t
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { reportListening } from "../../transaction/listen.ts"
+import { undefinedSelection } from "../../backend/selections.ts"
+import { checkFeatures } from "../base/features.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -229,6 +231,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>
 ): DTopic<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  checkFeatures("DTopic.make", options, ["migrations", "timeToLive"])
   const { store, timeToLive = "7 days", value } = options
   // Which messages a sweep passes as long-lived depends on the handle's time to live (`Retention.ts`).
   const hooks: Hooks = { evict: () => retention.evict, evictsByTimeToLive: true }
@@ -373,6 +376,12 @@ class Impl<A> implements DTopic<A, any> {
     }
     const cursor = this.#withTag(tx, from)
     return this.#isLost(tx, cursor) ? this.#beforeNewer(tx, cursor) : cursor
+  }
+
+  /** Returns the cursor of `trim` or `seek`. For them, `undefined` must not stand for the end of the topic. */
+  #targetCursor(tx: TxView, method: string, to: From): Cursor {
+    if (to === undefined) throw undefinedSelection(method, "its position")
+    return this.#startCursor(tx, to)
   }
 
   /**
@@ -585,7 +594,7 @@ class Impl<A> implements DTopic<A, any> {
       seek: (to) =>
         this.#base.operation("seek", (tx) => {
           cursorIn(tx)
-          tx.set(this.#subscriptionKey(name), cursorValue(this.#startCursor(tx, to)))
+          tx.set(this.#subscriptionKey(name), cursorValue(this.#targetCursor(tx, "seek", to)))
           if (isPosition(to)) tx.set(this.#epochKey(name), fromCounter(epochOf(to.version)))
         }),
       remove: this.#base.operation("unsubscribe", (tx) => {
@@ -617,7 +626,7 @@ class Impl<A> implements DTopic<A, any> {
   readonly trim = (to: Exclude<From, "start">) => {
     const { expiring, items } = this.#base
     return Effect.flatMap(
-      this.#base.operation("trim", (tx) => successor(items + this.#startCursor(tx, to))),
+      this.#base.operation("trim", (tx) => successor(items + this.#targetCursor(tx, "trim", to))),
       (end) => {
         const step = inSmallSteps(maxPageMessages, (limit) =>
           this.#base.operation("trim", (tx) => {

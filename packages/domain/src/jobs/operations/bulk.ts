@@ -22,7 +22,7 @@ import { isTaken, type StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput, startMillis } from "../stored/newJob.ts"
 import { pageOf } from "../stored/pages.ts"
 import type { State } from "../types/JobTypes.ts"
-import type { BulkAction, BulkStep, Search } from "./bulkSteps.ts"
+import { type BulkAction, type BulkStep, requireDefined, type Search } from "./bulkSteps.ts"
 import { type Found, foundAt, rangeOf, readStretch, stretchEntries, testValues } from "./findJobs.ts"
 import { type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import { changeFlow, type RequireQueues } from "./wholeFlow.ts"
@@ -295,6 +295,8 @@ const refusalOf = (action: BulkAction, { criteria, where }: Search<never>): stri
     typeof given === "object" && !Array.isArray(given) ? Object.values(given!).some(isSet) : given !== undefined
   const conditions = [...Object.values(criteria), where].filter(isSet).length
   if (conditions === 0) return `The filter of \`${action}All\` has no condition. To select all jobs, name their states`
+  if (criteria.error === "")
+    return "Every error contains the empty `error` of this filter. To select them all, give `true`"
   if (flow !== undefined && action === "remove") return "`removeAll` takes no flow. `cancelAll` ends one"
   if (flow !== undefined) return conditions > 1 ? "A flow can't be combined with other conditions" : undefined
   const isValid = state?.every((each) => statesOf[action].includes(each)) ?? action !== "retry"
@@ -308,6 +310,8 @@ export const bulkStep = Effect.fnUntraced(function* <A>(
   text: string | undefined,
   requireQueues?: RequireQueues
 ): Effect.fn.Return<BulkStep, StoreError, any> {
+  // A client that is not one of Weft may send `null`, which arrives as `undefined`.
+  yield* requireDefined(action, search.criteria)
   const refusal = refusalOf(action, search)
   if (refusal !== undefined) return yield* invalidJobInput(refusal)
   const { flow } = search.criteria

@@ -5,11 +5,14 @@
 import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Record from "effect/Record"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { BulkActions, BulkOptions, Filter } from "../types/BulkTypes.ts"
 import { State } from "../types/JobSchemas.ts"
+import { undefinedSelection } from "../../backend/selections.ts"
 
 const Period = Schema.Struct({ from: Schema.optional(Schema.Finite), before: Schema.optional(Schema.Finite) })
 
@@ -60,12 +63,28 @@ export const searchOf = <A>(given: string | Filter<A> | Criteria): Effect.Effect
       typeof given === "string" ? { state: given } : { ...given }
     ) as Filter<A>
     const periods = { added: inMillis(added), ready: inMillis(ready), finished: inMillis(finished) }
-    const plain = { ...rest, ...periods, state: typeof state === "string" ? [state] : state }
+    const all: Record<string, unknown> = { ...rest, ...periods, state: typeof state === "string" ? [state] : state }
+    const plain = Record.filter(all, Predicate.isNotUndefined)
     return Effect.mapBoth(Schema.decodeUnknownEffect(Criteria)(plain, { onExcessProperty: "error" }), {
       onFailure: ({ message }) => invalidInput(`The filter of jobs is not valid. Nothing was done. ${message}`),
       onSuccess: (criteria) => ({ criteria, where })
     })
   })
+
+const undefinedField = (given: unknown): string | undefined =>
+  Predicate.isObject(given) ? Object.keys(given).find((name) => given[name] === undefined) : undefined
+
+/** Refuses a condition that is `undefined`, also in a period. Only `list` takes that for no condition. */
+export const requireDefined = (
+  action: BulkAction,
+  filter: string | Filter<never> | Criteria
+): Effect.Effect<void, StoreError> => {
+  const periods = typeof filter === "string" ? [] : [filter?.added, filter?.ready, filter?.finished]
+  const field = [filter, ...periods].map(undefinedField).find(Predicate.isNotUndefined)
+  return field === undefined
+    ? Effect.void
+    : Effect.fail(undefinedSelection(`${action}All`, `\`${field}\` of its filter`))
+}
 
 /** Makes the methods from the function that runs one step. The first step has no cursor. */
 export const bulkActions = <A, R>(
@@ -76,6 +95,7 @@ export const bulkActions = <A, R>(
     <E = never, R2 = never>(filter: string | Filter<A> | Criteria, { from, onProgress }: BulkOptions<E, R2> = {}) =>
       Effect.gen(function* () {
         const search = yield* searchOf(filter)
+        yield* requireDefined(action, filter)
         for (let cursor = from; ;) {
           const { isLast, ...progress } = yield* step(action, search, cursor)
           if (onProgress !== undefined) yield* onProgress(progress)

@@ -59,8 +59,8 @@ interface Flow {
  * matches stays as it is. They leave out schedules, and jobs that were added or retried after the call began. So a call
  * ends, however busy the queue is.
  *
- * - Errors: `InvalidInput` for a filter without a condition. `Undecodable` at the end, if `where` could not get the value
- *   of some jobs. These stay as they are, and all others were handled.
+ * - Errors: `InvalidInput` for a filter without a condition, or with one that is `undefined`. `Undecodable` at the end, if
+ *   `where` could not get the value of some jobs. These stay as they are, and all others were handled.
  * - Conflicts: changes of the jobs of one step.
  */
 export interface BulkActions<out A, out R> {

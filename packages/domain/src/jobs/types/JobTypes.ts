@@ -374,7 +374,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly declareSchedules: (
     schedules: Iterable<DeclaredSchedule<A>>,
-    options?: { readonly name?: string | undefined }
+    options?: { readonly name?: string }
   ) => Effect.Effect<void, StoreError, R | Scope.Scope>
   /**
    * Returns up to `limit` (100) schedules, in the order of their ids. For the next page, pass the last id as `after`.

@@ -211,7 +211,7 @@ const writes = <V>(drawTimeToLive: typeof sometimesTimeToLive): ReadonlyArray<Dr
       text: `takeFirst(${show(range)})`,
       effect: map.takeFirst(range),
       model: (m, now) => {
-        const first = inRange(m, { ...range, limit: 1 }, now)[0]
+        const first = inRange(m, range, now)[0]
         if (first !== undefined) m.delete(first[0])
         return toOption(first)
       }
@@ -262,7 +262,7 @@ const reads = <V>(): ReadonlyArray<DrawStep<V>> => [
     return {
       text: `first(${show(range)})`,
       effect: map.first(range),
-      model: (m, now) => toOption(inRange(m, { ...range, limit: 1 }, now)[0])
+      model: (m, now) => toOption(inRange(m, range, now)[0])
     }
   },
   (map) => ({ text: "size", effect: map.size, model: (m, now) => liveEntries(m, now).length }),

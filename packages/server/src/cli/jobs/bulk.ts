@@ -2,6 +2,8 @@
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Record from "effect/Record"
 import * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
@@ -51,7 +53,8 @@ const filterOf = (
   { toJson }: EntryOf<"DJobs">,
   { added, error, failed, finished, group, ready, states, value }: Conditions
 ): DJobs.Filter<unknown> => {
-  const given = (times: Conditions["added"]) => ((times.from ?? times.before) === undefined ? undefined : times)
+  const given = (times: Conditions["added"]) =>
+    (times.from ?? times.before) === undefined ? undefined : Record.filter(times, Predicate.isNotUndefined)
   const filter = {
     state: states.length === 0 ? undefined : states,
     group,

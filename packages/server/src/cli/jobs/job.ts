@@ -9,6 +9,7 @@ import * as Flag from "effect/cli/Flag"
 import type { JobGroup } from "@weft/domain/DJobs"
 import { InspectCollections } from "@weft/domain/internal"
 import { type Controls, JobSchemas, type QueueControls } from "@weft/domain/internal/client"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -196,6 +197,8 @@ const limits = Command.make(
   ({ maxActive, per, rate, reset, ...options }) =>
     control(options, (queue) =>
       Effect.gen(function* () {
+        if (Option.isSome(per) && !Option.exists(rate, (max) => max !== "none"))
+          return yield* invalidInput("--per is the period of --rate, so give that a number. Nothing was changed")
         if (!reset && Option.isNone(maxActive) && Option.isNone(rate)) return
         const before: Partial<Controls> = reset ? {} : yield* queue.controls
         yield* queue.setLimits({

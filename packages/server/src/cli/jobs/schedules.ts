@@ -17,9 +17,14 @@ import { inStore, target } from "../common.ts"
 import { limit, optional, printPage, withDefault } from "../flags.ts"
 import { type Row } from "../output.ts"
 
-const timesOf = (text: string, zone: string) => {
+const timesOf = (text: string, givenZone: Option.Option<string>) => {
   const interval = Schema.decodeUnknownOption(Schema.DurationFromString)(text)
+  if (Option.isSome(interval) && Option.isSome(givenZone))
+    return Effect.fail(
+      invalidInput("An interval has no --zone. Nothing was done. For a time of day, use a cron expression")
+    )
   if (Option.isSome(interval)) return Effect.succeed<Cron.Cron | Duration.Duration>(interval.value)
+  const zone = Option.getOrElse(givenZone, () => "UTC")
   return Effect.fromResult(
     Result.mapError(Cron.parse(text, zone), ({ message }) =>
       invalidInput(
@@ -40,7 +45,7 @@ export const repeat = Command.make(
     id: Argument.String("id"),
     times: Argument.String("times").pipe(Argument.withDescription("Such as `0 7 * * *` or `5 minutes`")),
     value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
-    zone: withDefault(Flag.String("zone"), "UTC", "The time zone of a cron expression"),
+    zone: optional(Flag.String("zone"), "The time zone of a cron expression. Default: UTC"),
     start: date("start", "The earliest time, such as 2030-01-31T07:00Z"),
     end: date("end", "The latest time"),
     overlap: withDefault(

@@ -8,7 +8,7 @@ import * as Schema from "effect/Schema"
 import type { AddOptions, DeclaredSchedule, DJobs, JobOptions, RepeatOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
-import { JobSchemas, keepDeclared, Look, Standing } from "@weft/domain/internal/client"
+import { JobSchemas, keepDeclared, Look, Standing, unlessUndefined } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import type { Remote } from "../../client/Remote.ts"
@@ -182,11 +182,14 @@ export const addingHandle = <A, B>(
       ),
     repeat: (id, times, value, options) =>
       Effect.flatMap(schedulePayload({ ...options, id, times, value }), (p) => send("repeat", p)),
-    declareSchedules: (given, { name: set = "" } = {}) =>
-      Effect.flatMap(
+    declareSchedules: (given, options) => {
+      const set = options?.name ?? ""
+      const declared = Effect.flatMap(
         Effect.forEach(Array.from(given), (each) => schedulePayload(each)),
         (schedules) => keepDeclared(queue, (last) => send("declare", { set, schedules, last }), outsideRemoteLocks)
-      ),
+      )
+      return unlessUndefined("declareSchedules", options, ["name"], declared)
+    },
     schedules: ({ after, limit } = {}) =>
       Effect.map(send("schedules", { after, limit }), (all) =>
         all.map((each) => ({ ...each, times: fromTimes(each.times) }))
