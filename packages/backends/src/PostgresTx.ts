@@ -17,6 +17,7 @@
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as Tx from "@weft/domain/Tx"
 import type * as Effect from "effect/Effect"
+import type { NoExcessProperties } from "effect/Types"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
 import type { Driver, Query } from "./internal/postgres/withSql/drivers/Driver.ts"
@@ -80,7 +81,7 @@ export interface Options extends Tx.Options {
  * await program.pipe(Effect.provide(layer), Effect.runPromise)
  * ```
  */
-export const transact = <A, E, R, const O extends Options = {}>(
+export const transact = <A, E, R, const O extends NoExcessProperties<Options, O> = {}>(
   body: Effect.Effect<A, E, R> & Tx.NoPromise<A>,
   options?: O
 ): Effect.Effect<
@@ -134,7 +135,7 @@ export const transact = <A, E, R, const O extends Options = {}>(
  * await pool.end()
  * ```
  */
-export const transactOn = <T, A, E, R, const O extends Options = {}>(
+export const transactOn = <T, A, E, R, const O extends NoExcessProperties<Options, O> = {}>(
   driver: Driver<T>,
   body: (query: Query<T>) => Effect.Effect<A, E, R> & Tx.NoPromise<A>,
   options?: O

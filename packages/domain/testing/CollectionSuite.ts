@@ -58,6 +58,7 @@ import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { idleLaws } from "./collections/idleLaws.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
 import { followLaws } from "./collections/followLaws.ts"
+import { listenLaws } from "./collections/listenLaws.ts"
 import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
 import { versionLaws } from "./collections/versionLaws.ts"
@@ -114,6 +115,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...topicLaws,
       ...followLaws,
       ...indexLaws,
+      ...listenLaws,
       ...liveLaws,
       ...versionLaws
     ]) {

@@ -31,10 +31,10 @@ import { hasNoSession } from "./protocol/sessionHeaders.ts"
 export { JobLease } from "./collections/jobs.ts"
 export type { CallOptions, Options, ServerFunction } from "./collections/serverFunction.ts"
 
-/** The errors that the options `retry` and `timeout` add. */
+/** The errors that the options `retry` and `timeout` add. The type of an option that is left out is `unknown`. */
 type BoundErrors<Retry, Timeout> =
-  | ([Retry] extends [undefined] ? never : Tx.RetriesExhausted)
-  | ([Timeout] extends [undefined] ? never : Tx.TransactionTimeout)
+  | (unknown extends Retry ? never : Tx.RetriesExhausted)
+  | (unknown extends Timeout ? never : Tx.TransactionTimeout)
 
 /**
  * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
@@ -56,8 +56,8 @@ export const make = <
   ES extends Schema.Constraint = Schema.Never,
   R = never,
   Id = Store,
-  Retry extends Policy | undefined = undefined,
-  Timeout extends Duration.Input | undefined = undefined
+  Retry = unknown,
+  const Timeout = unknown
 >(
   name: string,
   {
@@ -71,9 +71,9 @@ export const make = <
     timeout
   }: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>> & {
     /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
-    readonly retry?: Retry & (Policy | undefined)
+    readonly retry?: (Retry & Policy) | undefined
     /** Time limit for all attempts and waits on the server. Adds the error `TransactionTimeout`. */
-    readonly timeout?: Timeout
+    readonly timeout?: (Timeout & Duration.Input) | undefined
     /** How long the server remembers the `idempotencyKey` of a call, and its outcome. Default: a day. */
     readonly rememberKeysFor?: Duration.Input | undefined
   }

@@ -17,6 +17,7 @@ import type * as Fiber from "effect/Fiber"
 import type * as Request from "effect/Request"
 import type { RequestResolver } from "effect/RequestResolver"
 import * as Stream from "effect/Stream"
+import type { NoExcessProperties } from "effect/Types"
 import type { Attempt } from "./run/Attempt.ts"
 import { branch } from "./run/branch.ts"
 import { explain as explainOn } from "./run/explain.ts"
@@ -148,11 +149,11 @@ export const transactWith: {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  <A, E, R, const O extends Options>(
+  <A, E, R, const O extends NoExcessProperties<Options, O>>(
     self: Effect.Effect<A, E, R> & NoPromise<A>,
     options: O
   ): Effect.Effect<A, E | StoreError | RetryError<O> | TimeoutError<O>, StoreOf<O> | Needs<R, StoreOf<O>>>
-  <const O extends Options>(
+  <const O extends NoExcessProperties<Options, O>>(
     options: O
   ): <A, E, R>(
     self: Effect.Effect<A, E, R> & NoPromise<A>
@@ -173,7 +174,7 @@ export const transactWith: {
  * - Conflicts: as `transact`.
  * - Cost: as `transact`.
  */
-export const versioned = <A, E, R, const O extends Options = {}>(
+export const versioned = <A, E, R, const O extends NoExcessProperties<Options, O> = {}>(
   self: Effect.Effect<A, E, R> & NoPromise<A>,
   options?: O
 ): Effect.Effect<
@@ -347,7 +348,7 @@ export const fn: {
    * ```
    */
   (name: string): Fn<{}>
-  <const O extends Omit<Options, "label">>(name: string, options: O): Fn<O>
+  <const O extends NoExcessProperties<Omit<Options, "label">, O>>(name: string, options: O): Fn<O>
 } = (name: string, options?: Omit<Options, "label">): Fn<any> => {
   const all: Options = { ...options, label: name }
   const store = all.store ?? Store

@@ -56,6 +56,19 @@ for (const [name, backend] of Object.entries(backends)) {
       expect(Store.layer(shared)).toBe(Store.layer(shared))
     })
 
+    it("a Layer that requires a backend has one store for each that it is given", async () => {
+      const [store, shared] = [Store.layer({ keyHoldMillis: 9 }), backend()]
+      await Effect.runPromise(
+        Effect.gen(function* () {
+          yield* raw.set("a", 1)
+          expect((yield* Store).engine.options.keyHoldMillis).toBe(9)
+          expect(yield* Effect.provide(raw.get("a"), Layer.provide(store, backend()))).toBe(0)
+          expect(yield* Effect.provide(Store, Layer.provide(store, shared))).toBe(yield* Store)
+          expect(yield* raw.get("a")).toBe(1)
+        }).pipe(Effect.provide(Layer.provide(store, shared)))
+      )
+    })
+
     it("each call has its own options, and stores with other options share the data", async () => {
       const shared = backend()
       const [plain, small] = [Store.layer(shared), Store.layer(shared, { maxQueuedRequests: 2, keyHoldMillis: 9 })]

@@ -86,7 +86,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
         Effect.scoped(
           jobs.declareSchedules(
             [...ids].map((id) => ({ id, times: "1 hour", value: 1 })),
-            { name }
+            name === undefined ? {} : { name }
           )
         )
       const ids = Effect.map(jobs.schedules(), (all) => all.map(({ id }) => id).join(""))

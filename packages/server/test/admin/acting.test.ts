@@ -83,6 +83,10 @@ it.live("the page changes exactly the jobs that it has found", () =>
     assert.strictEqual(yield* admin["Admin.changeJobs"]({ ...timedOut, action: "retry" }), 60)
     assert.deepStrictEqual(yield* idsOf("waiting"), found)
     assert.strictEqual(yield* admin["Admin.changeJobs"]({ queue: "refunds", list: "planned", action: "remove" }), 2)
+    for (const search of [{ group: undefined as never }, { value: "" }]) {
+      const removal = Effect.suspend(() => admin["Admin.changeJobs"]({ ...timedOut, search, action: "remove" }))
+      assert.strictEqual((yield* Effect.exit(removal))._tag, "Failure")
+    }
     assert.lengthOf(yield* idsOf("failing"), 60)
 
     const weft = yield* commandLine

@@ -8,6 +8,7 @@ import { until } from "@weft/domain/testing/until"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
 import { waitUntilWaiting, type Helpers, withClockAhead, reasonOf } from "./testHelpers.ts"
+import * as Changes from "@weft/domain/Changes"
 
 const { any, where } = TupleSpace
 
@@ -86,6 +87,14 @@ export const extensionTests = ({ test }: Helpers): void => {
           [1, 2, 3]
         )
       }))
+
+    test("listen: notify has exactly the tuples that come afterwards", (space) =>
+      Effect.gen(function* () {
+        yield* space.out(["done", 1])
+        const notices = yield* Changes.listen(space.notify(["done", any]))
+        for (const n of [2, 3]) yield* space.out(["done", n])
+        assert.deepStrictEqual(yield* Stream.runCollect(Stream.take(notices, 1)), [{ _tag: "Out", tuple: ["done", 2] }])
+      }).pipe(Effect.scoped))
 
     test("notify reports tuples in their order, also a response to the one before", (space) =>
       Effect.gen(function* () {

@@ -146,6 +146,18 @@ const writes = <V>(drawTimeToLive: typeof sometimesTimeToLive): ReadonlyArray<Dr
     }
   },
   (map, random, makeValue) => {
+    const [key, newValue] = [randomKey(random), makeValue(random.below(100))]
+    return {
+      text: `update(${show(key)})`,
+      effect: map.update(key, () => newValue).pipe(Effect.catchTag("KeyNotFound", () => Effect.succeed("not found"))),
+      model: (m, now) => {
+        if (liveValue(m, key, now) === undefined) return "not found"
+        m.set(key, { value: newValue, expiry: m.get(key)!.expiry })
+        return undefined
+      }
+    }
+  },
+  (map, random, makeValue) => {
     const [key, newValue] = [randomKey(random), random.chance(0.3) ? undefined : makeValue(random.below(100))]
     const timeToLive = drawTimeToLive(random)
     return {

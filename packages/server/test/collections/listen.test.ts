@@ -1,0 +1,24 @@
+/** `Changes.listen` works for the streams of remote handles. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { it } from "vitest"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { checkListening, listened, sourcesOf } from "@weft/domain/testing/collections/listenLaws"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import { serveRecord } from "../support/clients.ts"
+import { run } from "../support/served.ts"
+
+it("a client of a slow server misses nothing that a client of another server writes", () =>
+  Effect.gen(function* () {
+    const store = MemoryBackend.make()
+    const connect = (backend: typeof store) =>
+      Effect.flatMap(serveRecord(listened, backend), ({ port }) =>
+        Layer.build(Client.layer(listened, `weft://127.0.0.1:${port}`))
+      )
+    const reader = yield* connect(FarStore.remote(store, { there: Effect.sleep(10) }))
+    const writer = yield* connect(store)
+    for (const { stream, write } of sourcesOf(Collections.remote(listened)))
+      yield* Effect.provide(checkListening({ stream, write: (n) => Effect.provide(write(n), writer) }), reader)
+  }).pipe(run))

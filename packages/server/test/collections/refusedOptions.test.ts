@@ -1,0 +1,92 @@
+/** A selection that is `undefined`, or an option that can't hold, is refused: locally, and over RPC. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import { DCounter, DJobs, DList, DMap, DQueue, DSet, DTopic, Migrations, Store, type StoreError } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Client from "../../src/Client.ts"
+import { Remote } from "../../src/client/Remote.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { layerOf, serveRecord } from "../support/clients.ts"
+import { run } from "../support/served.ts"
+
+const value = Schema.String
+const indexes = { text: { key: value, of: (text: string) => [text] } }
+const local = {
+  jobs: DJobs.make("jobs", { value }),
+  map: DMap.indexed("map", { key: value, value, indexes }),
+  set: DSet.make("set", { value }),
+  queue: DQueue.make("queue", { value, maxDeliveries: 1 }),
+  topic: DTopic.make("topic", { value })
+}
+
+/** What a failed lookup gives. */
+const missing = undefined as never
+
+type Calls = ReadonlyArray<Effect.Effect<unknown, StoreError, Remote | Store>>
+
+const callsOf = ({ jobs, map, queue, set, topic }: typeof local | Collections.Client<typeof local>): Calls => [
+  ...["group", "error", "added", "where"].map((field) => jobs.removeAll({ state: "waiting", [field]: missing })),
+  jobs.removeAll({ state: missing, group: "a" }),
+  jobs.removeAll({ added: { from: 0, before: missing } }),
+  jobs.removeAll({ error: "" }),
+  jobs.cancelAll({ state: "waiting", flow: missing }),
+  jobs.retryAll({ state: "dead", group: missing }),
+  Effect.scoped<void, StoreError, any>(jobs.declareSchedules([], { name: missing })),
+  jobs.add("b", { uniqueFor: "1 hour" }),
+  map.takeFirst({ prefix: missing }),
+  map.by.text.get(missing),
+  set.takeFirst({ through: missing }),
+  queue.removeDeadLetters(missing),
+  queue.retryDeadLetters(missing),
+  queue.offer("b", { priority: 1 } as {}),
+  topic.trim(missing),
+  Effect.gen(function* () {
+    yield* (yield* topic.subscribe("reader")).seek(missing)
+  })
+]
+
+class Other extends Store.named<Other>()("other") {}
+
+it.each<[string, Calls]>([
+  ["local handles", callsOf(local)],
+  ["remote handles", callsOf(Collections.remote(local))],
+  ["upkeep", [DMap.dropUnusedIndexes(local.map, { id: missing }), Migrations.drop(local.map, { store: Other })]],
+  [
+    "a client that checks nothing",
+    [
+      Remote.use(({ call }) =>
+        call("jobs.bulk", { action: "remove", criteria: { state: ["waiting"], group: missing } })
+      ),
+      Remote.use(({ call }) => call("map.takeFirst", { range: { prefix: missing } }))
+    ]
+  ]
+])("%s: nothing is changed", (_, calls) => {
+  const backend = MemoryBackend.make()
+  const client = Effect.map(serveRecord(local, backend), ({ port }) => Client.layer(local, `ws://127.0.0.1:${port}`))
+  return Effect.gen(function* () {
+    const { jobs, map, queue, set, topic } = local
+    yield* Effect.all([jobs.add("a", { group: "a" }), map.set("a", "a"), set.add("a"), topic.publish("a")])
+    yield* Effect.andThen(queue.offer("a"), Effect.ignore(queue.process(Effect.fail)))
+    const contents = Effect.all([jobs.counts, map.size, set.size, queue.deadLetters(), topic.values({ limit: 9 })])
+    const before = yield* contents
+    const reasons = yield* Effect.forEach(calls, (call) =>
+      Effect.match(call, { onSuccess: () => "done", onFailure: ({ reason }) => reason._tag })
+    )
+    expect(reasons).toEqual(calls.map(() => "InvalidInput"))
+    expect(yield* contents).toEqual(before)
+  }).pipe(Effect.provide([Layer.unwrap(client), Store.layer(layerOf(backend))]), run)
+})
+
+it("a kind refuses a shared option that it does not have", () => {
+  const shared = { key: value, value, store: Store, timeToLive: "1 hour" } as const
+  const indexed = { ...shared, indexes }
+  const timed = { payload: {}, success: Schema.Void, run: () => Effect.void, timeout: 5 }
+  expect(() => DMap.make("map", indexed)).toThrow("Use DMap.indexed")
+  expect(() => DList.make("list", shared)).toThrow("no option `timeToLive`")
+  expect(() => DJobs.make("jobs", shared)).toThrow("no option `timeToLive`")
+  expect(() => DCounter.make("counter", shared)).toThrow("no option `timeToLive`")
+  expect(() => ServerQuery.make("query", timed)).toThrow("no option `timeout`")
+})
