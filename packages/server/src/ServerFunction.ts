@@ -33,8 +33,8 @@ export type { CallOptions, Options, ServerFunction } from "./collections/serverF
 
 /** The errors that the options `retry` and `timeout` add. The type of an option that is left out is `unknown`. */
 type BoundErrors<Retry, Timeout> =
-  | (unknown extends Retry ? never : Tx.RetriesExhausted)
-  | (unknown extends Timeout ? never : Tx.TransactionTimeout)
+  | (Retry extends {} ? Tx.RetriesExhausted : never)
+  | (Timeout extends {} ? Tx.TransactionTimeout : never)
 
 /**
  * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result

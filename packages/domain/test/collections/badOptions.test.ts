@@ -52,7 +52,7 @@ const makers: ReadonlyArray<readonly [string, (name: string, options: any) => un
   ["barrier", Weft.Coordination.barrier, { parties: [...positive, 1001] }]
 ]
 
-const required = { key: Schema.String, value: Schema.String, initial: "", indexes: {} }
+const required = { key: Schema.String, value: Schema.String, initial: "" }
 
 describe.each(makers)("%s", (_, make, options) => {
   it.each(Object.entries(options))("%s", (option, [good, ...bad]) => {
