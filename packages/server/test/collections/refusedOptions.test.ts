@@ -35,7 +35,6 @@ const callsOf = ({ jobs, map, queue, set, topic }: typeof local | Collections.Cl
   jobs.cancelAll({ state: "waiting", flow: missing }),
   jobs.retryAll({ state: "dead", group: missing }),
   Effect.scoped<void, StoreError, any>(jobs.declareSchedules([], { name: missing })),
-  jobs.add("b", { uniqueFor: "1 hour" }),
   map.takeFirst({ prefix: missing }),
   map.by.text.get(missing),
   set.takeFirst({ through: missing }),

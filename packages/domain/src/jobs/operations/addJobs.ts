@@ -28,8 +28,7 @@ const childrenOf = <A>(queue: JobQueue<A>, { children, onChildFailure }: AddOpti
   return { jobs: children, onFailure }
 }
 
-const onDuplicateOf = ({ at, delay, id, maxWait, onDuplicate, uniqueFor }: AddOptions): OnDuplicate => {
-  if (uniqueFor !== undefined && id === undefined) throw invalidJobInput("`uniqueFor` needs an `id`")
+const onDuplicateOf = ({ at, delay, id, maxWait, onDuplicate }: AddOptions): OnDuplicate => {
   if (maxWait !== undefined && onDuplicate !== "debounce")
     throw invalidJobInput('`maxWait` needs `onDuplicate: "debounce"`')
   if (onDuplicate === undefined) return "keep"
