@@ -49,11 +49,14 @@ export const sourcesOf = <R>({ counter, jobs, map, topic }: Handles<R>): Readonl
   }
 ]
 
+/** The first two writes open a collection. Later ones need no read, so they can overtake the start of a stream. */
+const earlier = [0, 1]
+
 const first = <E, R>(stream: Stream.Stream<unknown, E, R>) => Stream.runCollect(Stream.take(stream, 1))
 
 /** Checks that a stream has exactly what is written after `listen`, also if it is read in parts. */
 export const checkListening = Effect.fnUntraced(function* <R>({ stream, write }: Source<R>) {
-  yield* write(1)
+  yield* Effect.forEach(earlier, write)
   const listening = yield* listen(stream)
   yield* Effect.forEach([2, 3, 4], write)
   assert.deepEqual([yield* first(listening), yield* first(listening)], [[2], [3]])
@@ -72,7 +75,7 @@ export const listenLaws: ReadonlyArray<Law> = [
     name: "listen: a stream has what its own process writes while it starts",
     run: Effect.gen(function* () {
       for (const { stream, write } of sourcesOf(listened)) {
-        yield* write(1)
+        yield* Effect.forEach(earlier, write)
         const reader = yield* Effect.forkChild(first(stream), { startImmediately: true })
         yield* Effect.forEach([2, 3], write)
         assert.deepEqual(yield* Fiber.join(reader), [2])
