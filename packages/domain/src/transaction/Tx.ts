@@ -125,7 +125,7 @@ const noOptions = {}
 export const transactWith: {
   /**
    * Runs a transaction with options. They also hold in a nested transaction: its `retry` and `timeout` count the
-   * conflicts and waits of the transaction around it, and their errors come from the nested call.
+   * attempts and the time of the transaction around it, and their errors come from the nested call.
    *
    * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was
    *   written then.
