@@ -17,6 +17,19 @@ const needsPool = (driver: string, given: string): TypeError =>
 
 const isPgConnection = (client: unknown): boolean => "connectionParameters" in Object(client)
 
+/**
+ * After a `query_timeout` of `pg`, the rollback of Drizzle and Prisma gets lost, and the connection returns to its pool with
+ * the transaction open. `settings` are those of a pool or a connection.
+ */
+const refuseQueryTimeout = (driver: string, settings: unknown): void => {
+  const { connectionString, query_timeout: millis } = Object(settings)
+  if (millis || /[?&]query_timeout=[^&]/.test(connectionString))
+    throw new TypeError(
+      `PostgresTx.${driver} was given a client with query_timeout. After such a timeout, its next transaction would commit ` +
+        "the rows of the failed one, without its jobs. Use statement_timeout instead."
+    )
+}
+
 interface PgConnection {
   query(sql: string): Promise<PgResult>
   release(isBroken: boolean): void
@@ -66,7 +79,7 @@ interface DrizzleDatabase<T> {
 
 /**
  * The driver for a database of `drizzle-orm/node-postgres` or `drizzle-orm/postgres-js`. A query gets Drizzle's transaction.
- * Throws `TypeError` for a transaction, and for a database on a single `Client`.
+ * Throws `TypeError` for a transaction, for a database on a single `Client`, and for a pool with `query_timeout`.
  *
  * - Cost: none until a transaction runs.
  */
@@ -75,8 +88,14 @@ export const drizzle = <T extends { execute(sql: string): PromiseLike<unknown> }
 ): Driver<T> => {
   if ("rollback" in db) throw needsPool("drizzle", "a transaction")
   if ("$client" in db && isPgConnection(db.$client)) throw needsPool("drizzle", "a single connection")
+  refuseQueryTimeout("drizzle", Object(db).$client?.options)
   return {
-    transaction: (body) => db.transaction(body),
+    transaction: (body) =>
+      db.transaction(async (tx) => {
+        // Only a connection shows what it has from `pg.defaults`.
+        refuseQueryTimeout("drizzle", Object(tx).session?.client?.connectionParameters)
+        await body(tx)
+      }),
     async query(tx, sql) {
       const result = await tx.execute(sql)
       // Postgres.js returns a list of rows, or such a list for each statement.
@@ -134,12 +153,14 @@ interface PrismaTransaction {
 
 /**
  * The driver for a `PrismaClient` with `@prisma/adapter-pg`. A query gets the client of an interactive transaction. The
- * options are those of `$transaction`. Throws `TypeError` for the client of a transaction.
+ * options are those of `$transaction`. Throws `TypeError` for the client of a transaction, and for an adapter with
+ * `query_timeout`.
  *
  * - Cost: none until a transaction runs.
  */
 export const prisma = <T extends PrismaTransaction>(client: PrismaClient<T>, options?: PrismaOptions): Driver<T> => {
   if (Object(client).$disconnect === undefined) throw needsPool("prisma", "a transaction")
+  refuseQueryTimeout("prisma", Object(client)["_engineConfig"]?.adapter?.config)
   return {
     transaction: (body) => client.$transaction(body, options),
     query: (tx, sql) => tx.$queryRawUnsafe(sql) as PromiseLike<Rows>,
