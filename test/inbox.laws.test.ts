@@ -50,6 +50,8 @@ onPostgres("the inbox", ({ url }) => {
       const { address } = yield* SocketServer
       const server = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
       const gets = Effect.fnUntraced(function* <R>(jobs: DJobs.DJobs<string, unknown, R>, value: string) {
+        const id = Object((yield* add("served", "mails", '"early"'))[0]).add_job
+        assert.deepStrictEqual([(yield* jobs.counts).waiting, yield* jobs.remove(id)], [1, true])
         const got = yield* Deferred.make<string>()
         yield* Effect.forkScoped(jobs.worker((job) => Deferred.succeed(got, job)))
         yield* add("served", "mails", `"${value}"`)

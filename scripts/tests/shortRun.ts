@@ -52,6 +52,7 @@ export const leftOut: ReadonlyArray<string> = [
   "packages/backends/test/postgres/fastPath.laws.test.ts",
   "packages/backends/test/postgres/killedRelay.processes.test.ts",
   "packages/backends/test/postgres/operations/durability.chaos.test.ts",
+  "packages/backends/test/postgres/jobsBySql.laws.test.ts",
   "packages/backends/test/postgres/operations/growth.chaos.test.ts",
   "packages/backends/test/postgres/operations/resets.chaos.test.ts",
   "packages/backends/test/postgres/operations/snapshots.chaos.test.ts",

@@ -24,8 +24,11 @@ import {
   Tx,
   View
 } from "@weft/domain"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import { Operation } from "@weft/domain/extension"
 import * as ServerQuery from "@weft/server/ServerQuery"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -126,6 +129,16 @@ const topic = subject((name) => DTopic.make(name, { value }), {
   produce: (h, n) => h.publish(n)
 })
 const jobs = subject((name) => DJobs.make(name, { value }), { produce: (h, n) => h.add(n, { id: `${n}` }) })
+/** Makes the scheduler of a queue begin a round at once, by the job 0, which is soon due. */
+const nudge = (name: string) => DJobs.make(name, { value }).add(0, { delay: 100 })
+/** This store has no SQL, so a commit writes the rows that `add_job` would. The scheduler's rounds find them. */
+const jobsBySql = subject((name) => DJobs.make(name, { value }), {
+  produce: ({ name }, n) =>
+    Operation.make(Store, "addRow", (tx) => {
+      const json = JSON.stringify({ id: `${n}`, addedMillis: tx.nowMillis(), options: {}, value: n })
+      tx.set(InboxCells.rowKey(name, "waiting", encodePart(n)), InboxCells.rowValue(json))
+    }).pipe(Effect.andThen(nudge(name)))
+})
 const addedJobs = subject((name) => DJobs.make(name, { value, result: value, keepCompleted: "1 hour" }), {
   prepare: (h) => inTurn((n) => h.add(n, { id: `${n}` })),
   produce: (h) => h.process(Effect.succeed)
@@ -224,6 +237,7 @@ export const table: Readonly<Record<string, Row>> = {
   "DJobs.worker, with calls of its run": row(jobs, (h, see) =>
     h.worker((n, run) => Effect.all([see(n), run.progress(n), run.check, run.complete()]))
   ),
+  "DJobs.worker, which relays the inbox": row(jobsBySql, (h, see) => h.worker((n) => (n === 0 ? Effect.void : see(n)))),
   "DJobs.batchWorker": row(jobs, (h, see) =>
     h.batchWorker((all) => Effect.forEach(all, (job) => Effect.exit(see(job.value))), { size: 2 })
   ),

@@ -19,6 +19,7 @@ import { Backend, type Limits } from "@weft/domain/Backend"
 import { checkFormat, ReadBatcher, StoreClock } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
+import * as InboxCells from "@weft/domain/core/InboxCells"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -29,6 +30,7 @@ import { postgresFromText, urlOf, waysOf } from "./internal/postgres/address.ts"
 import { maxKeyBytes } from "./internal/postgres/columns.ts"
 import * as Endpoint from "./internal/postgres/Endpoint.ts"
 import { MakeCircuitBreaker } from "./internal/postgres/fastPath/CircuitBreaker.ts"
+import { InboxFronts } from "./internal/postgres/InboxFronts.ts"
 import { callOf } from "./internal/postgres/inboxSql.ts"
 import { dropStore, hasStore, install } from "./internal/postgres/install.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
@@ -196,7 +198,9 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const store = new PostgresStore({ server, announce, schema, clock, background: yield* FiberHandle.make(), ...own })
   const { cache, commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
-  const read = yield* ReadBatcher.make({ cache, send: store.read, maxCalls: maxReadCalls })
+  const inboxFronts = new InboxFronts(server, store.schema, namespace)
+  const send: typeof store.read = (request, wanted) => inboxFronts.read(request, (parts) => store.read(parts, wanted))
+  const read = yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls })
   const changes = yield* ChangeReader.make(changeSource(store, notifier))
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
   const open = read({ keys: [], ranges: [] })
@@ -208,6 +212,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
       durability: server.session()?.isDurable === true ? "disk" : "memory",
       reach: "network",
       history: false,
+      hasInbox: true,
       rules,
       limits,
       clock
@@ -220,7 +225,13 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     readCache: cache,
     inbox: {
       call: callOf(store.schema, namespace),
-      watch: (queue, wake) => notifier.watchInbox({ namespace, queue, wake })
+      watch: (queue, relay) =>
+        notifier.watchInbox({
+          ...relay,
+          namespace,
+          queue,
+          ranges: () => inboxFronts.partsOf(InboxCells.rangeOf(queue, "waiting"))
+        })
     },
     external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })
   })

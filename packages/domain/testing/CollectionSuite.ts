@@ -28,25 +28,7 @@ import { bulkLaws } from "./collections/bulkLaws.ts"
 import { copyLaws } from "./collections/copyLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
-import { cancelLaws } from "./jobs/cancelLaws.ts"
-import { pauseLaws } from "./jobs/pauseLaws.ts"
-import { jobLaws } from "./jobs/jobLaws.ts"
-import { deadlineLaws } from "./jobs/deadlineLaws.ts"
-import { eventLaws } from "./jobs/eventLaws.ts"
-import { batchLaws } from "./jobs/batchLaws.ts"
-import { checkpointLaws } from "./jobs/checkpointLaws.ts"
-import { reportLaws } from "./jobs/reportLaws.ts"
-import { failureLaws } from "./jobs/failureLaws.ts"
-import { runEndLaws } from "./jobs/runEndLaws.ts"
-import { flowLaws } from "./jobs/flowLaws.ts"
-import { filterLaws } from "./jobs/filterLaws.ts"
-import { finishedLaws } from "./jobs/finishedLaws.ts"
-import { identityLaws } from "./jobs/identityLaws.ts"
-import { idLaws } from "./jobs/idLaws.ts"
-import { scheduleLaws } from "./jobs/scheduleLaws.ts"
-import { groupControlLaws } from "./jobs/groupControlLaws.ts"
-import { groupLaws } from "./jobs/groupLaws.ts"
-import { jobRunLaws } from "./jobs/jobRunLaws.ts"
+import { allJobLaws } from "./jobs/allJobLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
 import { emptyLaws } from "./collections/emptyLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
@@ -139,30 +121,12 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...timeLaws,
       ...topicTimeLaws,
       ...deliveryLaws,
-      ...jobLaws,
       ...migrationLaws,
       ...emptyLaws,
       ...newFieldLaws,
       ...lossLaws,
       ...unreadableLaws,
-      ...jobRunLaws,
-      ...cancelLaws,
-      ...pauseLaws,
-      ...idLaws,
-      ...identityLaws,
-      ...scheduleLaws,
-      ...finishedLaws,
-      ...filterLaws,
-      ...deadlineLaws,
-      ...groupLaws,
-      ...groupControlLaws,
-      ...failureLaws,
-      ...reportLaws,
-      ...checkpointLaws,
-      ...batchLaws,
-      ...runEndLaws,
-      ...eventLaws,
-      ...flowLaws,
+      ...allJobLaws,
       ...workflowLaws
     ]) {
       const { run } = law

@@ -1,80 +1,16 @@
 /** Jobs that any SQL transaction adds: `add_job`, `toSql`, and the relay, on a real server. */
-import { assert, it } from "@effect/vitest"
-import { Duration, Effect, Fiber, Layer, Option, Queue, Schema, SchemaGetter, type Scope, Stream } from "effect"
-import { TestClock } from "effect/testing"
+import { assert } from "@effect/vitest"
+import { Duration, Effect, Fiber, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
 import { Archive, Backup, DJobs, DMap, Migrations, Store, Tx } from "@weft/domain"
-import * as InboxCells from "@weft/domain/core/InboxCells"
 import { InspectInbox } from "@weft/domain/internal"
 import { until } from "@weft/domain/testing/until"
-import { onPgBouncer, onPostgres, type OnPostgres } from "../services/onPostgres.ts"
-import { connect, query, runProgram } from "../services/postgres.ts"
-import { type Place, placeAt, storeLayer } from "./withSql/support.ts"
+import { onPgBouncer, onPostgres } from "../services/onPostgres.ts"
+import { query, runProgram } from "../services/postgres.ts"
+import { session, testOn, withoutTimers, workerOf } from "./inboxTools.ts"
+import { storeLayer } from "./withSql/support.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
 const filler = DMap.make("filler", { key: Schema.Int, value: Schema.Int })
-
-const session = (url: string) =>
-  Effect.map(
-    Effect.acquireRelease(
-      Effect.promise(() => connect(url)),
-      (client) => Effect.promise(() => client.end())
-    ),
-    (client) => (text: string, values?: Array<unknown>) =>
-      Effect.map(Effect.tryPromise({ try: () => client.query(text, values), catch: String }), ({ rows }) => rows)
-  )
-
-const toolsAt = Effect.fnUntraced(function* (place: Place) {
-  const sql = yield* session(place.url)
-  const { namespace } = place
-  return {
-    place,
-    sql,
-    run: ({ text, values }: DJobs.SqlCall) => Effect.map(sql(text, values), ([row]): string => row.id),
-    /** Calls the function as a trigger would, with JSON as text. */
-    add: (queue: string, value: string, options = "{}", on = sql) =>
-      Effect.map(
-        on("select weft.add_job($1, $2, $3, $4) as id", [queue, value, options, namespace]),
-        ([row]): string => row.id
-      ),
-    /** Adds the numbers from 1 on, in one group. */
-    addMany: (queue: string, count: number) =>
-      sql(`select weft.add_job($1, to_jsonb(n), '{"group": "all"}', $2) from generate_series(1, $3) n`, [
-        queue,
-        namespace,
-        count
-      ]),
-    /** Counts the rows and their id cells. */
-    cells: Effect.flatMap(Store, ({ engine }) =>
-      Effect.map(engine.backend.read({ keys: [], ranges: [InboxCells.all] }), ({ ranges }) => ranges[0]!.length)
-    ),
-    inbox: sql("select queue, id, value::text, error from weft.inbox where namespace = $1", [namespace])
-  }
-})
-
-type Tools = Effect.Success<ReturnType<typeof toolsAt>>
-
-const testOn =
-  ({ url }: OnPostgres) =>
-  (name: string, body: (t: Tools) => Generator<Effect.Effect<unknown, unknown, Store | Scope.Scope>, void, never>) =>
-    it.live(name, () => {
-      const place = placeAt(url())
-      return Effect.flatMap(toolsAt(place), (tools) => Effect.gen(() => body(tools))).pipe(
-        Effect.scoped,
-        Effect.provide(storeLayer({ ...place, pollMillis: 10 }))
-      )
-    })
-
-/** Starts a worker, and returns what it gets. */
-const workerOf = Effect.fnUntraced(function* <A>(jobs: DJobs.DJobs<A, unknown, Store>) {
-  const got = yield* Queue.unbounded<A>()
-  const fiber = yield* Effect.forkScoped(jobs.worker((value) => Queue.offer(got, value)))
-  const take = (count: number) => Effect.raceFirst(Queue.takeN(got, count), Fiber.join(fiber))
-  return { take, stop: Fiber.interrupt(fiber) }
-})
-
-/** No timer of this store ever fires, so only a notification or the poll of the connection can wake its relay. */
-const withoutTimers = (place: Place) =>
-  Effect.provide(Layer.fresh(storeLayer(place)).pipe(Layer.provideMerge(TestClock.layer())))
 
 const basics = (test: ReturnType<typeof testOn>): void => {
   test("a job exists if, and only if, its transaction and its savepoint commit", function* (t) {
@@ -91,11 +27,20 @@ const basics = (test: ReturnType<typeof testOn>): void => {
   test("an idle worker is woken, also for a row that commits after a later one", function* (t) {
     const slow = yield* session(t.place.url)
     const program = Effect.gen(function* () {
+      // No relay sleeps yet, so this transaction won't notify. Its savepoint takes the first locks with it.
+      yield* Effect.all([slow("begin; savepoint s"), t.add("mails", '"undone"', "{}", slow), slow("rollback to s")])
+      yield* t.add("mails", '"slow"', "{}", slow)
       const worker = yield* workerOf(mails)
-      yield* Effect.all([slow("begin"), t.add("mails", '"slow"', "{}", slow)])
       for (const value of ["a", "b"]) {
         yield* t.add("mails", `"${value}"`)
         assert.deepStrictEqual(yield* worker.take(1), [value])
+      }
+      // These move the front of the inbox as far as it may go.
+      for (const _ of [1, 2]) {
+        yield* t.sql(`select weft.add_job('mails', '"many"', '{}', $1) from generate_series(1, 70)`, [
+          t.place.namespace
+        ])
+        yield* Effect.andThen(worker.take(70), mails.counts)
       }
       yield* slow("commit")
       assert.deepStrictEqual(yield* worker.take(1), ["slow"])

@@ -2,6 +2,7 @@
 import { execFile } from "node:child_process"
 import { assert, it } from "@effect/vitest"
 import { Effect, Queue } from "effect"
+import { Store } from "@weft/domain/Store"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { onPostgres } from "../services/onPostgres.ts"
 import { query } from "../services/postgres.ts"
@@ -37,9 +38,10 @@ onPostgres("a relay that is killed", (on) => {
       for (const delayMillis of delaysMillis) {
         yield* runUntilKilled({ place, delayMillis })
         yield* untilAllEnded(on.server())
-        const { blocked, waiting } = yield* numbers.counts
-        assert.isAbove(blocked + waiting, relayed)
-        relayed = blocked + waiting
+        // A plain `counts` would relay the rest. All jobs but the first are blocked.
+        const { blocked } = yield* Store.runLocked(numbers.counts)
+        assert.isAbove(blocked + 1, relayed)
+        relayed = blocked + 1
         const rows = yield* ask("select value from weft.inbox where namespace = $1 order by value")
         assert.deepStrictEqual(
           rows.map(({ value }) => value),

@@ -27,7 +27,7 @@ import * as DSet from "../collections/DSet.ts"
 import * as DStruct from "../collections/DStruct.ts"
 import * as DTopic from "../collections/topic/DTopic.ts"
 import { JobCells } from "../jobs/stored/JobCells.ts"
-import { countsOf, oldestAge } from "../jobs/operations/backlog.ts"
+import { estimateAge, estimateCounts } from "../jobs/inbox/estimate.ts"
 import { StoredJson } from "../jobs/stored/outputCodec.ts"
 import { toJsonBy } from "../schema/json/toJson.ts"
 import { Codec, undecodableValue } from "../schema/Codec.ts"
@@ -134,8 +134,8 @@ export const jobQueues: Effect.Effect<
       const cells = new JobCells(name)
       return {
         name,
-        counts: Operation.make(Store, "Catalog.counts", (tx) => countsOf(tx, cells)),
-        oldestAgeMillis: Operation.make(Store, "Catalog.oldestAgeMillis", (tx) => oldestAge(tx, cells))
+        counts: Operation.make(Store, "Catalog.counts", (tx) => estimateCounts(tx, cells)),
+        oldestAgeMillis: Operation.make(Store, "Catalog.oldestAgeMillis", (tx) => estimateAge(tx, cells))
       }
     })
 )

@@ -60,6 +60,8 @@ export interface Capabilities {
    * it connects again, and so notices that it has reached a different store.
    */
   readonly identity?: string | undefined
+  /** Whether SQL can add jobs to the store. Unlike `Backend.inbox`, this also reaches the clients of a server. */
+  readonly hasInbox?: boolean | undefined
   /** How long a failover may take, in milliseconds, if that was set. Sessions derive their default lease from it. */
   readonly failoverMillis?: number | undefined
   /**
@@ -162,8 +164,11 @@ export interface Inbox {
     value: string,
     options: string
   ) => { readonly strings: ReadonlyArray<string>; readonly values: ReadonlyArray<string> }
-  /** Calls `wake` when a queue may have rows that wait, until the scope closes. */
-  readonly watch: (queue: string, wake: () => void) => Effect.Effect<void, never, Scope.Scope>
+  /** Calls `wake` when a queue may have rows that wait, until the scope closes. `isBusy`: the last read has found some. */
+  readonly watch: (
+    queue: string,
+    relay: { readonly wake: () => void; readonly isBusy: () => boolean }
+  ) => Effect.Effect<void, never, Scope.Scope>
 }
 
 /** A store of versioned cells. It validates reads and applies writes atomically. */

@@ -24,6 +24,7 @@ import type * as Scope from "effect/Scope"
 import { independently } from "../transaction/external/strayWrites.ts"
 import { Store } from "../transaction/Store.ts"
 import * as DJobs from "../jobs/DJobs.ts"
+import { withoutInbox } from "../jobs/inbox/handles.ts"
 import * as DSet from "../collections/DSet.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import * as Operation from "../transaction/run/Operation.ts"
@@ -78,7 +79,9 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
         const known = queues.get(name)
         if (known !== undefined) return known
         const value = Schema.fromJsonString(Schema.Unknown)
-        const queue: Queue = DJobs.make(`${prefix}/${name}`, { value, retry, keepCompleted: Duration.infinity })
+        const queue: Queue = withoutInbox(
+          DJobs.make(`${prefix}/${name}`, { value, retry, keepCompleted: Duration.infinity })
+        )
         queues.set(name, queue)
         return queue
       }

@@ -24,7 +24,7 @@ import {
 } from "../collections/queue/leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../collections/queue/leases/leasedRuns.ts"
 import { ClientLeases } from "../collections/queue/leases/ClientLeases.ts"
-import type { ActiveJob, Succeeded } from "./worker/ActiveJob.ts"
+import { type ActiveJob, observedOf, type Succeeded } from "./worker/ActiveJob.ts"
 import { type Cancellations, CancelWatch } from "./worker/CancelWatch.ts"
 import { queueControls } from "./stored/controls.ts"
 import type { QueueControls } from "./types/ControlTypes.ts"
@@ -32,6 +32,7 @@ import { withTimeLimit } from "./worker/timeLimit.ts"
 import { Batches } from "./worker/Batches.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
 import { attemptsOf, isDecided, isDone, isLastAttempt } from "./stored/JobCells.ts"
+import { firstPosition } from "./stored/generatedIds.ts"
 import type { StoredJob } from "./stored/JobKeys.ts"
 import type { Completion, JobStates } from "./stored/JobStates.ts"
 import type { JobLimits } from "./stored/JobLimits.ts"
@@ -48,7 +49,7 @@ import type { RequireQueues } from "./operations/wholeFlow.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
 import { type ChildPage, listChildren } from "./operations/childrenOf.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
-import { decodeValue, findJob, type JobQueue, noteValueRemoval } from "./operations/JobQueue.ts"
+import { decodeValue, findAddedJob, findJob, type JobQueue, noteValueRemoval } from "./operations/JobQueue.ts"
 import { jobGroup } from "./operations/jobGroup.ts"
 import { declareSchedules } from "./operations/declaredSchedules.ts"
 import { keepDeclared, type Look, type Standing } from "./operations/keepDeclared.ts"
@@ -64,6 +65,9 @@ import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { runOf } from "./worker/runOf.ts"
 import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
+import { CatchUp } from "./inbox/CatchUp.ts"
+import { estimateAge, estimateCounts } from "./inbox/estimate.ts"
+import { Inbox } from "./inbox/Inbox.ts"
 import { Relay } from "./inbox/Relay.ts"
 import type { RowCodec } from "./inbox/RowCodec.ts"
 import { deleteRowsAt, positionsOf } from "./inbox/rows.ts"
@@ -75,13 +79,6 @@ import { storeIn } from "../transaction/engine/StoreKey.ts"
 import { unlessUndefined } from "../backend/selections.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
-
-const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
-  id,
-  attempts: attemptsOf(record),
-  waitedMillis: record.started! - (record.since ?? record.ready),
-  trace: record.trace
-})
 
 export interface Settings<A, B> {
   readonly backoffs: Backoffs
@@ -149,17 +146,19 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly #handlers: LeasedHandlers<ActiveJob<A>>
   /** The queue's name in messages, such as `Job queue "mails"`. */
   readonly #label: string
-  readonly #relay: Relay<A>
+  readonly #relay: Relay
   readonly #maintenance: Maintenance
   readonly #controls: QueueControls<any>
   readonly #observer: RunObserver
   readonly #cancels: CancelWatch<Sessions.Session>
+  readonly catchUp: CatchUp
   readonly forClients: JobsForClients<A, B>
 
   constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<A, B>) {
     this.name = base.name
     this.#base = base
-    this.#queue = { base, ids, cells }
+    this.catchUp = new CatchUp(new Inbox(base.store, { ids, cells }, { base, codec: settings.rows }))
+    this.#queue = { base, ids, cells, catchUp: this.catchUp }
     this.#cells = cells
     this.#limits = limits
     this.#settings = settings
@@ -173,7 +172,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
-    this.#relay = new Relay(this.#queue, settings.rows)
+    this.#relay = new Relay(this.catchUp.inbox)
     this.#maintenance = new Maintenance(base, cells, this.#relay, settings.keepMillis, settings.keepCounts)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
@@ -269,7 +268,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly childrenOf = (parent: JobTypes.JobRef, page?: ChildPage) =>
     this.#base.operation("childrenOf", (tx): ReadonlyArray<JobTypes.Child<B>> => {
       checkRef(this.#queue, parent)
-      return listChildren(tx, this.name, parent, page).map(({ child, index }) => ({
+      const children = this.catchUp.before(tx, () => listChildren(tx, this.name, parent, page), parent)
+      return children.map(({ child, index }) => ({
         id: child.id,
         index,
         state: child.state,
@@ -282,9 +282,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   #take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
     const cells = this.#cells
-    const { count: due } = cells.makeDueJobsReady(tx)
-    const allowed = this.#limits.countStartable(tx, count)
-    const jobs = allowed === 0 ? [] : cells.listJobs(tx, "waiting", { limit: allowed })
+    const { due, jobs } = this.catchUp.before(tx, () => {
+      const made = cells.makeDueJobsReady(tx)
+      const limit = this.#limits.countStartable(tx, count)
+      return { due: made.count, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
+    })
     if (jobs.length === 0) {
       // No job can start now, but this transaction has moved due jobs, for example into the wait queue of their group.
       // A wait would undo that, and more jobs may be due behind them. So the take commits, and the caller takes again.
@@ -395,6 +397,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     return stored !== undefined
   }
 
+  /** A job that SQL has added under the id of a run must follow that run. Later it could be dropped as a duplicate. */
+  #catchUpBeforeEnd(tx: TxView, { id, key }: ActiveJob<A>): void {
+    if (firstPosition(id) === undefined) this.catchUp.before(tx, () => tx.prefetch([key], []), { id })
+  }
+
   /**
    * Completes one job. Returns `false` if the job no longer belongs to this run.
    *
@@ -404,6 +411,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
       job.entry = undefined
+      // The look costs a round trip here, which a queue without jobs from SQL should not pay.
+      if (!isRunning && this.catchUp.inbox.usedIn.has(tx.store)) this.#catchUpBeforeEnd(tx, job)
       if (isRunning && isDecided(this.#cells.jobWithKey(tx, job.key)?.record ?? job.record)) return false
       return this.#completeIn(tx, [{ job, result }]).length === 0
     })
@@ -447,12 +456,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
       const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
       let [isFailure, isDead] = [false, false]
-      const isOurs = yield* this.#base.operation("failed", (tx) =>
-        this.#ifStillOurs(tx, job, (stored) => {
+      const isOurs = yield* this.#base.operation("failed", (tx) => {
+        this.#catchUpBeforeEnd(tx, job)
+        return this.#ifStillOurs(tx, job, (stored) => {
           isFailure = !isDecided(stored.record)
           isDead = cells.endFailed(tx, stored, registered(tx, reason, this.#settings.error), backoff)
         })
-      )
+      })
       // `RunObserver` has logged ordinary failures already. It skips three cases, because only the stored job shows
       // whether they are failures: a handler that was interrupted may have been cancelled, the transaction of a
       // `postpone` may have failed, and a result that was refused may not be needed.
@@ -571,7 +581,9 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     listJobs(this.#queue, this.#settings.result, filter, page)
 
   get counts() {
-    return this.#base.checkedOperation("counts", (tx) => countsOf(tx, this.#cells))
+    return this.#base.checkedOperation("counts", (tx) =>
+      this.catchUp.before(tx, () => (this.catchUp.isForbidden(tx) ? estimateCounts : countsOf)(tx, this.#cells))
+    )
   }
 
   readonly failures = (id: string) =>
@@ -580,10 +592,12 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       return this.#cells.failures.list(tx, id).map((stored) => failureOf(tx, id, stored, this.#settings.error))
     })
 
-  readonly events = (options?: Changes.Options) => events(this.#base, this.#cells, options)
+  readonly events = (options?: Changes.Options) => events(this.#queue, options)
 
   get oldestAgeMillis() {
-    return this.#base.operation("oldestAgeMillis", (tx) => oldestAge(tx, this.#cells))
+    return this.#base.operation("oldestAgeMillis", (tx) =>
+      this.catchUp.before(tx, () => (this.catchUp.isForbidden(tx) ? estimateAge : oldestAge)(tx, this.#cells))
+    )
   }
 
   // Changing ---------------------------------------------------------------------------------------------------------
@@ -608,7 +622,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly cancel = (id: string) =>
     this.#base.operation("cancel", (tx) => {
-      const rows = positionsOf(this.#queue, tx, id)
+      const rows = this.catchUp.before(tx, () => positionsOf(this.#queue, tx, id), { id })
       const job = findJob(this.#queue, tx, id)
       if (job === undefined || isDone(job.record)) return deleteRowsAt(tx, this.name, id, rows)
       if (job.record.schedule !== undefined)
@@ -620,7 +634,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly remove = (id: string) =>
     this.#base.operation("remove", (tx) => {
-      const rows = positionsOf(this.#queue, tx, id)
+      const rows = this.catchUp.before(tx, () => positionsOf(this.#queue, tx, id), { id })
       const job = findJob(this.#queue, tx, id)
       if (job === undefined) return deleteRowsAt(tx, this.name, id, rows)
       noteValueRemoval(this.#queue, tx, id)
@@ -630,7 +644,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly retry = (id: string) =>
     this.#base.operation("retry", (tx) => {
-      const job = findJob(this.#queue, tx, id)
+      const job = findAddedJob(this.#queue, tx, id)
       if (job === undefined) return false
       const { cancel, postponed, state } = job.record
       const isPutOff = postponed !== undefined && cancel === undefined

@@ -11,6 +11,7 @@ import * as Schema from "effect/Schema"
 import { storeNow } from "../backend/storeTime.ts"
 import * as DMap from "../collections/map/DMap.ts"
 import * as DJobs from "../jobs/DJobs.ts"
+import { withoutInbox } from "../jobs/inbox/handles.ts"
 import { Store } from "../transaction/Store.ts"
 
 /** Names an execution. */
@@ -128,7 +129,7 @@ export class Executions {
     if (queue === undefined) {
       // An operator may cancel the job. It is kept then, so that the execution shows as failed and can be resumed.
       const options = { ...this.#limits, value: Suspension, checkpoint: Schema.Int, retry, keepCancelled: Infinity }
-      this.#queues.set(workflow, (queue = DJobs.make(`${this.name}/runs/${workflow}`, options)))
+      this.#queues.set(workflow, (queue = withoutInbox(DJobs.make(`${this.name}/runs/${workflow}`, options))))
     }
     return queue
   }

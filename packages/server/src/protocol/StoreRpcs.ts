@@ -179,6 +179,7 @@ const StoreCapabilities = wire<Omit<Capabilities, "clock"> & { readonly protocol
     reads: Schema.optional(Schema.Literals(["latest", "local"])),
     maxQueueMillis: Schema.optional(Schema.Number),
     identity: Schema.optional(Schema.String),
+    hasInbox: Schema.optional(Schema.Boolean),
     user: Schema.optional(Schema.String)
   })
 )

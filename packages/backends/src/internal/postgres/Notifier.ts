@@ -10,8 +10,8 @@
  * that concern it. All listen to the name of the schema, too. It has new epochs, and a version now and then (`logSql.ts`).
  *
  * The inbox of each queue has a name, too. `add_job` notifies within the caller's transaction, because nothing runs after it.
+ * It does so only while a relay sleeps (`inboxLocks.ts`).
  */
-import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"
 import * as FiberMap from "effect/FiberMap"
 import * as Latch from "effect/Latch"
@@ -19,11 +19,12 @@ import * as Queue from "effect/Queue"
 import * as RcRef from "effect/RcRef"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
+import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
-import * as InboxCells from "@weft/domain/core/InboxCells"
 import type { Channel } from "@weft/domain/core/keys/Channels"
 import { bytesOf } from "./columns.ts"
-import type { Endpoint } from "./Endpoint.ts"
+import type { Connection, Endpoint } from "./Endpoint.ts"
+import { listenToInbox, type Relay } from "./inboxLocks.ts"
 import { callFailed } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import { type Server, withRealClock } from "./Server.ts"
@@ -47,10 +48,11 @@ export interface Watcher {
 }
 
 /** Someone who waits for the jobs that SQL adds to a queue. */
-export interface InboxWatcher {
+export interface InboxWatcher extends Relay {
   readonly namespace: string
   readonly queue: string
-  readonly wake: () => void
+  /** Where its rows may be. */
+  readonly ranges: () => ReadonlyArray<Range>
 }
 
 export interface Notifier {
@@ -129,7 +131,11 @@ class Watchers {
   notify(name: string | undefined, payload: string): void {
     const [tag = "", version] = payload.split(":")
     for (const watcher of (name === undefined ? this.byTag.get(tag) : this.byName.get(name)) ?? [])
-      if (isOfInbox(watcher) || Number(version) > watcher.version()) watcher.wake()
+      if (!isOfInbox(watcher) && Number(version) > watcher.version()) watcher.wake()
+  }
+
+  inboxesOf(name: string): ReadonlyArray<InboxWatcher> {
+    return [...(this.byName.get(name) ?? [])].filter(isOfInbox)
   }
 
   setListening(isListening: boolean): void {
@@ -139,10 +145,15 @@ class Watchers {
 }
 
 /** Keeps the names to which a connection listens the same as those of the watchers. */
-const listenToChannels = Effect.fnUntraced(function* (connection: PgConnection.PgConnection, watchers: Watchers) {
+const listenToChannels = Effect.fnUntraced(function* (connection: Connection, watchers: Watchers) {
   const fibers = yield* FiberMap.make<string, never, SqlError>()
   const receive = Effect.fnUntraced(function* (name: string) {
-    const notifications = yield* connection.listen(name)
+    if (watchers.inboxesOf(name).length > 0)
+      return yield* listenToInbox(connection, name, {
+        wake: () => watchers.inboxesOf(name).forEach(({ wake }) => wake()),
+        isBusy: () => watchers.inboxesOf(name).some(({ isBusy }) => isBusy())
+      })
+    const notifications = yield* connection.driver.listen(name)
     // A commit may have come since they have read the log.
     for (const watcher of watchers.byName.get(name) ?? []) watcher.wake()
     return yield* Effect.forever(Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(name, payload)))
@@ -160,9 +171,9 @@ const listenToChannels = Effect.fnUntraced(function* (connection: PgConnection.P
 const listen = ({ schema }: Options, endpoint: Endpoint, watchers: Watchers) => {
   let hasWarned = false
   const receive = Effect.gen(function* () {
-    const { driver: connection, tag } = yield* endpoint.connect({ listenerName })
-    const notifications = yield* connection.listen(schema)
-    yield* connection.query(tag + registerListenerSql(quoted(schema)))
+    const connection = yield* endpoint.connect({ listenerName })
+    const notifications = yield* connection.driver.listen(schema)
+    yield* connection.driver.query(connection.tag + registerListenerSql(quoted(schema)))
     watchers.setListening(true)
     hasWarned = false
     const receiveOne = Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(undefined, payload))
@@ -198,18 +209,18 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
   yield* Effect.timeoutOption(watchers.pollNow.await, waitMillis)
   watchers.pollNow.closeUnsafe()
   const all = [...watchers.byTag.values()].flatMap((sameTag) => [...sameTag])
-  // The notification of a row is part of its commit, so a listener misses none.
-  const named = watchers.isListening ? [] : [...watchers.byName.values()]
-  const inboxes = named.flatMap((sameName) => [...sameName].filter(isOfInbox))
+  // A listener misses no row.
+  const inboxes = (watchers.isListening ? [] : [...watchers.byName.keys()])
+    .flatMap((name) => watchers.inboxesOf(name))
+    .flatMap((watcher) => watcher.ranges().map((range) => ({ ...watcher, ...range })))
   if (all.length + inboxes.length === 0) return
-  const ranges = inboxes.map(({ queue }) => InboxCells.rangeOf(queue, "waiting"))
   const { has_rows: hasRows, versions } = yield* server
     .query<Polled>(
       `select ${quoted(schema)}.read_versions($1) as versions, ${quoted(schema)}.read_inboxes($2, $3, $4) as has_rows`,
       [
         ...[all, inboxes].map((some) => some.map(({ namespace }) => namespace)),
-        ranges.map(({ start }) => bytesOf(start)),
-        ranges.map(({ end }) => bytesOf(end))
+        inboxes.map(({ start }) => bytesOf(start)),
+        inboxes.map(({ end }) => bytesOf(end))
       ]
     )
     // Each watcher then reads by itself, and reports the error.

@@ -5,9 +5,10 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import { headerBytes } from "@weft/domain/core/values/ValueCodec"
 import { bytesOf, maxKeyBytes } from "./columns.ts"
+import { lockKeySql, wakeRelaySql } from "./inboxLocks.ts"
 import { valueOf } from "./largeValues.ts"
 import { readSettings } from "./planSql.ts"
-import { inboxNameSql } from "./tags.ts"
+import { inboxNameSql, tagOf } from "./tags.ts"
 
 /** The SQLSTATE of a call whose namespace has no store. */
 const noSuchStore = "WF020"
@@ -33,6 +34,19 @@ const partOf = (text: string): string =>
 const maxNamesBytes =
   maxKeyBytes - InboxCells.all.start.length - InboxCells.idsPart.length - InboxCells.positionLength - 2
 
+/** The value that `toSql` has encoded does not count for `maxInboxRowBytes`, up to so many bytes. */
+const maxEncodedBytes = 3 * InboxCells.maxInboxRowBytes
+
+/**
+ * Before a transaction draws its first position, it takes a shared advisory lock whose key has a lower number of the
+ * sequence. So `pg_locks` shows below which number no row can appear any more. The key's other bits stand for the schema.
+ */
+const numberBits = 48
+const lockPrefixOf = (schema: string): number => 0x7000 + Number.parseInt(tagOf(schema).slice(0, 3), 16)
+
+/** A setting that is on while a transaction has that lock. A rollback to a savepoint undoes both. */
+const hasLockSetting = (schema: string): string => `'weft.adds_${tagOf(schema)}'`
+
 export const inboxSequenceSql = (schema: string): string => `
 -- Orders the jobs that SQL adds, even if the clock is set back. It may start anew with each epoch, as after logical replication.
 create sequence ${schema}.inbox_order;
@@ -45,7 +59,8 @@ select head.name as namespace,
   replace(convert_from(
     substring(c.key from ${beforeQueue.length + 1} for length(c.key) - ${beforeQueue.length + beforePosition.length + InboxCells.positionLength + 1}), 'UTF8'
   ), chr(1) || chr(2), chr(1)) as queue,
-  j->>'id' as id, j->'value' as value, j->'options' as options, to_timestamp((j->>'addedMillis')::float8 / 1000) as added_at,
+  j->>'id' as id, j->'value' as value, (j #- '{options,encoded}')->'options' as options,
+  to_timestamp(floor((j->>'addedMillis')::float8) / 1000) as added_at,
   j->>'error' as error
 from ${schema}.stores head, lateral (
   -- "offset 0" keeps a condition of the caller from reading other cells as JSON.
@@ -60,7 +75,7 @@ from ${schema}.stores head, lateral (
  * two callers never conflict. The version of its cells is arbitrary, because no other cell ever has their keys.
  * A position is the start of the epoch and a number of the sequence, in hex, and a UUID.
  */
-export const inboxSql = (schema: string): string => `
+const addJobSql = (schema: string): string => `
 -- Adds a job when the caller's transaction commits, and returns its id. The caller needs no right to the tables.
 create or replace function ${schema}.add_job(queue text, value jsonb, options jsonb = '{}', namespace text = 'default')
 returns text language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
@@ -69,22 +84,29 @@ declare
   given jsonb := coalesce(jsonb_strip_nulls(options), '{}');
   job_id text := coalesce(given->>'id', unique_id);
   job bytea := convert_to(jsonb_build_object(
-    'id', job_id, 'addedMillis', floor(extract(epoch from clock_timestamp()) * 1000), 'options', given, 'value', value
+    'id', job_id, 'addedMillis', round(extract(epoch from clock_timestamp()) * 1000, 3), 'options', given, 'value', value
   )::text, 'UTF8');
   queue_part bytea := ${partOf("queue")};
   id_part bytea := ${partOf("job_id")};
+  job_bytes int := length(job) - least(coalesce(octet_length(given->>'encoded'), 0), ${maxEncodedBytes});
+  relay_name text := ${inboxNameSql(schema, "namespace", "queue")};
+  relay_key int := ${lockKeySql("relay_name")};
   place text;
   store_id int;
 begin
   if (octet_length(queue) between 1 and ${maxQueueBytes} and jsonb_typeof(given) = 'object') is not true then
     raise 'A job of Weft needs the name of a queue, of at most ${maxQueueBytes} bytes, and an object as options. No job was added'
       using errcode = 'invalid_parameter_value';
-  elsif length(job) > ${InboxCells.maxInboxRowBytes} then
-    raise 'A job for the queue "%" has % bytes, and maxInboxRowBytes is ${InboxCells.maxInboxRowBytes}. No job was added. Pass the key of a row instead', queue, length(job)
+  elsif job_bytes > ${InboxCells.maxInboxRowBytes} then
+    raise 'A job for the queue "%" has % bytes, and maxInboxRowBytes is ${InboxCells.maxInboxRowBytes}. No job was added. Pass the key of a row instead', queue, job_bytes
       using errcode = 'program_limit_exceeded';
   elsif length(queue_part) + length(id_part) > ${maxNamesBytes} then
     raise 'A job for the queue "%" has an id of % bytes, which is too long for keyBytes. No job was added', queue, octet_length(job_id)
       using errcode = 'program_limit_exceeded';
+  end if;
+  if current_setting(${hasLockSetting(schema)}, true) is distinct from 'on' then
+    perform pg_advisory_xact_lock_shared((${lockPrefixOf(schema)}::bigint << ${numberBits}) + nextval('${schema}.inbox_order')),
+      set_config(${hasLockSetting(schema)}, 'on', true);
   end if;
   select s.id, encode(int8send(s.epoch_start) || int8send(nextval('${schema}.inbox_order')), 'hex') || unique_id
   into store_id, place from ${schema}.stores s where s.name = namespace;
@@ -97,10 +119,28 @@ begin
       1, ${literal(InboxCells.rowValue("").bytes)} || job),
     (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(InboxCells.idsPart)} || id_part || ${partOf("place")},
       1, ${idValue});
-  perform pg_notify(${inboxNameSql(schema, "namespace", "queue")}, '');
+  ${wakeRelaySql("relay_name", "relay_key")}
   return job_id;
 end $$;
 revoke all on function ${schema}.add_job from public;
+`
+
+const readInboxSql = (schema: string): string => `
+-- Where the positions of this epoch begin, and the lowest one at which a row may still appear.
+create or replace function ${schema}.inbox_watermark(namespace text)
+returns table (epoch_version float8, epoch_position text, low_position text)
+language plpgsql security definer set search_path = pg_catalog, pg_temp ${readSettings} as $$
+declare
+  -- This is read before the locks. Whoever has drawn a lower number has its lock by then, or has ended.
+  low bigint := (select last_value + is_called::int from ${schema}.inbox_order);
+begin
+  select least(low, min(((classid::bigint << 32) | objid::bigint) & ${2 ** numberBits - 1})) into low from pg_locks
+  where locktype = 'advisory' and objsubid = 1 and classid::bigint >> ${numberBits - 32} = ${lockPrefixOf(schema)}
+    and database = (select oid from pg_database where datname = current_database());
+  return query select s.epoch_start::float8, encode(int8send(s.epoch_start), 'hex'), encode(int8send(s.epoch_start) || int8send(low), 'hex')
+  from ${schema}.stores s where s.name = namespace;
+end $$;
+revoke all on function ${schema}.inbox_watermark from public;
 
 -- For processes that can't listen: whether each range of keys has a row.
 create or replace function ${schema}.read_inboxes(namespaces text[], starts bytea[], ends bytea[]) returns boolean[]
@@ -115,6 +155,8 @@ begin
   );
 end $$;
 `
+
+export const inboxSql = (schema: string): string => addJobSql(schema) + readInboxSql(schema)
 
 /** Drivers differ in what they send for a parameter of the type `jsonb`, and some would quote the JSON again. So all are text. */
 export const callOf =

@@ -14,16 +14,20 @@ const users = DMap.make("users", { key: Schema.Int, value: Schema.String })
 const visits = DCounter.make("visits")
 const mails = DJobs.make("mails", { value: Schema.Int })
 
-type Operation = (n: number) => Effect.Effect<unknown, unknown, Store>
+type Sql = (text: string) => Effect.Effect<unknown>
+type Operation = (n: number, sql: Sql) => Effect.Effect<unknown, unknown, Store>
+
+const worked = Effect.fnUntraced(function* (add: Operation) {
+  const done = yield* Queue.unbounded<number>()
+  yield* Effect.forkScoped(mails.worker((n) => Effect.asVoid(Queue.offer(done, n)), { concurrency: 4 }))
+  return (n: number, sql: Sql) => Effect.andThen(add(n, sql), Queue.take(done))
+})
 
 const workloads: Record<string, Effect.Effect<Operation, never, Store | Scope.Scope>> = {
   "an insert into a map": Effect.succeed((n) => users.set(n, "x".repeat(100))),
   "an addition to a counter, and its read": Effect.succeed(() => Effect.andThen(visits.add(1), visits.get)),
-  "a job": Effect.gen(function* () {
-    const done = yield* Queue.unbounded<number>()
-    yield* Effect.forkScoped(mails.worker((n) => Effect.asVoid(Queue.offer(done, n)), { concurrency: 4 }))
-    return (n) => Effect.andThen(mails.add(n), Queue.take(done))
-  })
+  "a job": worked((n) => mails.add(n)),
+  "a job that SQL adds": worked((n, sql) => sql(`select weft.add_job('mails', '${n}')`))
 }
 
 const pagesSql = `select sum(shared_blks_hit + shared_blks_read)::int as pages
@@ -40,8 +44,9 @@ withPostgres(`after ${operations} operations under an open snapshot`, () => {
           yield* admin("create extension pg_stat_statements")
           const measure = Effect.gen(function* () {
             const operation = yield* start
+            const sql = yield* sessionOf(server.url)
             let count = 0
-            const next = Effect.suspend(() => operation(count++))
+            const next = Effect.suspend(() => operation(count++, sql))
             const pagesOf = Effect.fnUntraced(function* (times: number) {
               yield* admin("select pg_stat_statements_reset()")
               yield* Effect.replicateEffect(next, times, { discard: true })

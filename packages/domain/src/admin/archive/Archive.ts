@@ -21,6 +21,7 @@ import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import { storeIn } from "../../transaction/engine/StoreKey.ts"
+import { catchUpOf } from "../../jobs/inbox/handles.ts"
 import { Exporter } from "./Exporter.ts"
 import { Importer, type ImportError, type ImportOptions, type Progress } from "./Importer.ts"
 import { endLine, firstLine, type PreparedCollection, prepareCollections } from "./exportFormat.ts"
@@ -68,6 +69,14 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
   )
 }
 
+/** On a store without an inbox no call looks for rows, so the imported jobs of `toSql` would wait for a worker. */
+const relayImported = Effect.fnUntraced(function* (collection: object) {
+  const inbox = catchUpOf(collection)?.inbox
+  if (inbox === undefined) return
+  const { capabilities } = yield* storeIn(inbox.store)
+  if (capabilities.hasInbox !== true) yield* inbox.untyped(inbox.name).catchUp()
+})
+
 /**
  * Stores the collections of an export. `text` can be cut anywhere. Runs while you read the stream, which says after
  * each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run when
@@ -87,11 +96,12 @@ const importLines = <const C extends Collections, E, R>(
 ): Stream.Stream<Progress, E | ImportError | StoreError, R | ServicesOf<C[number]>> =>
   Stream.suspend(() => {
     const importer = new Importer(prepareCollections(collections), options)
+    const relayed = options.dryRun === true ? Effect.void : Effect.forEach(collections, relayImported)
     return text.pipe(
       Stream.splitLines,
       Stream.grouped(Importer.stepLines),
       Stream.mapEffect((lines) => importer.store(lines)),
-      Stream.concat(Stream.unwrap(Effect.as(importer.end, Stream.empty)))
+      Stream.concat(Stream.unwrap(Effect.as(Effect.andThen(importer.end, relayed), Stream.empty)))
     )
   })
 

@@ -5,7 +5,7 @@ import { successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { toCounter } from "../../core/values/Value.ts"
-import { countsOf, oldestAge } from "../../jobs/operations/backlog.ts"
+import { estimateAge, estimateCounts } from "../../jobs/inbox/estimate.ts"
 import { controlsKey, controlsOf } from "../../jobs/stored/controls.ts"
 import { JobCells } from "../../jobs/stored/JobCells.ts"
 import { keysAfter } from "../../jobs/stored/JobKeys.ts"
@@ -52,8 +52,8 @@ export const summary = (queue: string) => {
   const cells = new JobCells(queue)
   return Effect.all(
     {
-      counts: Operation.make(Store, "inspect.counts", (tx) => countsOf(tx, cells)),
-      oldestAgeMillis: Operation.make(Store, "inspect.oldestAge", (tx) => oldestAge(tx, cells)),
+      counts: Operation.make(Store, "inspect.counts", (tx) => estimateCounts(tx, cells)),
+      oldestAgeMillis: Operation.make(Store, "inspect.oldestAge", (tx) => estimateAge(tx, cells)),
       controls: Operation.make(Store, "inspect.controls", (tx) => controlsOf(tx, controlsKey(queue))),
       failing: Effect.map(failing(queue), ({ count }) => count)
     },

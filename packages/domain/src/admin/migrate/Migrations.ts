@@ -26,11 +26,13 @@ import { Collection } from "../../collections/base/Collection.ts"
 import * as Description from "../../collections/base/Description.ts"
 import { type Verification, type VerificationOptions, thenYield } from "../../collections/map/indexVerification.ts"
 import { dropInSteps, type DropProgress, resetInSteps } from "./drop.ts"
+import { catchUpOf } from "../../jobs/inbox/handles.ts"
+import { inboxMismatches } from "./inboxMismatches.ts"
 import { removeUnreadableInSteps } from "./removeUnreadable.ts"
 import { replaceIfEmpty } from "./replaceIfEmpty.ts"
 import { type MigrateProgress, Rewriter, thenPause } from "./rewrite.ts"
 import { mismatchOf } from "../../schema/Comparison.ts"
-import { patiently } from "../../transaction/run/patiently.ts"
+import { despiteOutages, patiently } from "../../transaction/run/patiently.ts"
 
 export type { DropProgress } from "./drop.ts"
 export type { IndexProgress } from "../../collections/map/indexVerification.ts"
@@ -74,7 +76,7 @@ export interface MigrateOptions<E, R> extends VerificationOptions<E, R> {
  * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
  * `Updated`, with `isMigration: true`. Values of a newer version of the application stay, unless you have a migration
  * from its Schema. In a job queue it also rewrites results, errors and checkpoints, and the results that parents in other
- * queues keep.
+ * queues keep. It relays the jobs that SQL has added.
  *
  * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. After
  * the values, it compares each index with all entries, as `check` does, and builds one anew that lacks any. At the end it
@@ -134,11 +136,16 @@ export const migrate = <C extends Named, E = never, R = never>(
     }
     const base = yield* baseOf(collection)
     const steps = Effect.gen(function* () {
+      const inbox = catchUpOf(collection)?.inbox
+      // The queue may not open yet. The jobs of `toSql` become old values, so that it does not count as empty.
+      if (inbox !== undefined) yield* despiteOutages(base.store, inbox.untyped(base.name).catchUp())
       yield* replaceIfEmpty(base)
       const indexes = Description.of(collection)?.indexUpkeep
       if (indexes !== undefined) yield* indexes.complete
       let done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
       for (const part of base.parts) done = yield* new Rewriter<E, R>(part, valuesPerStep, onProgress, done).run
+      if (inbox !== undefined)
+        yield* despiteOutages(base.store, Effect.andThen(inbox.catchUp("refused"), inbox.catchUp()))
       if (indexes === undefined) return done
       yield* indexes.mend({ ...options, maxEntries: Infinity, pace: thenPause })
       yield* indexes.dropMigrated
@@ -271,7 +278,9 @@ const mismatchesOf = Effect.fnUntraced(function* <E, R>(collection: Named, verif
   // A map that can't be opened can't look at its indexes.
   const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
   const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems(verification)
+  const inbox = mismatches.length === 0 ? catchUpOf(collection)?.inbox : undefined
   return [
+    ...(inbox === undefined ? [] : yield* inboxMismatches(inbox, found[0]!.schemas)),
     ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
     ...found
       .flatMap((each) => [...each.warnings, ...each.unusedMigrations])

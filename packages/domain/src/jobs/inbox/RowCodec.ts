@@ -1,27 +1,38 @@
 /** Converts between a job and the JSON of a row of the inbox (`core/InboxCells.ts`). Any program may have written a row. */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Base64 from "effect/encoding/Base64"
+import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
-import { murmur3 } from "../../core/keys/murmur3.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { codecBytes, headerBytes } from "../../core/values/ValueCodec.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import type { Migration } from "../../schema/Migration.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
 import { dateMillis, finiteMillis, groupOf, type Relayed } from "../stored/newJob.ts"
-import type { AddOptions, NewJob } from "../types/AddTypes.ts"
+import type { AddOptions } from "../types/AddTypes.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import { tracePattern } from "../worker/observeRun.ts"
+import { fingerprintOf } from "./schemas.ts"
 
 /** A job as a row describes it. `hasOwnId` says that the caller has chosen its id. */
-export interface RelayedJob<A> extends NewJob<A> {
+export interface RelayedJob extends AddOptions {
   readonly id: string
   readonly hasOwnId: boolean
   readonly relayed: Relayed
+  readonly json: unknown
+  /** Only from `toSql`: the fingerprint of the value's Schema, and the value as `add` would store it. */
+  readonly schema?: number | undefined
+  readonly encoded?: Uint8Array | undefined
 }
+
+/** With another codec, the store would take the bytes for one of Weft's own records. */
+const isUsersValue = (bytes: Uint8Array): boolean =>
+  bytes.length >= headerBytes && bytes[0]! >= codecBytes.number && bytes[0]! <= codecBytes.binary
 
 const makeRowSchema = () => {
   const isDuration = (given: unknown): given is Duration.Input =>
@@ -56,7 +67,10 @@ const makeRowSchema = () => {
     options: Schema.Struct({
       ...options,
       trace: Schema.optional(Schema.String.check(Schema.isPattern(tracePattern))),
-      schema: number
+      schema: number,
+      encoded: Schema.optional(
+        Schema.Uint8ArrayFromBase64.check(Schema.makeFilter(isUsersValue, { expected: "a value of toSql" }))
+      )
     }),
     value: Schema.Unknown
   })
@@ -86,6 +100,20 @@ const parse = (row: Value): unknown => {
 const messageOf = (error: unknown): string =>
   (error instanceof Error ? error.message : String(error)).replace(/\n\s*/g, " ")
 
+/** Returns the job of a row, or the reason why it is none. Does not decode its value. */
+export const parseRow = (row: Value): Result.Result<RelayedJob, string> =>
+  Result.try({
+    try: () => {
+      const { addedMillis, id, options, value } = Result.getOrThrow(
+        Schema.decodeUnknownResult(Row)(parse(row), strictly)
+      )
+      const { encoded, trace, ...rest } = options
+      const job = { ...rest, id, json: value, hasOwnId: rest.id !== undefined, relayed: { addedMillis, trace } }
+      return rest.schema === undefined ? job : { ...job, encoded }
+    },
+    catch: messageOf
+  })
+
 /** Returns the options as JSON. Throws `StoreError` (`InvalidInput`) for a bad one. */
 const optionsToJson = (options: AddOptions) => {
   const { at, children, id, maxAttempts, onChildFailure, onDuplicate, priority } = options
@@ -111,6 +139,10 @@ const optionsToJson = (options: AddOptions) => {
   } satisfies Record<keyof AddOptions, unknown>
 }
 
+/** Returns the JSON of options that are valid, with what `toSql` adds to them. */
+export const encodeOptions = (options: AddOptions, trace: string | undefined, schema: number, value: Value): string =>
+  JSON.stringify({ ...optionsToJson(options), trace, schema, encoded: Base64.encode(value.bytes) })
+
 /** Reads the values of one Schema: the queue's, or that of a migration. */
 interface Reader<A> {
   readonly fingerprint: number
@@ -118,11 +150,11 @@ interface Reader<A> {
 }
 
 const readerOf = <A>(schema: Schema.Constraint, up?: (value: any) => A): Reader<A> => {
-  const decoder = Schema.decodeUnknownEffect(JsonCodec.of(schema), strictly)
+  const decoder = Schema.decodeUnknownEffect(JsonCodec.fromSql(schema), strictly)
   const decode: Reader<any>["read"] = (json) => Effect.mapError(decoder(json), messageOf)
   const convert = (value: unknown) => Effect.try({ try: () => up!(value), catch: messageOf })
   return {
-    fingerprint: murmur3(JSON.stringify(Shape.of(schema))),
+    fingerprint: fingerprintOf(Shape.of(schema)),
     read: up === undefined ? decode : (json) => Effect.flatMap(decode(json), convert)
   }
 }
@@ -157,28 +189,20 @@ export class RowCodec<A> {
     })
   }
 
-  /** Returns the JSON of options that are valid. It names the Schema, so that a later version can choose its migration. */
-  encodeOptions(options: AddOptions, trace: string | undefined): string {
-    return JSON.stringify({ ...optionsToJson(options), trace, schema: this.#readers[0]!.fingerprint })
+  get fingerprint(): number {
+    return this.#readers[0]!.fingerprint
   }
 
-  /** Fails with the reason why the row is no job of this queue. */
-  decode(row: Value): Effect.Effect<RelayedJob<A>, string, any> {
-    return Effect.gen({ self: this }, function* () {
-      const json = yield* Effect.try({ try: () => parse(row), catch: messageOf })
-      const decoded = Schema.decodeUnknownEffect(Row)(json, strictly)
-      const { addedMillis, id, options, value } = yield* Effect.mapError(decoded, messageOf)
-      const { schema, trace, ...rest } = options
-      const named = this.#readers.find(({ fingerprint }) => fingerprint === schema)
-      const [first, ...others] = named === undefined ? this.#readers : [named]
-      const read = Effect.catch(first!.read(value), (error) =>
-        Effect.firstSuccessOf([...others.map((other) => other.read(value)), Effect.fail(error)])
-      )
-      const fitted = yield* read.pipe(
-        Effect.catchDefect((defect) => Effect.fail(messageOf(defect))),
-        Effect.mapError((error) => `The value does not fit the Schema: ${error}`)
-      )
-      return { ...rest, id, value: fitted, hasOwnId: rest.id !== undefined, relayed: { addedMillis, trace } }
-    })
+  /** Decodes the JSON of a job. `needsMigration`: it would have another meaning under any Schema but its own. */
+  decodeValue({ json, schema }: RelayedJob, needsMigration: boolean): Effect.Effect<A, string, any> {
+    const named = this.#readers.find(({ fingerprint }) => fingerprint === schema)
+    if (named === undefined && needsMigration)
+      return Effect.fail("The value has an earlier Schema, and needs its migration")
+    const [first, ...others] = named === undefined ? this.#readers : [named]
+    return Effect.suspend(() => first!.read(json)).pipe(
+      Effect.catch((error) => Effect.firstSuccessOf([...others.map((other) => other.read(json)), Effect.fail(error)])),
+      Effect.catchDefect((defect) => Effect.fail(messageOf(defect))),
+      Effect.mapError((error) => `The value does not fit the Schema: ${error}`)
+    )
   }
 }

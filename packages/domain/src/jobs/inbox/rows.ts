@@ -1,10 +1,16 @@
 /** Finds and removes rows of the inbox (`core/InboxCells.ts`) in a transaction, without the Schema of their queue. */
+import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
+import * as Struct from "effect/Struct"
 import * as InboxCells from "../../core/InboxCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
+import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
+
+/** Whether SQL can add rows to the store of a transaction. */
+export const hasInbox = ({ store }: TxView): boolean => (store as StoreClient).backend.capabilities.hasInbox === true
 
 export interface Row {
   readonly id: string
@@ -21,9 +27,10 @@ export const rowOf = (stored: Value): Row => {
   const { addedMillis, error, id, options, value } = json
   return {
     id: typeof id === "string" && id.isWellFormed() ? id : "",
-    addedMillis: Number.isSafeInteger(addedMillis) ? addedMillis : 0,
+    addedMillis:
+      typeof addedMillis === "number" && Number.isSafeInteger(Math.floor(addedMillis)) ? Math.floor(addedMillis) : 0,
     value,
-    options,
+    options: Predicate.hasProperty(options, "encoded") ? Struct.omit(options, ["encoded"]) : options,
     error: typeof error === "string" ? error : undefined
   }
 }

@@ -1,12 +1,15 @@
 /** Makes the SQL statement that adds a job, after the checks that `add` would make. */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { checkOptions } from "../operations/addJobs.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import type { AddOptions, SqlCall } from "../types/AddTypes.ts"
-import type { RowCodec } from "./RowCodec.ts"
+import { encodeOptions, type RowCodec } from "./RowCodec.ts"
+import { fingerprintOfRecord } from "./schemas.ts"
 
 /** Finds the escapes that `jsonb` refuses: a zero, and half of a character. `JSON.stringify` escapes no whole one. */
 const unstorable = /(?<!\\)(?:\\\\)*\\u(?:0000|d[89a-f])/
@@ -22,10 +25,16 @@ export const toSql = Effect.fnUntraced(function* <A>(
   const { capabilities, inbox } = engine.backend
   if (inbox === undefined)
     return yield* invalidJobInput(`\`toSql\` needs a store of PostgresBackend, not "${capabilities.name}". Use \`add\``)
-  const json = [
-    yield* codec.encodeValue(base.name, value),
-    yield* base.operation("toSql", (tx) => codec.encodeOptions(options, checkOptions(queue, tx, options).trace))
-  ] as const
+  const encode = base.operation("toSql", (tx) => {
+    const { trace } = checkOptions(queue, tx, options)
+    const encoded = base.values.encode(tx, value, queue.cells.jobs)
+    // An unchanged value of a newer version keeps its bytes, and so its Schema.
+    const number = schemaNumberOf(encoded.bytes)
+    const newer = number === base.values.registerSchema(tx) ? undefined : base.registration.schemaWithTag(tx, number)
+    return encodeOptions(options, trace, newer === undefined ? codec.fingerprint : fingerprintOfRecord(newer), encoded)
+  })
+  // The first value registers the Schema. The statement may outlive a transaction around this call, so that commits now.
+  const json = [yield* codec.encodeValue(base.name, value), yield* outsideTransactions(encode)] as const
   if (json.some((text) => unstorable.test(text)))
     return yield* invalidJobInput(
       `A job of ${JSON.stringify(base.name)} has a string with a zero or half of a character, which PostgreSQL's jsonb can't hold`

@@ -1,4 +1,5 @@
 /** The parts of a `DJobs` queue that its operations share. */
+import type * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
@@ -11,20 +12,44 @@ import type { KeyOf } from "../../schema/Key.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 
-export interface JobQueue<A> {
-  readonly base: Collection<A>
+/** The parts that need no Schema. */
+export interface JobIds {
   readonly ids: KeyOf<string>
   readonly cells: JobStates
+}
+
+/** The rows of an inbox that a call depends on. Default: all of its own queue. */
+export interface Subject {
+  readonly id?: string | undefined
+  readonly queue?: string
+}
+
+/** Lets a call see the jobs that SQL has added (`inbox/CatchUp.ts`). */
+export interface CatchesUp {
+  readonly isEnabled: boolean
+  /** Returns the result of `read`, unless rows must be relayed first. Then the transaction starts over. */
+  before<A>(tx: TxView, read: () => A, subject?: Subject): A
+  /** Like `before`, for a call of several transactions. */
+  readonly now: Effect.Effect<void, StoreError, any>
+}
+
+export interface JobQueue<A> extends JobIds {
+  readonly base: Collection<A>
+  readonly catchUp: CatchesUp
 }
 
 /**
  * Returns the job with an id that comes from a caller, and not a next job behind it. Throws `StoreError`
  * (`InvalidInput`) if the id is not valid.
  */
-export const findJob = <A>({ cells, ids }: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined => {
+export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJob | undefined => {
   ids.encode(cells.jobs, id)
   return cells.getJob(tx, id)
 }
+
+/** Like `findJob`, for an id whose job may still be in the inbox. */
+export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined =>
+  queue.catchUp.before(tx, () => findJob(queue, tx, id), { id })
 
 /** The key under which a transaction remembers that it has seen the value of a job, wherever that is stored. */
 const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)
@@ -33,7 +58,7 @@ const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs +
  * Call this when the user removes or replaces the value of a job. Throws `StoreError` (`Undecodable`) if the transaction has
  * seen only a part of that value, and has written a changed copy.
  */
-export const noteValueRemoval = <A>({ cells }: JobQueue<A>, tx: TxView, id: string): void =>
+export const noteValueRemoval = ({ cells }: JobIds, tx: TxView, id: string): void =>
   newerReads.noteRemoval(tx, sightingKey(cells, id))
 
 /** Decodes the value of a job. Reads it first if it has a cell of its own. */

@@ -1,12 +1,13 @@
 /** Adds jobs to a `DJobs` queue, and decides what happens if a job with the same id exists. */
 import type { Value } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import { hasInbox } from "../inbox/rows.ts"
 import { debounced, withTime } from "../stored/deadlines.ts"
 import * as Flows from "../stored/flows.ts"
 import * as Groups from "../stored/groups.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
-import { findJob, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
+import { findJob, type JobIds, type JobQueue, noteValueRemoval } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Given, JobStates } from "../stored/JobStates.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
@@ -16,12 +17,12 @@ import { firstSerial } from "../stored/outcomes.ts"
 import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
 
 /** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
-export const checkRef = <A>({ cells, ids }: JobQueue<A>, { id, queue }: JobRef): void => {
+export const checkRef = ({ cells, ids }: JobIds, { id, queue }: JobRef): void => {
   ids.encode(cells.jobs, queue)
   ids.encode(cells.jobs, id)
 }
 
-const childrenOf = <A>(queue: JobQueue<A>, { children, onChildFailure }: AddOptions): Flows.Children | undefined => {
+const childrenOf = (queue: JobIds, { children, onChildFailure }: AddOptions): Flows.Children | undefined => {
   const onFailure = oneOf("onChildFailure", JobSchemas.OnChildFailure.literals, onChildFailure ?? "wait")
   if (children === undefined || children.length === 0) return undefined
   for (const child of children) checkRef(queue, child)
@@ -90,7 +91,7 @@ export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOpti
   return record
 }
 
-const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: AddOptions): Added => {
+export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: AddOptions): Added => {
   const { cells } = queue
   const { id, record } = newJob(tx, options)
   const onDuplicate = onDuplicateOf(options)
@@ -124,14 +125,11 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
   return { id, outcome: "added" }
 }
 
-export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options: AddOptions = {}): Added =>
-  addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options)
-
 /**
  * Fetches the jobs with the given ids, their groups and their children together, instead of in round trips for each
  * job.
  */
-const prefetch = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
+export const prefetchAdds = (queue: JobIds, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
   const { cells } = queue
   const cellsOf = Flows.cellsByQueue()
   const refs = jobs.flatMap(({ children = [], id }) =>
@@ -148,9 +146,27 @@ const prefetch = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOpti
   )
 }
 
+/** Relays the jobs of SQL that new jobs may replace, follow in a group, or have as children. */
+const catchUpFor = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
+  const { catchUp } = queue
+  if (!catchUp.isEnabled || !hasInbox(tx)) return
+  const prefetch = () => prefetchAdds(queue, tx, jobs)
+  const [first, second] = jobs.filter(({ group, id }) => (group ?? id) !== undefined)
+  if (first !== undefined) catchUp.before(tx, prefetch, (second ?? first.group) === undefined ? { id: first.id } : {})
+  const children = jobs.flatMap((job) => job.children ?? [])
+  for (const child of children) checkRef(queue, child)
+  for (const name of new Set(children.map((child) => child.queue))) catchUp.before(tx, prefetch, { queue: name })
+}
+
+export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options?: AddOptions): Added => {
+  if (options !== undefined) catchUpFor(queue, tx, [options])
+  return addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options ?? {})
+}
+
 export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<NewJob<A>>): ReadonlyArray<Added> => {
   const { base, cells } = queue
-  prefetch(queue, tx, jobs)
+  catchUpFor(queue, tx, jobs)
+  prefetchAdds(queue, tx, jobs)
   // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values are
   // encoded before the first write.
   const values = base.values.convertAll(jobs, ({ value }) => base.values.encode(tx, value, cells.jobs))

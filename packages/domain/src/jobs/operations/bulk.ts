@@ -314,6 +314,7 @@ export const bulkStep = Effect.fnUntraced(function* <A>(
   yield* requireDefined(action, search.criteria)
   const refusal = refusalOf(action, search)
   if (refusal !== undefined) return yield* invalidJobInput(refusal)
+  if (text === undefined) yield* queue.catchUp.now
   const { flow } = search.criteria
   if (flow !== undefined)
     return { ...(yield* changeFlow(queue, action === "retry", flow, requireQueues)), cursor: "", isLast: true }

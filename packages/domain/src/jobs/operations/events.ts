@@ -2,14 +2,16 @@
  * Derives the events of a job queue from the store's stream of changes, so they cost its writers nothing. A commit shows
  * the entries of jobs before and after, and the failures and outcomes that it has stored.
  */
-import type * as Stream from "effect/Stream"
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { CommitRecord } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
 import * as Changes from "../../collections/base/Changes.ts"
-import type { Collection } from "../../collections/base/Collection.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
+import type { JobQueue } from "./JobQueue.ts"
 import type { StoredFailure } from "../stored/FailureLog.ts"
 import { isDone, type JobCells } from "../stored/JobCells.ts"
 import type { JobEvent } from "../types/JobTypes.ts"
@@ -125,13 +127,12 @@ const eventsOf = (id: string, ofId: IdChange): ReadonlyArray<Described> =>
  * `ranges`. That holds here, with the locators. They give no events, but a schedule adds and starts a job in one entry.
  */
 export const events = (
-  base: Collection<any>,
-  cells: JobCells,
+  { base, catchUp, cells }: JobQueue<any>,
   options: Changes.Options | undefined
 ): Stream.Stream<JobEvent | Changes.Gap, StoreError, any> => {
   const prefixes = [cells.failures.prefix, cells.outcomes, cells.entries, cells.jobs].toSorted()
   const ranges = prefixes.map((start) => ({ start, end: prefixEnd(start) }))
-  return Changes.commits(base, ranges, options, (record, handledIndex) =>
+  const stream = Changes.commits(base, ranges, options, (record, handledIndex) =>
     base.operation("events", () =>
       [...changesOf(cells, record)]
         .flatMap(([id, change]) => eventsOf(id, change).map((event) => ({ ...event, id })))
@@ -145,4 +146,8 @@ export const events = (
         .slice(handledIndex + 1)
     )
   )
+  // The events since a position include the jobs that SQL has added meanwhile.
+  return options?.from === undefined
+    ? stream
+    : Stream.unwrap(Effect.as(despiteOutages(base.store, catchUp.now), stream))
 }

@@ -25,7 +25,7 @@ const countsOf = (tx: TxView, cells: JobCells, group: string) => {
   return counts
 }
 
-export const jobGroup = <A>({ base, cells }: JobQueue<A>, given: string): JobGroup<any> => {
+export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string): JobGroup<any> => {
   const group = () => groupOf({ key: given }).key
   const change = (label: string, next: (before: Gates.Gate, tx: TxView) => Gates.Gate) =>
     base.operation(`group.${label}`, (tx) => {
@@ -64,6 +64,6 @@ export const jobGroup = <A>({ base, cells }: JobQueue<A>, given: string): JobGro
         ...(rateLimit !== undefined && { rateLimit: rateLimit && { ...rateLimit } })
       }
     }),
-    counts: base.checkedOperation("group.counts", (tx) => countsOf(tx, cells, group()))
+    counts: base.checkedOperation("group.counts", (tx) => catchUp.before(tx, () => countsOf(tx, cells, group())))
   }
 }

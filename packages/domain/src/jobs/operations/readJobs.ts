@@ -14,7 +14,7 @@ import { states } from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import { searchOf } from "./bulkSteps.ts"
 import { findJobs } from "./findJobs.ts"
-import { findJob, type JobQueue, shownValue } from "./JobQueue.ts"
+import { findAddedJob, type JobQueue, shownValue } from "./JobQueue.ts"
 
 /** How many jobs or schedules a list has by default. */
 export const defaultPageJobs = 100
@@ -53,7 +53,7 @@ const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: Tx
 
 export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, id: string) =>
   queue.base.operation("get", (tx): Option.Option<Job<A, B>> => {
-    const first = findJob(queue, tx, id)
+    const first = findAddedJob(queue, tx, id)
     if (first === undefined || first.record.state === "used") return Option.none()
     return Option.some(toJob(queue, results, tx, queue.cells.nextOf(tx, first) ?? first))
   })
@@ -67,12 +67,15 @@ export const listJobs = <A, B>(
     limit = defaultPageJobs
   }: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined } = {}
 ) => {
-  const { base, cells } = queue
+  const { base, catchUp, cells } = queue
   const checkLimit = () => wholeNumber("The limit", limit, 1, maxPageJobs)
   const show = (tx: TxView, jobs: ReadonlyArray<StoredJob>) =>
     base.values.convertAll(jobs, (job) => toJob(queue, results, tx, job))
   if (typeof filter !== "string") {
-    const checked = Effect.andThen(base.operation("list", checkLimit), searchOf(filter))
+    const checked = Effect.andThen(
+      base.operation("list", (tx) => catchUp.before(tx, checkLimit)),
+      searchOf(filter)
+    )
     return Effect.flatMap(checked, (search) => findJobs(queue, search, { after, limit }, show))
   }
   return base.operation("list", (tx): ReadonlyArray<Job<A, B>> => {
@@ -80,7 +83,7 @@ export const listJobs = <A, B>(
     if (!states.includes(filter)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(filter)}`)
     const start =
       after === undefined ? cells.lists[filter] : successor(cells.listKey(after.id, listPositionOf(after, filter)))
-    const jobs = cells.listPage(tx, filter, start, limit)
+    const jobs = catchUp.before(tx, () => cells.listPage(tx, filter, start, limit))
     tx.prefetch(cells.valueKeys(jobs), [])
     return show(tx, jobs)
   })

@@ -13,7 +13,7 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { isDone, JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
-import { findJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
+import { findAddedJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 import { Overlap } from "../types/JobSchemas.ts"
 import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
@@ -77,7 +77,7 @@ export const putSchedule = <A>(queue: JobQueue<A>, tx: TxView, planned: PlannedS
   const { id, next, record, schedule, value } = planned
   const { cells } = queue
   const now = tx.nowMillis()
-  const before = findJob(queue, tx, id)
+  const before = findAddedJob(queue, tx, id)
   const old = before?.record.schedule
   if (before !== undefined && old === undefined && !isDone(before.record)) {
     throw invalidJobInput(

@@ -165,7 +165,7 @@ export const newJob = (
   if (id !== undefined) checkIdLength(id, limitsOf(tx).keyBytes)
   if (at !== undefined && delay !== undefined) throw invalidJobInput("Give a job either `at` or `delay`, not both")
   const now = tx.nowMillis()
-  const since = Math.min(now, relayed?.addedMillis ?? now)
+  const since = relayed === undefined ? now : Math.min(now, Math.floor(relayed.addedMillis))
   let start = delay === undefined ? since : since + millisOf("A delay", delay)
   if (at !== undefined) start = dateMillis("A job cannot start", at)
   const added = addedJobsOf(tx)
@@ -174,7 +174,9 @@ export const newJob = (
   const unique = uniqueMillis(added, now)
   const uniqueUntil =
     uniqueFor === undefined ? undefined : finiteMillis(now + millisOf("The time of uniqueFor", uniqueFor))
-  const ready = start > now ? finiteMillis(start + (unique - added.millis)) : unique
+  let ready = start > since ? finiteMillis(start + (unique - added.millis)) : unique
+  // A relayed job keeps its age, and its position among the jobs that were added directly. Its time has a fraction, too.
+  if (relayed !== undefined && start <= since && since < now) ready = relayed.addedMillis
   return {
     id: id ?? added.prefix + (added.count++).toString(36) + (idSuffix({ priority, ready }) ?? ""),
     record: {

@@ -309,12 +309,12 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly addMany: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
   /**
    * Returns a SQL statement that adds a job, for a transaction of any PostgreSQL client in the store's database. The job
-   * exists if, and only if, that transaction commits. It waits in the *inbox* until a worker relays it, and until then
-   * `get`, `list` and `counts` don't know it. Each run of the statement adds a job. See docs/guide/inbox.md.
+   * exists if, and only if, that transaction commits. From then on, the calls of this queue treat it like a job of
+   * `add`. Each run of the statement adds a job. See docs/guide/inbox.md.
    *
    * - Errors: `InvalidInput` for a bad value or option, or unless the store is one of `PostgresBackend`.
    * - Conflicts: none, also for the statement.
-   * - Cost: no round trip. The statement makes one insert, and notifies.
+   * - Cost: no round trip, once the Schema is registered. The statement makes one insert, and notifies an idle worker.
    */
   readonly toSql: (value: A, options?: AddOptions) => Effect.Effect<SqlCall, StoreError, R>
   /**
@@ -593,7 +593,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * `isCancelling`, until the handler has ended or its process has died. Then it is cancelled, whatever the handler has
    * returned.
    *
-   * **A job that is still in the inbox** (`toSql`) is removed, and leaves no cancelled job.
+   * **A job from SQL that the queue has refused** is removed, and leaves no cancelled job.
    *
    * **A job that is done**, or does not exist, stays as it is, and the result is `false`. **For a schedule**, this
    * fails with `InvalidInput`: use `remove`.

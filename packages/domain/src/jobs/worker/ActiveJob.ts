@@ -4,6 +4,8 @@ import type { Cell } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { LeasedItem } from "../../collections/queue/leases/LeasedHandlers.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
+import { attemptsOf } from "../stored/JobCells.ts"
+import type { ObservedRun } from "./observeRun.ts"
 
 /** A job that a handler of this process runs. */
 export interface ActiveJob<A> extends LeasedItem {
@@ -35,3 +37,10 @@ export interface Succeeded<A, B> {
   readonly job: ActiveJob<A>
   readonly result: B
 }
+
+export const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
+  id,
+  attempts: attemptsOf(record),
+  waitedMillis: record.started! - (record.since ?? record.ready),
+  trace: record.trace
+})

@@ -73,7 +73,7 @@ const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boo
 export class Maintenance {
   readonly #base: Collection<any>
   readonly #cells: JobStates
-  readonly #relay: Relay<any>
+  readonly #relay: Relay
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
   readonly #kept: ReadonlyArray<readonly [TimedState, number]>
   readonly #keepCounts: KeepCounts
@@ -84,7 +84,7 @@ export class Maintenance {
   constructor(
     base: Collection<any>,
     cells: JobStates,
-    relay: Relay<any>,
+    relay: Relay,
     keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number },
     keepCounts: KeepCounts
   ) {
@@ -206,7 +206,7 @@ export class Maintenance {
         cells.groups.lapses,
         ...timed.map(([state]) => cells.lists[state])
       ]
-      const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), this.#relay.lookRange]
+      const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...this.#relay.lookRanges]
       const reply = yield* engine.backend.read({ keys: [cells.scheduler, controlsKey(cells.name)], ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const times = timed.map(([state, keepMillis], i) =>
@@ -217,7 +217,7 @@ export class Maintenance {
         isBusy: waiting !== undefined,
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
-        inboxRow: heads[timed.length],
+        inboxRow: heads.slice(timed.length).find((key) => key !== undefined),
         seen: { firstDelayed: reply.ranges[3]![0], controls: reply.cells[1] },
         delayedMillis: times[0]!,
         dueMillis: Math.min(...times),
@@ -250,7 +250,6 @@ export class Maintenance {
       const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
       const takesOver = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
       const isScheduler = takesOver || isSame(scheduler, name)
-      if (isScheduler) yield* this.#relay.notice(inboxRow)
       const isDue = isScheduler && dueMillis <= nowMillis
       // Jobs are waiting although workers are idle. The worker that was woken for these jobs may be dead or blocked, so
       // this wakes another.
@@ -263,6 +262,9 @@ export class Maintenance {
         if (wakes) cells.idleWorkers.wakeOne(tx)
       }
       if (!isDue && (takesOver || wakes)) yield* this.#base.operation("keep", prepare)
+      // A new worker would otherwise take jobs that are less urgent than those in the inbox.
+      if (isNew && inboxRow !== undefined) yield* this.#relay.step
+      if (isScheduler) yield* this.#relay.notice(inboxRow)
       const isMoreDue = isDue && (yield* this.#doDue(prepare))
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.#removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))

@@ -39,6 +39,12 @@ export const of = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => code
 export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forStorage)
 
 /**
+ * Like `of`, for JSON that SQL has made. A `timestamp` has no zone there, and a `Date` would take that of whichever process
+ * reads it. This reads it in UTC, as `DateTime` does.
+ */
+export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forSql)
+
+/**
  * Returns a Schema that no serialization can get wrong, for RPCs, whose serialization the user chooses. It encodes to JSON
  * also in a binary one. `SchemaBinary` of Effect 4.2.1 sends no types, so a side with another Schema would misread the bytes without an error.
  */
@@ -52,10 +58,10 @@ const codecOf = <S extends Schema.Constraint>(schema: S, rewriter: Rewriter): Js
 
 /** Rewrites a Schema so that its JSON is unambiguous. Returns the same node if nothing below it changes. */
 class Rewriter {
-  readonly #purpose: "text" | "storage"
+  readonly #purpose: "text" | "storage" | "sql"
   readonly #done = new WeakMap<AST, AST>()
 
-  constructor(purpose: "text" | "storage") {
+  constructor(purpose: "text" | "storage" | "sql") {
     this.#purpose = purpose
   }
 
@@ -66,6 +72,8 @@ class Rewriter {
   }
 
   #node(ast: AST): AST {
+    const date = this.#purpose === "sql" && idOf(ast) === "Date" ? dateInUtc(ast) : undefined
+    if (date !== undefined) return date
     if (ast.encoding !== undefined) {
       const last = ast.encoding.at(-1)!
       const link = this.#link(last)
@@ -161,6 +169,18 @@ const splitNumber = (ast: AST): ReadonlyArray<AST> => {
 
 const forText = new Rewriter("text")
 const forStorage = new Rewriter("storage")
+const forSql = new Rewriter("sql")
+
+/** Returns `undefined` for a date that is not encoded as a string. */
+const dateInUtc = (ast: AST): AST | undefined => {
+  const links = ast.encoding ?? Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast.encoding
+  if (links?.at(-1)?.to._tag !== "String") return undefined
+  const withZone = SchemaTransformation.transform<string, string>({
+    decode: (text) => text.replace(/^(\d{4}-\d\d-\d\d)[T ]([\d:.]+)$/, "$1T$2Z"),
+    encode: (text) => text
+  })
+  return copy(ast, { encoding: [...links, new SchemaAST.Link(inPlaceOf(ast, Schema.String.ast), withZone)] })
+}
 
 /**
  * Returns the members of a union that need a mark. A member whose values are their own JSON never gets one. Any other

@@ -106,6 +106,11 @@ export class Snapshot implements ReadPoint {
     if (this.#state === "cached") this.#state = "stored"
   }
 
+  /** The attempt relies on something that it has seen at a later version, so its reads need a check. */
+  doubt(): void {
+    if (this.#state === "stored") this.#state = "cached"
+  }
+
   /**
    * Called when the attempt uses data that was fetched at an earlier position. Commits of this process since then may
    * have changed that data. Lowering the position makes the next move compare them with the read set.

@@ -1,0 +1,136 @@
+/** A job that SQL has committed is a job for each call, though no worker runs. `jobsBySql.laws.test.ts` has the other laws. */
+import { assert } from "@effect/vitest"
+import { Effect, Fiber, Latch, Layer, Option, Schema } from "effect"
+import { Backend, DJobs, Migrations, RetryPolicy, Store, Tx } from "@weft/domain"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import * as Catalog from "@weft/domain/internal/Catalog"
+import { until } from "@weft/domain/testing/until"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { onPostgres } from "../services/onPostgres.ts"
+import { session, testOn, workerOf } from "./inboxTools.ts"
+
+type Test = ReturnType<typeof testOn>
+
+const numbers = DJobs.make("numbers", { value: Schema.Int })
+const next = numbers.process(Effect.succeed)
+
+const calls = (test: Test): void => {
+  test("counts, get, list and bulk actions have the job", function* (t) {
+    const add = t.add("numbers", "1", '{"group": "ada"}')
+    assert.isTrue(Option.isSome(yield* Effect.flatMap(add, numbers.get)))
+    assert.include(yield* Effect.andThen(add, numbers.counts), { waiting: 1, blocked: 1 })
+    assert.include(yield* Effect.andThen(add, numbers.group("ada").counts), { blocked: 2 })
+    assert.lengthOf(yield* Effect.andThen(add, numbers.list("blocked")), 3)
+    assert.lengthOf(yield* Effect.andThen(add, numbers.list({ group: "ada" })), 5)
+    assert.strictEqual(yield* Effect.andThen(t.addMany("numbers", 210), numbers.cancelAll({ group: "all" })), 210)
+  })
+
+  test("readers that can't relay count the rows, and a relay keeps the age", function* (t) {
+    yield* Effect.flatMap(numbers.toSql(0, { delay: "1 hour" }), t.run)
+    yield* t.addMany("numbers", 20)
+    const [gauges] = yield* Catalog.jobQueues
+    for (const counts of [gauges!.counts, Store.runLocked(numbers.counts)])
+      assert.include(yield* counts, { waiting: 20, delayed: 1 })
+    yield* until(gauges!.oldestAgeMillis, (millis) => millis > 300)
+    assert.lengthOf(yield* t.inbox, 21)
+    assert.isAbove(yield* numbers.oldestAgeMillis, 200)
+    assert.isEmpty(yield* t.inbox)
+  })
+
+  test("a later add replaces the job, follows it in its group, and can be its parent", function* (t) {
+    const replace = { id: "tea", onDuplicate: "replace" } as const
+    yield* Effect.andThen(Effect.flatMap(numbers.toSql(100, replace), t.run), numbers.add(200, replace))
+    assert.strictEqual(yield* next, 200)
+    yield* Effect.andThen(t.add("numbers", "1", '{"group": "g"}'), numbers.addMany([{ value: 2, group: "g" }]))
+    assert.deepStrictEqual([yield* next, yield* next], [1, 2])
+    const parents = DJobs.make("parents", { value: Schema.Int })
+    const child = Effect.map(Effect.flatMap(numbers.toSql(3), t.run), numbers.ref)
+    yield* parents.add(0, { children: [yield* child] })
+    yield* t.run(yield* parents.toSql(0, { children: [yield* child] }))
+    assert.include(yield* parents.counts, { blocked: 2 })
+  })
+}
+
+const races = (test: Test): void => {
+  test("a transaction starts over only once, and that is no conflict", function* (t) {
+    const body = Effect.andThen(t.add("numbers", "1"), numbers.counts)
+    assert.include(yield* Tx.transactWith(body, { retry: RetryPolicy.times(0) }), { waiting: 1 })
+  })
+
+  test("a transaction finds a job that another process relays after its first read", function* (t) {
+    const backend = yield* PostgresBackend.make(t.place)
+    const hasRead = Latch.makeUnsafe()
+    const relay = Effect.provideContext(hasRead.whenOpen(numbers.counts), yield* Effect.context<Store>())
+    const read: typeof backend.read = (request) =>
+      request.ranges.some(InboxCells.overlaps)
+        ? Effect.andThen(Effect.andThen(hasRead.close, relay), backend.read(request))
+        : Effect.tap(backend.read(request), hasRead.open)
+    yield* Effect.all([numbers.add(0), t.add("numbers", "1")])
+    const late = Store.layer(Layer.succeed(Backend, { ...backend, read }))
+    assert.include(yield* Effect.provide(numbers.counts, Layer.fresh(late)), { waiting: 2 })
+  })
+
+  test("a row that commits late is found, however many were relayed since its call", function* (t) {
+    const slow = yield* session(t.place.url)
+    yield* Effect.andThen(slow("begin"), t.add("numbers", "0", "{}", slow))
+    yield* Effect.all([t.addMany("numbers", 70), Effect.replicateEffect(numbers.counts, 3), slow("commit")])
+    assert.include(yield* numbers.counts, { waiting: 2, blocked: 69 })
+  })
+}
+
+const deploys = (test: Test): void => {
+  const Event = Schema.Struct({ event: Schema.String })
+  const older = DJobs.make("events", { value: Event, keepCompleted: "1 hour" })
+  const newer = DJobs.make("events", {
+    value: Schema.Struct({ ...Event.fields, coupon: Schema.optionalKey(Schema.String) })
+  })
+  const events = [{ event: "opened" }, { event: "paid", coupon: "TEA" }, { event: "closed" }]
+
+  test("an old worker runs the jobs of a newer toSql in their order, and their new field stays", function* (t) {
+    const worker = yield* workerOf(older)
+    for (const value of events) yield* t.run(yield* newer.toSql(value, { id: value.event, group: "ada" }))
+    const caller = yield* Effect.forkScoped(newer.awaitResult("paid"))
+    assert.deepStrictEqual(
+      yield* worker.take(3),
+      events.map(({ event }) => ({ event }))
+    )
+    yield* Fiber.join(caller)
+    assert.deepStrictEqual(Option.getOrThrow(yield* newer.get("paid")).value, Option.some(events[1]!))
+  })
+
+  test("an old caller leaves a row that it can't read to the workers, with the rest of its group", function* (t) {
+    for (const value of events) yield* t.add("events", JSON.stringify(value), '{"group": "ada"}')
+    yield* t.add("events", '{"event": "other"}', '{"delay": "1 hour"}')
+    assert.include(yield* older.counts, { waiting: 1, blocked: 0, delayed: 1 })
+    assert.deepStrictEqual(
+      (yield* t.inbox).map(({ error }) => error),
+      [null, null]
+    )
+    assert.deepStrictEqual(yield* (yield* workerOf(newer)).take(3), events)
+  })
+
+  test("migrate converts the rows, and check finds one that comes later", function* (t) {
+    const value = Schema.Struct({ cents: Schema.Int })
+    const during = DJobs.make("numbers", { value, migrations: [DJobs.migration(Schema.Int, (cents) => ({ cents }))] })
+    const after = DJobs.make("numbers", { value })
+    const severities = Effect.map(Migrations.check([after]), (all) => all.map(({ severity }) => severity))
+    const call = yield* numbers.toSql(1)
+    yield* Effect.all([t.run(call), during.toSql({ cents: 0 })])
+    assert.deepStrictEqual(yield* severities, ["error"])
+    // The queue is not empty, so it does not just take the new Schema.
+    assert.strictEqual((yield* Effect.flip(Migrations.migrate(after))).reason._tag, "SchemaMismatch")
+    yield* Migrations.migrate(during)
+    assert.isEmpty(yield* severities)
+    yield* Effect.all([t.run(call), t.add("numbers", "2")])
+    assert.deepStrictEqual(yield* severities, ["error", "warning"])
+    yield* Migrations.migrate(during)
+    assert.isEmpty(yield* severities)
+    assert.deepStrictEqual(yield* (yield* workerOf(after)).take(3), [{ cents: 1 }, { cents: 1 }, { cents: 2 }])
+  })
+}
+
+onPostgres("a job in the inbox", (on) => {
+  calls(testOn(on))
+  races(testOn(on))
+  deploys(testOn(on))
+})

@@ -1,0 +1,38 @@
+/** Finds the rows of a job queue's inbox that an application could not read, for `Migrations.check`. */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import * as InboxCells from "../../core/InboxCells.ts"
+import type { Inbox, Row } from "../../jobs/inbox/Inbox.ts"
+import { rowOf } from "../../jobs/inbox/rows.ts"
+import { schemasInUse } from "../../jobs/inbox/schemas.ts"
+import type { KnownSchemas } from "../../schema/SchemaRegistry.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+
+/**
+ * Returns the first error and the first warning. A value of `toSql` was valid once, so it lacks a migration. Any other row
+ * may just be wrong, and must not keep the application from starting.
+ */
+export const inboxMismatches = Effect.fnUntraced(function* (inbox: Inbox, { readings }: KnownSchemas) {
+  const { name, store } = inbox
+  const found = new Map<"error" | "warning", string>()
+  const check = ({ cell, job, key }: Row, schemas: ReturnType<typeof schemasInUse>): void => {
+    const { id, options } = rowOf(cell.value)
+    const stored = schemas.get(Object(options).schema)
+    const reading = typeof stored === "number" ? readings.get(stored) : undefined
+    const refusal = reading?.how === "refuse" ? reading : undefined
+    const why = Result.isFailure(job) ? job.failure : refusal?.error(key).reason.message
+    const severity = stored === "fenced" || refusal?.isNewer === false ? "error" : "warning"
+    if (why === undefined || found.has(severity)) return
+    found.set(
+      severity,
+      `The inbox of ${JSON.stringify(name)} has the job ${JSON.stringify(id)}, which this process can't read. Run Migrations.migrate with a migration from its Schema, or remove the job. ${why}`
+    )
+  }
+  yield* inbox.forEachPage(InboxCells.rangeOf(name), (rows) =>
+    Effect.map(
+      Operation.make(store, `${name}.check`, (tx) => schemasInUse(tx, name)),
+      (schemas) => rows.forEach((row) => check(row, schemas))
+    )
+  )
+  return Array.from(found, ([severity, message]) => ({ collection: name, severity, message }))
+})

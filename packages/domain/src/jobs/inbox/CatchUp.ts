@@ -1,0 +1,102 @@
+/**
+ * Makes the calls of a queue see the jobs that SQL has committed, although no worker has relayed them yet.
+ *
+ * A call *looks* for a row while its first reads are on their way, so an empty inbox costs no further round trip. If a row
+ * waits, the transaction ends its attempt, relays the inbox in commits of its own, and starts over. It does so only once,
+ * because SQL may add rows all the time.
+ */
+import * as Effect from "effect/Effect"
+import * as Semaphore from "effect/Semaphore"
+import { isDenial, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
+import { allowsOtherCommits, Looks, restartAfter, transactionOf } from "../../transaction/run/Looks.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
+import type { Inbox } from "./Inbox.ts"
+import { hasInbox } from "./rows.ts"
+
+/** What a transaction knows of the inbox of one queue. */
+interface Known {
+  readonly looks: Looks
+  /** `forbidden`: this process may not write to the queue. */
+  state: "unknown" | "relayed" | "forbidden"
+}
+
+/** The callers of an engine share their relays, which would only conflict. */
+interface Rounds {
+  readonly turn: Semaphore.Semaphore
+  begun: number
+  /** The number of the last round that has succeeded. */
+  succeeded: number
+}
+
+export class CatchUp implements CatchesUp {
+  readonly inbox: Inbox
+  isEnabled = true
+  readonly #known = new WeakMap<object, Map<string, Known>>()
+  readonly #rounds = new WeakMap<object, Rounds>()
+
+  constructor(inbox: Inbox) {
+    this.inbox = inbox
+  }
+
+  before<A>(tx: TxView, read: () => A, subject?: Subject): A {
+    if (!this.isEnabled || !hasInbox(tx)) return read()
+    const { id, queue = this.inbox.name } = subject ?? {}
+    const known = this.#knownTo(tx, queue)
+    if (known.state !== "unknown") return read()
+    const waiting = InboxCells.rangeOf(queue, "waiting")
+    known.looks.begin(tx, waiting)
+    const result = read()
+    if (!known.looks.finds(tx, waiting)) return result
+    if (id !== undefined && !known.looks.finds(tx, InboxCells.idRange(queue, id))) return result
+    return restartAfter(tx, waiting.start, this.#relay(tx, queue, known))
+  }
+
+  get now(): Effect.Effect<void, StoreError, any> {
+    return Operation.make(this.inbox.store, "inbox.look", (tx) => this.before(tx, () => {}))
+  }
+
+  /** Whether rows may still wait after `before`, because this transaction can't relay. */
+  isForbidden(tx: TxView): boolean {
+    return this.#known.get(transactionOf(tx))?.get(this.inbox.name)?.state === "forbidden"
+  }
+
+  #knownTo(tx: TxView, queue: string): Known {
+    const transaction = transactionOf(tx)
+    const byQueue = this.#known.get(transaction) ?? new Map<string, Known>()
+    const known = byQueue.get(queue) ?? { looks: new Looks(), state: allowsOtherCommits(tx) ? "unknown" : "forbidden" }
+    this.#known.set(transaction, byQueue.set(queue, known))
+    return known
+  }
+
+  #relay({ store }: TxView, queue: string, known: Known): Effect.Effect<void, StoreError, any> {
+    const relay = queue === this.inbox.name ? this.#round(store) : this.inbox.untyped(queue).catchUp()
+    const end = (state: Known["state"]) => Effect.sync(() => void (known.state = state))
+    return Effect.matchEffect(relay, {
+      onSuccess: () => end("relayed"),
+      onFailure: (error) => {
+        if (isDenial(error) || error.reason._tag === "SchemaMismatch") return end("forbidden")
+        // The caller would take `CommitUnknown` for the outcome of its own commit.
+        const message = `The store did not answer while the inbox of ${JSON.stringify(queue)} was relayed. This call has changed nothing. Try again`
+        return Effect.fail(error.mayHaveTakenEffect ? unavailable(message, { cause: error }) : error)
+      }
+    })
+  }
+
+  /** Waits for a relay that begins after this call. */
+  #round(engine: object): Effect.Effect<void, StoreError, any> {
+    const rounds = this.#rounds.get(engine) ?? { turn: Semaphore.makeUnsafe(1), begun: 0, succeeded: 0 }
+    this.#rounds.set(engine, rounds)
+    const needed = rounds.begun + 1
+    return rounds.turn.withPermit(
+      Effect.suspend(() => {
+        if (rounds.succeeded >= needed) return Effect.void
+        const number = ++rounds.begun
+        return Effect.map(this.inbox.catchUp(), () => void (rounds.succeeded = number))
+      })
+    )
+  }
+}

@@ -1,0 +1,26 @@
+/** A row of `toSql` names its Schema by a fingerprint, because a restore or an import may give it another number. */
+import { murmur3 } from "../../core/keys/murmur3.ts"
+import type { Shape } from "../../core/values/Shape.ts"
+import { isFenced } from "../../schema/generation.ts"
+import { readStored, type SchemaRecord } from "../../schema/SchemaRecords.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+
+export const fingerprintOf = (shape: Shape): number => murmur3(JSON.stringify(shape))
+
+export const fingerprintOfRecord = ({ text }: SchemaRecord): number => fingerprintOf(JSON.parse(text).value ?? null)
+
+/**
+ * Returns the numbers of the Schemas under which a queue may still get values, by their fingerprints. `fenced`: `migrate`
+ * has converted the values of that Schema, so a further one needs its migration.
+ */
+export const schemasInUse = (tx: TxView, queue: string): ReadonlyMap<number, number | "fenced"> => {
+  const { history, records } = readStored(tx, queue)
+  const schemas = new Map<number, number | "fenced">()
+  for (const record of records) {
+    const { number, text } = record
+    if (history.isDropping || history.dropped.includes(number) || JSON.parse(text).kind !== "DJobs") continue
+    if (isFenced(history, number)) schemas.set(fingerprintOfRecord(record), "fenced")
+    else if (!history.retired.includes(number)) schemas.set(fingerprintOfRecord(record), number)
+  }
+  return schemas
+}

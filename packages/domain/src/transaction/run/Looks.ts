@@ -1,0 +1,87 @@
+/**
+ * Lets a transaction *look* whether a range has a cell that appeared without a commit (`core/InboxCells.ts`). No cache of the
+ * engine would know of such a cell, so a look goes directly to the store. It is in no read set, and holds for all attempts.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import { closedError, isDenial } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range, ReadReply } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Attempt } from "./Attempt.ts"
+import { outsideLocks } from "./eventually.ts"
+import { outsideTransactions } from "./outsideTransactions.ts"
+import type { TxView } from "./TxView.ts"
+
+interface Look {
+  readonly ended: Latch.Latch
+  exit?: Exit.Exit<ReadReply, StoreError>
+}
+
+/** The cast is right, because the engine gives each operation its attempt. */
+const asAttempt = (tx: TxView) => tx as Attempt
+
+/** Identifies a transaction over all its attempts. */
+export const transactionOf = (tx: TxView): object => asAttempt(tx).transaction
+
+/** Whether `restartAfter` may commit. `Store.runLocked` makes all other commits wait, and `Tx.explain` changes nothing. */
+export const allowsOtherCommits = (tx: TxView): boolean => {
+  const { engine, transaction } = asAttempt(tx)
+  return transaction.options.locked === undefined && engine.standsIn === undefined
+}
+
+/** Ends the attempt because of a key, runs `upkeep` in transactions of its own, and starts over. That counts as no conflict. */
+export const restartAfter = (tx: TxView, key: Key, upkeep: Effect.Effect<void, StoreError, any>): never => {
+  const renew = Effect.suspend(() => {
+    // Its commits would wait for the keys and the priority of this transaction.
+    asAttempt(tx).transaction.releaseAll()
+    return outsideLocks(outsideTransactions(upkeep))
+  })
+  return tx.reopen({ key, cell: undefined, refusal: undefined, firstSchema: undefined, renew })
+}
+
+/** The looks of one transaction. */
+export class Looks {
+  readonly #byStart = new Map<Key, Look>()
+
+  /** Begins a look, which shares its round trip with the next read. */
+  begin(tx: TxView, range: Range): void {
+    if (this.#byStart.has(range.start)) return
+    const { engine, root, transaction } = asAttempt(tx)
+    const look: Look = { ended: Latch.makeUnsafe() }
+    this.#byStart.set(range.start, look)
+    const end = (exit: Exit.Exit<ReadReply, StoreError>) => {
+      look.exit = exit
+      return look.ended.open
+    }
+    const read = Effect.suspend(() => engine.backend.read({ keys: [], ranges: [{ ...range, limit: 1 }] }))
+    // A transaction of several operations gathers its reads for a turn (`Fetcher.ts`).
+    const sent = transaction.isOneOperation ? read : Effect.andThen(Effect.yieldNow, read)
+    engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
+    // Cached reads would need a second round trip for their check.
+    if (root.snapshot.state === "empty") root.distrustsCache = true
+  }
+
+  /** Whether the look has found a cell that the user may read. Like a read, it may make the operation run again. */
+  finds(tx: TxView, range: Range): boolean {
+    this.begin(tx, range)
+    const { ended, exit } = this.#byStart.get(range.start)!
+    const { root, transaction } = asAttempt(tx)
+    if (exit === undefined) {
+      // All transactions in the queue of a hot key would wait for this round trip, one after the other.
+      transaction.releaseKeys()
+      return root.suspend(ended.await)
+    }
+    if (Exit.isFailure(exit)) {
+      const error = Option.getOrElse(Exit.findErrorOption(exit), closedError)
+      if (isDenial(error)) return false
+      this.#byStart.delete(range.start)
+      throw error
+    }
+    // A cell that a commit has moved between the snapshot and the look would be in neither.
+    if (root.version < exit.value.version) root.snapshot.doubt()
+    return exit.value.ranges[0]!.length > 0
+  }
+}
