@@ -23,24 +23,29 @@ describe("a process with the store open", () => {
     )
   )
 
-  it.live("does not count any more when its thread was ended from outside", () =>
-    Effect.scoped(
-      Effect.gen(function* () {
-        const file = path.join(yield* memoryDirectory, "desk.weft")
-        const module = new URL("../../src/internal/file/Presence.ts", import.meta.url).href
-        const script = `import("${module}").then(({ Presence }) => {
+  // Without `/proc`, a thread counts until its file has become old.
+  it.live.runIf(fs.existsSync("/proc/thread-self"))(
+    "does not count any more when its thread was ended from outside",
+    () =>
+      Effect.scoped(
+        Effect.gen(function* () {
+          const file = path.join(yield* memoryDirectory, "desk.weft")
+          const module = new URL("../../src/internal/file/Presence.ts", import.meta.url).href
+          const script = `import("${module}").then(({ Presence }) => {
           new Presence(${JSON.stringify(file)}, "wal")
           const { parentPort } = require("node:worker_threads")
           // The thread ends by itself unless it listens.
           parentPort.on("message", () => {}).postMessage("open")
         })`
-        const worker = new Worker(script, { eval: true })
-        yield* Effect.promise(() => new Promise((go, fail) => worker.once("error", fail).once("message", go)))
-        assert.isTrue(isInUse(file))
-        yield* Effect.promise(() => worker.terminate())
-        yield* Effect.promise(() => until("the end of the thread", async () => (isInUse(file) ? undefined : true), 10))
-      })
-    )
+          const worker = new Worker(script, { eval: true })
+          yield* Effect.promise(() => new Promise((go, fail) => worker.once("error", fail).once("message", go)))
+          assert.isTrue(isInUse(file))
+          yield* Effect.promise(() => worker.terminate())
+          yield* Effect.promise(() =>
+            until("the end of the thread", async () => (isInUse(file) ? undefined : true), 10)
+          )
+        })
+      )
   )
 
   inDirectory("locks out no other user who may write the file", (file) =>

@@ -29,6 +29,8 @@ export interface FilePorts {
 
 const openDatabase = (file: string): DatabasePort => {
   const database = new DatabaseSync(file, { timeout: 0 })
+  // Without this, a sync on macOS does not survive a power cut. Other systems ignore it.
+  database.exec("PRAGMA fullfsync = ON")
   return {
     exec: (sql) => database.exec(sql),
     prepare: (sql) => {

@@ -32,6 +32,8 @@ const open = (port: MessagePort): CommandRunner | undefined => {
 
 const takeWaiting = (port: MessagePort, first: Command): Array<Command> => {
   const commands = [first]
+  // Deno's `receiveMessageOnPort` refuses the port to the parent, so there each command is a group of its own.
+  if ("Deno" in globalThis) return commands
   for (let next = receiveMessageOnPort(port); next !== undefined; next = receiveMessageOnPort(port)) {
     commands.push(next.message)
   }

@@ -11,7 +11,10 @@ import { invalidInput } from "@weft/domain/internal/errors"
 export const connect = (file: string, options: Sqlite.DatabaseSyncOptions): Sqlite.DatabaseSync => {
   const sqlite = process.getBuiltinModule("node:sqlite") as typeof Sqlite | undefined
   if (sqlite !== undefined && "setReturnArrays" in sqlite.StatementSync.prototype) {
-    return new sqlite.DatabaseSync(file, options)
+    const database = new sqlite.DatabaseSync(file, options)
+    // On macOS, a plain sync leaves the data in the disk's cache, where a power cut loses it. Other systems ignore this.
+    database.exec("PRAGMA fullfsync = ON")
+    return database
   }
   throw invalidInput(
     `The file store needs Node 22.19 or later, but not Node 23. This is Node ${process.versions.node}. The store in ${file} was not opened. Use a newer Node.`

@@ -2,6 +2,7 @@
  * Checks, copies and compacts the file of a store. Synchronous.
  */
 import * as fs from "node:fs"
+import { dirname } from "node:path"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
@@ -162,14 +163,17 @@ export const inUse = (file: string): StoreError =>
     `The store in ${file} is open in a process. Nothing was changed. End all processes that use it, then try again.`
   )
 
-/** Syncs a file and its directory. */
+/** Syncs a file and its directory. Windows can't sync a directory. */
 export const syncFile = (file: string): void => {
-  for (const [name, flag] of [
-    [file, "r+"],
-    [file.slice(0, file.lastIndexOf("/") + 1) || ".", "r"]
-  ] as const) {
-    const fd = fs.openSync(name, flag)
+  sync(file, "r+")
+  if (process.platform !== "win32") sync(dirname(file), "r")
+}
+
+const sync = (path: string, flags: string): void => {
+  const fd = fs.openSync(path, flags)
+  try {
     fs.fsyncSync(fd)
+  } finally {
     fs.closeSync(fd)
   }
 }
