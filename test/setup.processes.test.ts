@@ -6,12 +6,13 @@ import {
   mkdirSync,
   mkdtempSync,
   readFileSync,
+  realpathSync,
   rmSync,
   utimesSync,
   writeFileSync
 } from "node:fs"
 import { tmpdir } from "node:os"
-import { join } from "node:path"
+import { delimiter, dirname, join } from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { root } from "../scripts/files.ts"
 
@@ -20,7 +21,7 @@ afterAll(() => folders.forEach((folder) => rmSync(folder, { recursive: true, for
 
 /** A clone with a lock of one minute ago; `npm` is the body of the program that stands for npm. */
 const clone = (npm: string): string => {
-  const folder = mkdtempSync(join(tmpdir(), "weft-setup-"))
+  const folder = realpathSync(mkdtempSync(join(tmpdir(), "weft-setup-")))
   folders.push(folder)
   mkdirSync(join(folder, "scripts"))
   copyFileSync(join(root, "scripts", "setup.mjs"), join(folder, "scripts", "setup.mjs"))
@@ -41,8 +42,14 @@ const installedAt = (folder: string, secondsAgo: number): void => {
   setAge(folder, join("node_modules", ".package-lock.json"), secondsAgo)
 }
 
-const run = (folder: string) => {
-  const env = { ...process.env, npm_execpath: join(folder, "npm.cjs"), npm_node_execpath: process.execPath }
+/** The clone is also the home folder, so the script sees no Node of this machine except those on `path`. */
+const run = (folder: string, path = [dirname(process.execPath)]) => {
+  const env = {
+    HOME: folder,
+    PATH: path.join(delimiter),
+    npm_execpath: join(folder, "npm.cjs"),
+    npm_node_execpath: process.execPath
+  }
   const { status, stderr, stdout } = spawnSync(process.execPath, [join(folder, "scripts", "setup.mjs")], {
     encoding: "utf8",
     env
@@ -89,5 +96,39 @@ describe("setup", () => {
     const { output, status } = run(clone("process.exit(7)"))
     assert.strictEqual(status, 1)
     assert.match(output, /npm ci ended with exit code 7; nothing was started/)
+  })
+})
+
+/** Writes a shell script, and returns its folder. */
+const program = (file: string, script: string): string => {
+  mkdirSync(dirname(file), { recursive: true })
+  writeFileSync(file, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  return dirname(file)
+}
+
+describe("setup with a Node that is too old", () => {
+  it.each(["20.20.2", "22.18.0", "23.11.0"])("%s: installs nothing, and gives one piece of advice", (version) => {
+    const folder = clone(installs)
+    const { output, status } = run(folder, [program(join(folder, "old/node"), `echo v${version}`)])
+    assert.strictEqual(status, 1)
+    assert.match(output, new RegExp(`^weft: this is Node ${version}, .*\\nInstall Node 24 .*\\n$`))
+    assert.isFalse(existsSync(join(folder, "node_modules")))
+  })
+
+  it.each(["later/node", ".nvm/versions/node/v22.19.0/bin/node"])("uses the newer one in %s", (newer) => {
+    const folder = clone(installs)
+    program(join(folder, newer), "echo v22.19.0")
+    const path = [program(join(folder, "old/node"), "echo v20.20.2"), join(folder, "later")]
+    assert.strictEqual(run(folder, path).status, 0)
+    assert.strictEqual(realpathSync(join(folder, "node_modules/.bin/node")), join(folder, newer))
+  })
+
+  it("does not blame npm if the download of Node fails", () => {
+    const prepares = `require("node:child_process").execFileSync(process.execPath, ["scripts/setup.mjs"])`
+    const folder = clone(installs + prepares)
+    program(join(folder, "old/micromamba"), `test "$1" = --version`)
+    const { output, status } = run(folder, [program(join(folder, "old/node"), "echo v20.20.2")])
+    assert.strictEqual(status, 1)
+    assert.match(output, /micromamba could not install .*\nInstall Node 24 .*\n$/)
   })
 })
