@@ -1,21 +1,20 @@
 /** The result of a search, and its text for the terminal. Pure. */
+import * as Schema from "effect/Schema"
 import { fold } from "./Words.ts"
 
 /** One line of one file. */
-export interface Place {
-  readonly path: string
-  readonly line: number
-  readonly text: string
-}
+const Place = Schema.Struct({ path: Schema.String, line: Schema.Int, text: Schema.String })
+export type Place = typeof Place.Type
 
-export interface Answer {
-  readonly word: string
+export const Answer = Schema.Struct({
+  word: Schema.String,
   /** Number of files that contain the word. */
-  readonly files: number
+  files: Schema.Int,
   /** Number of lines that contain the word. `places` has the first ones. */
-  readonly lines: number
-  readonly places: ReadonlyArray<Place>
-}
+  lines: Schema.Int,
+  places: Schema.Array(Place)
+})
+export type Answer = typeof Answer.Type
 
 /** Longest part of a line that is shown, in characters. */
 export const MAX_SHOWN_LENGTH = 110

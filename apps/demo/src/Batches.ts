@@ -21,11 +21,11 @@ const MAX_BATCH_BYTES = 256 * 1024
 export const LEASE = "10 seconds"
 
 const Batch = Schema.Tuple([Schema.Literal("hand"), Schema.String, Schema.Array(Schema.String)])
-const Done = Schema.Tuple([Schema.Literal("done"), Schema.String, Schema.Int, Schema.Int, Schema.Int])
+const Done = Schema.Tuple([Schema.Literal("done"), Schema.String, Schema.Int, Schema.Int, Schema.Int, Schema.Int])
 
 /**
- * Contains `["hand", run, paths]` for each batch, and `["done", run, files, words, returns]` for each result. These names
- * are stored, so they must not change.
+ * Contains `["hand", run, paths]` for each batch, and `["done", run, files, words, returns, pid]` for each result. These
+ * names are stored, so they must not change.
  */
 export const space = StoreTupleSpace.make("hands", { tuple: Schema.Union([Batch, Done]), maxReturns: MAX_RETURNS })
 

@@ -19,6 +19,7 @@ import * as Concordance from "./Concordance.ts"
 import * as Corpus from "./Corpus.ts"
 import type { FleetError } from "./Fleet.ts"
 import { MAX_BATCH_FILES, cut, runLock, space } from "./Batches.ts"
+import { total, type Work } from "./Progress.ts"
 import type { NothingToMove } from "./Renamer.ts"
 
 /** Batches that are put into the tuple space in one transaction. */
@@ -93,13 +94,15 @@ const survey = Effect.fn("Build.survey")(function* (root: string, starts: Readon
 })
 
 /** Deletes the batches and results of interrupted runs. */
-const clear = Effect.andThen(space.takeAll(["hand", any, any]), space.takeAll(["done", any, any, any, any]))
+const clear = Effect.andThen(space.takeAll(["hand", any, any]), space.takeAll(["done", any, any, any, any, any]))
 
 export class Build {
   changes: Changes = { added: 0, changed: 0, removed: 0 }
   filesTotal = 0
   filesDone = 0
   words = 0
+  /** The same figures, by the id of the process that completed the batch. */
+  readonly doneBy = new Map<number, Work>()
   /** Number of batches that another worker took over after the first one had died. */
   takenOver = 0
   startedMillis = 0
@@ -175,7 +178,7 @@ export class Build {
         this.filesTotal += more.length
         yield* this.put(run, extra)
       }
-      yield* space.out(["done", run, 0, 0, 0])
+      yield* space.out(["done", run, 0, 0, 0, process.pid])
     }
   )
 
@@ -189,10 +192,11 @@ export class Build {
   /** Collects the results of all batches, until every one is done. */
   private readonly collect = Effect.fnUntraced({ self: this }, function* (this: Build, run: string) {
     while (this.left > 0) {
-      const [, , files, words, returns] = yield* space.take(["done", run, any, any, any])
+      const [, , files, words, returns, pid] = yield* space.take(["done", run, any, any, any, any])
       this.left -= 1
       this.filesDone += files
       this.words += words
+      this.doneBy.set(pid, total([this.doneBy.get(pid), { files, words }]))
       if (returns > 0) this.takenOver += 1
     }
   })
@@ -207,7 +211,7 @@ export class Build {
           if (letter[0] !== "hand" || letter[1] !== run) continue
           const places = letter[2].map((path) => ({ path, reason: "its workers died" as const }))
           yield* Concordance.skipAll(places)
-          yield* space.out(["done", run, places.length, 0, 0])
+          yield* space.out(["done", run, places.length, 0, 0, process.pid])
         }
       })
     )

@@ -126,7 +126,8 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
   })
   const progress = yield* withProgress(run, environment)
   const summary = yield* Concordance.summary()
-  const answers = yield* Effect.forEach(search, (input) => Concordance.search(searched(input)!, limit))
+  const words = search.map((input) => searched(input)!)
+  const answers = yield* Effect.forEach(words, (word) => Concordance.search(word, limit))
   const hash = yield* digest
   const expected = kill || rename ? yield* recount(texts) : undefined
   const isRight = expected === undefined || (expected.digest === hash && expected.words === summary.words)
@@ -138,7 +139,9 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
   }
   if (json) return
   if (isTour) {
-    yield* Console.log(`${Tour.outcome(progress, summary)}\n${answers.map(render).join("\n")}\n`)
+    yield* Console.log(Tour.outcome(progress, summary))
+    yield* showTypedClient(words, limit)
+    yield* showSecondStore(asked, hash, environment)
     return yield* endTour(asked, environment)
   }
   yield* Console.error(describeChanges(run.build.changes))
@@ -151,6 +154,24 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
   if (expected !== undefined) yield* Console.log("       equals that of a count from the files, without Weft")
   if (search.length === 0 && environment.isInteractive) yield* prompt(limit)
 }, Effect.scoped)
+
+/** Only the tour needs the server, which takes a while to load. */
+const showTypedClient = Effect.fnUntraced(function* (words: ReadonlyArray<string>, limit: number) {
+  const { searchOverRpc } = yield* Effect.promise(() => import("./searchService.ts"))
+  const { answers, url } = yield* searchOverRpc(words, limit)
+  yield* Console.log(Tour.searchStep(url, answers, limit))
+})
+
+/** Builds the index again on another store. Fails unless it has the digest `expected`. */
+const showSecondStore = Effect.fnUntraced(function* (asked: Asked, expected: string, environment: Environment) {
+  const { seed, texts, workers } = asked
+  const store = Tour.SECOND_STORE
+  yield* Console.log(Tour.secondStoreStep(asked.store))
+  const run = new Run({ ...texts, store, workers, seed, processes: 0, kills: 0, renames: 0 })
+  const hash = yield* withProgress(run, environment).pipe(Effect.andThen(digest), Effect.provide(openStore(store)))
+  if (hash !== expected) return yield* fail(`the index in ${store} has the digest ${hash}, not ${expected}`)
+  yield* Console.log(Tour.sameIndex(hash))
+})
 
 /** On a terminal, serves the page and answers searches until the user has had enough. Otherwise says how to open it. */
 const endTour = Effect.fnUntraced(function* (asked: Asked, { isInteractive }: Environment) {

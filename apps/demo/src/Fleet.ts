@@ -41,8 +41,8 @@ export interface Member {
   readonly state: "starting" | "working" | "waiting" | "killed" | "ended"
   /** Total of all processes in this slot. */
   readonly tally: Tally
-  /** Number of processes that died in this slot. */
-  readonly deaths: number
+  /** The ids of the processes that died in this slot. */
+  readonly dead: ReadonlyArray<number>
 }
 
 interface Slot {
@@ -53,12 +53,10 @@ interface Slot {
   /** Total of the processes that died in this slot. */
   before: Tally
   tally: Tally
-  deaths: number
+  readonly dead: Array<number>
 }
 
 const add = (a: Tally, b: Tally): Tally => ({
-  files: a.files + b.files,
-  words: a.words + b.words,
   commits: a.commits + b.commits,
   conflicts: a.conflicts + b.conflicts,
   batches: b.batches,
@@ -103,8 +101,8 @@ export class Fleet {
       return tally.batches > 0 ? "working" : "waiting"
     }
     return this.slots.map((slot) => {
-      const { before, child, deaths, tally } = slot
-      return { pid: child.pid ?? 0, state: stateOf(slot), tally: add(before, tally), deaths }
+      const { before, child, dead, tally } = slot
+      return { pid: child.pid ?? 0, state: stateOf(slot), tally: add(before, tally), dead }
     })
   }
 
@@ -149,7 +147,7 @@ export class Fleet {
     const order: typeof Order.Type = { ...this.order, store, run: this.run }
     const child = fork(program, [JSON.stringify(order)], { stdio, execArgv: [] })
     const fresh = { isKilled: false, isReady: false, tally: nothingYet }
-    const mine = slot ?? { store, before: nothingYet, child, deaths: 0, ...fresh }
+    const mine: Slot = slot ?? { store, before: nothingYet, child, dead: [], ...fresh }
     Object.assign(mine, { child, ...fresh })
     if (slot === undefined) this.slots.push(mine)
     let errorOutput = ""
@@ -165,7 +163,7 @@ export class Fleet {
       mine.tally = nothingYet
       if (signal === null)
         return this.fail(`worker process ${child.pid} ended with exit code ${code}: ${errorOutput.trim()}`)
-      mine.deaths += 1
+      mine.dead.push(child.pid ?? 0)
       if (!mine.isKilled && ++this.deaths > MAX_DEATHS) {
         return this.fail(`${this.deaths} worker processes were killed from outside (MAX_DEATHS), the last by ${signal}`)
       }

@@ -1,6 +1,17 @@
 /** Formats the progress of the program. Pure. */
 import type { Member } from "./Fleet.ts"
 
+/** The contents of completed batches. A batch counts once, for the process that completed it. */
+export interface Work {
+  readonly files: number
+  readonly words: number
+}
+
+export const total = (parts: ReadonlyArray<Work | undefined>): Work => ({
+  files: parts.reduce((sum, part) => sum + (part?.files ?? 0), 0),
+  words: parts.reduce((sum, part) => sum + (part?.words ?? 0), 0)
+})
+
 export interface Progress {
   readonly filesDone: number
   readonly filesTotal: number
@@ -8,8 +19,8 @@ export interface Progress {
   readonly commits: number
   readonly conflicts: number
   readonly seconds: number
-  /** Worker processes, if there are any. */
-  readonly members: ReadonlyArray<Member>
+  /** Worker processes, if there are any. Their figures add up to those above. */
+  readonly members: ReadonlyArray<Member & Work>
   readonly kills: number
   readonly renames: number
   /** Batches done by another worker after the first one had died. */
@@ -65,17 +76,17 @@ const marks: Readonly<Record<Member["state"], string>> = {
 }
 
 /** One process: its share of the files, its figures, how often it died, and its current file. */
-const memberLine = ({ deaths, pid, state, tally }: Member, all: number): string =>
+const memberLine = ({ dead, files, pid, state, tally, words }: Member & Work, all: number): string =>
   [
-    `  ${marks[state]} ${String(pid).padStart(7)} ${bar(all === 0 ? 0 : tally.files / all, MEMBER_BAR_WIDTH)}`,
-    `${integer(tally.files).padStart(5)} files  ${integer(tally.words).padStart(9)} words`,
+    `  ${marks[state]} ${String(pid).padStart(7)} ${bar(all === 0 ? 0 : files / all, MEMBER_BAR_WIDTH)}`,
+    `${integer(files).padStart(5)} files  ${integer(words).padStart(9)} words`,
     `${integer(tally.commits).padStart(6)} commits  ${integer(tally.conflicts).padStart(4)} conflicts`,
-    ...(deaths > 0 ? [`† ${deaths}`] : []),
+    ...(dead.length > 0 ? [`† ${dead.length}`] : []),
     ...(state === "working" ? [tally.at] : [])
   ].join("  ")
 
 /** One line for the run, and one for each process. */
 export const view = (progress: Progress): ReadonlyArray<string> => {
-  const all = progress.members.reduce((sum, { tally }) => sum + tally.files, 0)
+  const all = total(progress.members).files
   return [line(progress), ...progress.members.map((member) => memberLine(member, all))]
 }

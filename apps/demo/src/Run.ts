@@ -9,7 +9,7 @@ import { Build, type Event } from "./Build.ts"
 import { type Draw, drawing } from "./draw.ts"
 import { Fleet } from "./Fleet.ts"
 import { LEASE } from "./Batches.ts"
-import type { Progress } from "./Progress.ts"
+import { type Progress, total } from "./Progress.ts"
 import { Renamer } from "./Renamer.ts"
 import { Workers } from "./Worker.ts"
 
@@ -91,17 +91,21 @@ export class Run {
   /** The current figures. */
   get now(): Effect.Effect<Progress, never, Store> {
     return Effect.gen({ self: this }, function* () {
-      const { filesDone, filesTotal, startedMillis, takenOver, words } = this.build
+      const { doneBy, filesDone, filesTotal, startedMillis, takenOver, words } = this.build
       const { stats } = (yield* Store).engine
-      const members = this.fleet?.members ?? []
+      const members = (this.fleet?.members ?? []).map((member) => ({
+        ...member,
+        ...total([member.pid, ...member.dead].map((pid) => doneBy.get(pid)))
+      }))
+      const isAlone = members.length === 0
       const sum = (of: "commits" | "conflicts") => members.reduce((all, { tally }) => all + tally[of], 0)
       const millis = yield* Clock.currentTimeMillis
       return {
         filesDone,
         filesTotal,
         words,
-        commits: stats.commits + sum("commits"),
-        conflicts: stats.localConflicts + stats.foreignConflicts + sum("conflicts"),
+        commits: isAlone ? stats.commits : sum("commits"),
+        conflicts: isAlone ? stats.localConflicts + stats.foreignConflicts : sum("conflicts"),
         seconds: startedMillis === 0 ? 0 : (millis - startedMillis) / 1000,
         members,
         kills: this.killsBefore + (this.fleet?.kills ?? 0),

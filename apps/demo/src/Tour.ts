@@ -1,4 +1,5 @@
-/** What `npm start` does without options: a short run with a kill, and the text that explains it. Pure. */
+/** What `npm start` does without options: the settings of its three steps, and the text that explains them. Pure. */
+import { type Answer, render } from "./Answer.ts"
 import { integer, plural, type Progress } from "./Progress.ts"
 
 export const PROCESSES = 3
@@ -12,22 +13,29 @@ export const KILL_AT = 0.25
 export const WORD = "transaction"
 export const LINES_SHOWN = 3
 
+export const SECOND_STORE = "inproc"
+
+const heading = (title: string, file: string): string => `── ${`${title} `.padEnd(45, "─")} apps/demo/src/${file}`
+
 export const opening = (processes: number): string =>
   [
-    "Weft keeps the data and the work of many processes in one store.",
-    "Here the store is a file, so there is no server to run.",
-    `${processes} processes build a search index of Effect's guides and sources.`,
-    "One of them gets `kill -9` in the middle.",
+    "Weft gives many processes one set of typed data, and transactions on it.",
+    "",
+    heading("1. Transactions that retry by a Schedule", "Worker.ts"),
+    `${processes} processes build a search index of Effect's guides and sources, in one file.`,
+    "One of them gets `kill -9` in the middle. When two conflict, the loser retries by",
+    `  Schedule.jittered(Schedule.spaced("2 millis"))`,
     ""
   ].join("\n")
 
 /** Call it only after the index has been compared with the recount. */
 export const outcome = (
-  { takenOver }: Progress,
+  { conflicts, takenOver }: Progress,
   index: { readonly files: number; readonly postings: number; readonly words: number }
 ): string =>
   [
     "",
+    `The workers retried after ${plural(conflicts, "conflict")}.`,
     takenOver === 0
       ? "The killed process had no work at that moment."
       : `The lease of the killed process ended after ${LEASE_MILLIS / 1000} s. The others took over ${takenOver === 1 ? "1 batch" : `${takenOver} batches`}.`,
@@ -36,6 +44,27 @@ export const outcome = (
     `  ✓ nothing doubled  the workers' shared counter has all ${integer(index.words)} words, once`,
     ""
   ].join("\n")
+
+export const searchStep = (url: string, answers: ReadonlyArray<Answer>, limit: number): string =>
+  [
+    heading("2. A typed client", "searchService.ts"),
+    `A server offers the search at ${url}. Its client comes from the Schemas:`,
+    ...answers.map((answer) => `  client.search({ word: "${answer.word}", limit: ${limit} })\n\n${render(answer)}\n`)
+  ].join("\n")
+
+const layerOf = (store: string): string => `Layer.provideMerge(Backends.layer(${JSON.stringify(store)}))`
+
+export const secondStoreStep = (firstStore: string): string =>
+  [
+    heading("3. The store is a Layer", "stores.ts"),
+    "The same workers build the index again, as fibers of this process. One line changes:",
+    `  - ${layerOf(firstStore)}`,
+    `  + ${layerOf(SECOND_STORE)}`,
+    ""
+  ].join("\n")
+
+export const sameIndex = (digest: string): string =>
+  `  ✓ the same index   its SHA-256 is ${digest.slice(0, 12)}… on both stores\n`
 
 export const pageCommand = (store: string): string =>
   `See the store at http://127.0.0.1:7412, after:\n  npx weft serve ${JSON.stringify(store)} --http-port 7412`

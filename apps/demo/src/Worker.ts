@@ -6,6 +6,7 @@
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
+import * as RetryPolicy from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -15,8 +16,6 @@ import { space, tree } from "./Batches.ts"
 
 /** The work of a process so far, by its own count. The index itself is in the store. */
 export interface Tally {
-  readonly files: number
-  readonly words: number
   /** All committed transactions, including those of locks and takes. */
   readonly commits: number
   /** Attempts that failed because of a conflict. */
@@ -27,7 +26,10 @@ export interface Tally {
   readonly at: string
 }
 
-export const nothingYet: Tally = { files: 0, words: 0, commits: 0, conflicts: 0, batches: 0, at: "" }
+export const nothingYet: Tally = { commits: 0, conflicts: 0, batches: 0, at: "" }
+
+/** Workers conflict when they reach for the same batch or lock. The one that loses tries again by this schedule. */
+const retry = Schedule.jittered(Schedule.spaced("2 millis"))
 
 /** The lease has expired, so another worker has the batch. */
 class BatchLost extends Schema.TaggedError<BatchLost>()("BatchLost", { message: Schema.String }) {}
@@ -37,8 +39,6 @@ export class Workers {
   readonly root: string
   /** Only the batches of this run are taken. */
   run: string
-  private files = 0
-  private words = 0
   private batches = 0
   private at = ""
 
@@ -49,15 +49,8 @@ export class Workers {
 
   get tally(): Effect.Effect<Tally, never, Store> {
     return Effect.map(Store, ({ engine: { stats } }) => {
-      const { at, files, batches, words } = this
-      return {
-        at,
-        files,
-        batches,
-        words,
-        commits: stats.commits,
-        conflicts: stats.localConflicts + stats.foreignConflicts
-      }
+      const { at, batches } = this
+      return { at, batches, commits: stats.commits, conflicts: stats.localConflicts + stats.foreignConflicts }
     })
   }
 
@@ -66,7 +59,8 @@ export class Workers {
     const one = Effect.scoped(this.batch()).pipe(
       Effect.catchTag("BatchLost", () => Effect.void),
       Effect.catchReason("LockError", "LockLost", () => Effect.void),
-      Effect.forever
+      Effect.forever,
+      Effect.provide(RetryPolicy.layer(retry))
     )
     return Effect.all(
       Array.from({ length: fibers }, () => one),
@@ -88,7 +82,8 @@ export class Workers {
       Effect.gen({ self: this }, function* () {
         let words = 0
         for (const path of paths) words += yield* this.file(path)
-        yield* Tx.transact(Effect.andThen(done, space.out(["done", this.run, paths.length, words, lease.returns])))
+        const report = space.out(["done", this.run, paths.length, words, lease.returns, process.pid])
+        yield* Tx.transact(Effect.andThen(done, report))
       })
     )
   })
@@ -101,11 +96,7 @@ export class Workers {
       return yield* Concordance.update(path, yield* Corpus.read(this.root, path), seen)
     })
     return Effect.repeat(once, { until: (words) => words !== undefined, schedule: Schedule.forever }).pipe(
-      Effect.map((words = 0) => {
-        this.files += 1
-        this.words += words
-        return words
-      })
+      Effect.map((words) => words ?? 0)
     )
   }
 }

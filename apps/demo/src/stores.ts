@@ -13,7 +13,4 @@ export const page = Layer.unwrap(
 )
 
 /** Opens the store at an address such as `file:PATH` or `weft://HOST`. */
-export const openStore = (address: string) => {
-  const backend = Backends.layer(address)
-  return Layer.merge(Store.layer(backend), backend)
-}
+export const openStore = (address: string) => Store.layer().pipe(Layer.provideMerge(Backends.layer(address)))

@@ -87,7 +87,8 @@ describe("the concordance", () => {
         const { changes, found, left, progress, summary } = yield* onNewStore(
           Effect.gen(function* () {
             const made = yield* built({ workers })
-            const left = (yield* space.count(["hand", any, any])) + (yield* space.count(["done", any, any, any, any]))
+            const left =
+              (yield* space.count(["hand", any, any])) + (yield* space.count(["done", any, any, any, any, any]))
             return { ...made, found: yield* digest, left, summary: yield* Concordance.summary() }
           })
         )

@@ -28,13 +28,24 @@ const start = (...args: ReadonlyArray<string>) =>
 const TIMEOUT = 300_000
 
 describe("npm start", { timeout: TIMEOUT }, () => {
-  it("without options, kills a process, checks the index, answers a search, and ends by itself", () => {
+  it("without options, kills a process, searches through a client, builds the index on a second store, and ends", () => {
     const { status, stderr, stdout } = start()
     assert.strictEqual(status, 0, stderr)
     assert.match(stderr, /(\d+)\/\1 files .* 1 kill/)
     assert.match(stdout, /✓ nothing lost .*\n.*✓ nothing doubled /)
     assert.match(stdout, /^"transaction": \d+ lines in \d+ files$/m)
     assert.isTrue(existsSync(/npx weft serve "file:(.*)"/.exec(stdout)![1]!))
+    assert.match(stdout, /weft:\/\/127.0.0.1:\d+.*\n {2}client.search/)
+    assert.match(stdout, /\+ .*"inproc"[^]*✓ the same index/)
+    const worker = readFileSync(new URL("../src/Worker.ts", import.meta.url), "utf8")
+    assert.include(worker, `const retry = ${/Schedule\..*/.exec(stdout)![0]}\n`, "the tour shows the real Schedule")
+
+    for (const column of ["file", "word", "commit", "conflict"]) {
+      const cells = stderr.matchAll(new RegExp(`([\\d,]+) ${column}s?\\s`, "g"))
+      const [all, a, b, c, onSecondStore] = Array.from(cells, ([, digits]) => Number(digits!.replaceAll(",", "")))
+      assert.strictEqual(a! + b! + c!, all, `the ${column}s of the processes add up`)
+      if (column === "word") assert.strictEqual(onSecondStore, all)
+    }
   })
 
   it("answers a search, lists skipped files, and prints the digest", () => {

@@ -41,14 +41,14 @@ describe("progress", () => {
 
 describe("processes", () => {
   it("have one line each, with their deaths and current file", () => {
-    const tally = { files: 3, words: 1200, commits: 9, conflicts: 1, batches: 1, at: "src/a.ts" }
+    const tally = { commits: 9, conflicts: 1, batches: 1, at: "src/a.ts" }
     const [head, first, second, ...rest] = view({
       ...none,
       kills: 1,
       takenOver: 2,
       members: [
-        { pid: 41, state: "working", tally, deaths: 1 },
-        { pid: 42, state: "starting", tally: { ...nothingYet, files: 1 }, deaths: 0 }
+        { pid: 41, state: "working", tally, files: 3, words: 1200, dead: [40] },
+        { pid: 42, state: "starting", tally: nothingYet, files: 1, words: 0, dead: [] }
       ]
     })
     assert.match(head!, /0 conflicts {2}1 kill {2}2 taken over$/)
