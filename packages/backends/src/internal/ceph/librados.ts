@@ -10,6 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 
 /** The part of koffi that is used. It has no types of its own here, because the package is optional. */
 interface Koffi {
+  readonly version: string
   readonly load: (path: string | null) => { readonly func: (declaration: string) => NativeFunction }
   readonly proto: (result: string, parameters: ReadonlyArray<string>) => unknown
   readonly pointer: (type: unknown) => unknown
@@ -129,6 +130,9 @@ export const load = (): Promise<Librados> =>
 
 const open = async (): Promise<Librados> => {
   const koffi = await importKoffi()
+  // Pointers are `bigint`s since version 3. A wrong guess about native memory would crash the process.
+  if (!koffi.version.startsWith("3."))
+    throw notInstalled(`version 3 of the package koffi, not ${koffi.version}`, "npm install koffi@3")
   try {
     const library = koffi.load(libraryName)
     const functions = Object.entries(declarations).map(([name, declaration]) => [name, library.func(declaration)])
@@ -156,9 +160,9 @@ const importKoffi = async (): Promise<Koffi> => {
     const module = await import(/* webpackIgnore: true */ /* @vite-ignore */ koffiName)
     return module.default
   } catch (cause) {
-    throw notInstalled("the package koffi", "npm install koffi", cause)
+    throw notInstalled("the package koffi", "npm install koffi@3", cause)
   }
 }
 
-const notInstalled = (what: string, how: string, cause: unknown): StoreError =>
+const notInstalled = (what: string, how: string, cause?: unknown): StoreError =>
   invalidInput(`The Ceph store needs ${what}. Nothing was opened. Run: ${how}`, { cause })

@@ -11,6 +11,7 @@ import { Endpoint, type Target } from "./Endpoint.ts"
 import { askOnce, type Client, Link } from "./Link.ts"
 import { Primary, type Route, type Topology } from "./Primary.ts"
 import { failureOf, ignore, isTransient, Refusal } from "./redisError.ts"
+import { loadDriver, refuseOldClient } from "./driverVersion.ts"
 import { loadRedis } from "./redisPackage.ts"
 import { Sentinels } from "./Sentinels.ts"
 import type { OwnClient } from "./settings.ts"
@@ -30,7 +31,7 @@ const sentinelPort = "26379"
 /** Rejects if no server answers, or if its user lacks a command that a cluster needs. */
 export const discover = async (options: Options): Promise<Topology> => {
   if (options.client !== undefined) return ofOwnClient(options.client, options)
-  const redis = await loadRedis()
+  const redis = await loadDriver()
   if (options.sentinel !== undefined) return ofSentinels(redis, options.sentinel, options)
   const cluster = () => ofCluster(Clients.clusterOf(redis, options.urls, options), options)
   // The first node may be paused. A cluster asks the others meanwhile. If that fails, the loop finds out why.
@@ -113,10 +114,11 @@ const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Optio
 }
 
 const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> => {
-  if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(await loadRedis(), own), options)
+  if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(await loadDriver(), own), options)
   // Only for the classes of its errors. The client may come from `@redis/client` instead.
   await loadRedis().catch(ignore)
   const create = () => Clients.copyOfClient(own)
+  refuseOldClient(create())
   const topology = await ofServer({ label: "the Redis server of the given client", kind: "server", create }, options)
   if (topology !== undefined) return topology
   throw new Refusal("misaddressed", "The server is a node of a cluster. Give a client of createCluster.")
