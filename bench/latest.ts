@@ -1,9 +1,9 @@
-/** Keeps the newest results of each benchmark in `results/latest.jsonl`, and shows them in two READMEs. */
+/** Keeps the newest results of each benchmark in `results/latest.jsonl`, and shows them in the documents. */
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { benchmarks } from "./benchmarks.ts"
 import { type Figure, goalText, number, ratiosOf, type Result, units } from "./report.ts"
-import { rows } from "./summary.ts"
+import { type Row, tables } from "./summary.ts"
 
 /** `measured` is the day, as in 2026-12-24. */
 type Line = Omit<Result, "verdicts" | "peerDetails"> &
@@ -43,8 +43,8 @@ const find = (lines: ReadonlyArray<Line>, benchmark: string, workload: string): 
 /** The kept result of the same workload. */
 export const lastOf = ({ benchmark, workload }: Result): Line | undefined => find(readLines(), benchmark, workload)
 
-/** Replaces the table between the two comments `speed` of the repository's README. A row without results is left out. */
-export const withSummary = (readme: string, lines: ReadonlyArray<Line>): string => {
+/** Replaces the table between the two comments `speed` of a document. A row without results is left out. */
+export const withSummary = (document: string, rows: ReadonlyArray<Row>, lines: ReadonlyArray<Line>): string => {
   const filled = rows.flatMap(({ benchmark, text, workloads }) => {
     const found = workloads.flatMap((workload) => find(lines, benchmark, workload) ?? [])
     return found.length === workloads.length ? [{ text, found }] : []
@@ -56,7 +56,7 @@ export const withSummary = (readme: string, lines: ReadonlyArray<Line>): string 
 ${filled.map(({ found, text }) => `| ${[...text, speeds(found).join("; ")].join(" | ")} |`).join("\n")}
 
 Measured ${days[0] === days.at(-1) ? `on ${days[0]}` : `between ${days[0]} and ${days.at(-1)}`}.`
-  return readme.replace(/(?<=<!-- speed -->\n\n).*(?=\n\n<!-- speed -->)/s, () => table)
+  return document.replace(/(?<=<!-- speed -->\n\n).*(?=\n\n<!-- speed -->)/s, () => table)
 }
 
 /** Replaces the results of these workloads of a benchmark, and drops those that are not among all its `workloads`. */
@@ -79,6 +79,8 @@ export const keep = (name: string, workloads: ReadonlyArray<string>, results: Re
 ${lines.map(tableRow).join("\n")}
 `
   writeFileSync(join(import.meta.dirname, "results", "README.md"), text)
-  const readme = join(import.meta.dirname, "..", "README.md")
-  writeFileSync(readme, withSummary(readFileSync(readme, "utf8"), lines))
+  for (const [path, rows] of Object.entries(tables)) {
+    const file = join(import.meta.dirname, "..", path)
+    writeFileSync(file, withSummary(readFileSync(file, "utf8"), rows, lines))
+  }
 }

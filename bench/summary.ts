@@ -1,4 +1,4 @@
-/** The table of speeds in the README of the repository. `latest.ts` fills in the figures. */
+/** The tables of speeds in the README and in the guide. `latest.ts` fills in the figures. */
 
 /** A row shows the speed over the peer for each of its workloads. */
 export interface Row {
@@ -6,6 +6,8 @@ export interface Row {
   readonly text: readonly [string, string, string]
   readonly benchmark: string
   readonly workloads: ReadonlyArray<string>
+  /** The guide has all rows. The README has a few wins and losses. */
+  readonly isInReadme?: true
 }
 
 const row = (text: Row["text"], benchmark: string, ...workloads: ReadonlyArray<string>): Row => ({
@@ -13,6 +15,8 @@ const row = (text: Row["text"], benchmark: string, ...workloads: ReadonlyArray<s
   benchmark,
   workloads
 })
+
+const inReadme = (shown: Row): Row => ({ ...shown, isInReadme: true })
 
 const orders = (work: string, store: string, workload: string): Row =>
   row(
@@ -24,22 +28,24 @@ const orders = (work: string, store: string, workload: string): Row =>
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
-  orders("orders, 4 processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain`),
+  inReadme(orders("orders, 4 processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain`)),
   orders("orders, 4 processes", "Redis", `Redis, ${far}, plain`),
   orders("the same with counters for sums", "Redis", `Redis, ${far}, tuned`),
-  orders(
-    "the same as [functions of a server](docs/guide/transactions.md#hot-data)",
-    "its server",
-    `served, ${far}, functions`
+  inReadme(orders("orders, as functions of a server", "its server", `served, ${far}, functions`)),
+  inReadme(
+    row(
+      ["one busy process adds jobs, on a fast disk", "PostgreSQL", "pg-boss"],
+      "postgres",
+      "64 callers add jobs, beside pg-boss"
+    )
   ),
-  row(["64 callers add jobs", "PostgreSQL", "pg-boss"], "postgres", "64 callers add jobs, beside pg-boss"),
   row(
     ["4 workers run 90,000 jobs", "PostgreSQL", "pg-boss"],
     "postgres",
     "a backlog of 90,000, 4 workers, beside pg-boss"
   ),
-  row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
-  row(["4 workers run jobs", "Redis", "BullMQ"], "jobs", "Redis, a backlog, 4 workers"),
+  inReadme(row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs")),
+  inReadme(row(["4 workers run jobs", "Redis", "BullMQ"], "jobs", "Redis, a backlog, 4 workers")),
   row(
     ["one request at a time: a session; a counter; a job; a rate limit; a lock", "Redis", "ioredis, BullMQ"],
     "requests",
@@ -48,8 +54,14 @@ export const rows: ReadonlyArray<Row> = [
   row(["timelines, read by an index", "Redis", "ioredis"], "retwis", "Redis, by an index"),
   row(["timelines, read by an index", "a file", "SQLite"], "retwis", "file, by an index"),
   row(
-    ["a [new process](docs/guide/deployment.md#a-cold-start) adds a job: plain; bundled", "Redis", "BullMQ"],
+    ["a [new process](deployment.md#a-cold-start) adds a job: plain; bundled", "Redis", "BullMQ"],
     "cold-start",
     ...["plain", "bundled"].map((form) => `Redis, the README's imports, ${form}`)
   )
 ]
+
+/** The rows of each document, by its path in the repository. */
+export const tables: Readonly<Record<string, ReadonlyArray<Row>>> = {
+  "README.md": rows.filter(({ isInReadme }) => isInReadme),
+  "docs/guide/comparison.md": rows
+}

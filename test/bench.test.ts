@@ -6,7 +6,7 @@ import { changeLine, collect, passes, table, type Repetition } from "../bench/re
 import { checkConsistency } from "../bench/applications/ordersModel.ts"
 import { benchmarks } from "../bench/benchmarks.ts"
 import { readLines, withSummary } from "../bench/latest.ts"
-import { rows } from "../bench/summary.ts"
+import { tables } from "../bench/summary.ts"
 
 const subject: Subject = { name: "s", run: () => Promise.resolve({ value: 0 }) }
 const run = { seconds: 1, load: 0, cores: 2 }
@@ -65,9 +65,9 @@ describe("bench", () => {
     assert.strictEqual(changeLine(result(15), undefined), "")
   })
 
-  it("the README shows the latest results, and each of its rows names workloads that have a peer", async () => {
-    const readme = readFileSync(new URL("../README.md", import.meta.url), "utf8")
-    assert.strictEqual(withSummary(readme.replace("| Weft's speed |", "| changed |"), readLines()), readme)
+  it.each(Object.entries(tables))("%s shows the latest results, of workloads that have a peer", async (path, rows) => {
+    const text = readFileSync(new URL(`../${path}`, import.meta.url), "utf8")
+    assert.strictEqual(withSummary(text.replace("| Weft's speed |", "| changed |"), rows, readLines()), text)
     for (const { benchmark, workloads } of rows) {
       const compared = (await benchmarks[benchmark]!.load()).filter(({ peer }) => peer !== undefined)
       assert.includeMembers(

@@ -36,6 +36,7 @@ export const pagesOfRepository = (): ReadonlyArray<Source> => {
     const moved = withMovedLinks({ path, text }, (each) => (shown.has(each) ? placeOf(each) : undefined))
     // VitePress takes an image without a leading dot for a package.
     const plain = moved.replace(/(?<=!\[[^\]]*\]\()(?=\w+\/)/g, "./")
-    return { path: placeOf(path), text: plain }
+    // The first page gives the room of its outline to its programs.
+    return { path: placeOf(path), text: path === "README.md" ? `---\naside: false\n---\n\n${plain}` : plain }
   })
 }

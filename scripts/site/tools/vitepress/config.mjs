@@ -26,7 +26,7 @@ const config = (markdown) => {
 
 export default {
   title: "Weft",
-  description: "Your data, your jobs and your locks in one transaction, typed by Schema.",
+  description: "Software transactional memory across processes, typed by Schema, on a store that is a Layer.",
   outDir: beside("../../../../../../../dist/site"),
   head: [["link", { rel: "icon", href: "data:," }]],
   metaChunk: true,
