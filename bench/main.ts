@@ -11,6 +11,7 @@ import { cpus, loadavg } from "node:os"
 import { parseArgs } from "node:util"
 import { missing } from "../packages/backends/test/services/kit.ts"
 import { type Benchmark, benchmarks } from "./benchmarks.ts"
+import { installPeers } from "./install.ts"
 import { keep, lastOf } from "./latest.ts"
 import type { Measure, Part, Parts, Subject, Workload } from "./lib.ts"
 import { changeLine, collect, passes, table, type Repetition } from "./report.ts"
@@ -115,7 +116,7 @@ const repeat = async (id: string, chosen: Chosen): Promise<ReadonlyArray<Repetit
   return repetitions
 }
 
-/** `--goals` also chooses the workloads of the README's table. */
+/** `--goals` also chooses the workloads of the guide's table. */
 const isChosen = (id: string, { goal, name }: Workload): boolean =>
   options.workload.some((text) => name.includes(text)) &&
   (!options.goals || goal !== undefined || rows.some((row) => row.benchmark === id && row.workloads.includes(name)))
@@ -172,6 +173,7 @@ const lacking = [...loaded.keys()].flatMap((name) =>
   (benchmarkOf(name).needs ?? []).flatMap((needed) => missing(needed) ?? []).map((reason) => `${name}: ${reason}`)
 )
 if (lacking.length > 0) fail(`${lacking.join("\n")}\nInstall these packages, or name other benchmarks.`)
+installPeers()
 let allOk = true
 for (const [name, workloads] of loaded) allOk = (await runBenchmark(name, workloads)) && allOk
 // Exit explicitly, because a client of a subject may keep the process alive.

@@ -8,10 +8,10 @@
  *
  * `npm run pack` also packs each package into `dist/weft-NAME-VERSION.tgz`. Publish these.
  */
-import { execFileSync, spawnSync } from "node:child_process"
 import { cpSync, existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { dirname, join, relative } from "node:path"
 import { root } from "./files.ts"
+import { runProgram } from "./programs.ts"
 import { stageDocs } from "./release/docs.ts"
 import { embed } from "./release/embedded.ts"
 import { joinedPath, joinModules, withImports } from "./release/joined.ts"
@@ -148,10 +148,8 @@ export const build = async (): Promise<boolean> => {
   rmSync(join(root, "dist"), { recursive: true, force: true })
   const names = packageNames()
   for (const name of names) project(name, names)
-  const { status } = spawnSync("tsc", ["-b", "--checkers", "1", ...names.map((name) => join(projects, name))], {
-    cwd: root,
-    stdio: "inherit",
-    shell: process.platform === "win32"
+  const { status } = runProgram("tsc", ["-b", "--checkers", "1", ...names.map((name) => join(projects, name))], {
+    stdio: "inherit"
   })
   for (const name of names) {
     stage(name)
@@ -168,9 +166,9 @@ export const build = async (): Promise<boolean> => {
 export const pack = (): ReadonlyArray<string> => {
   const to = join(root, "dist")
   const folders = packageNames().map((name) => join(staged, name))
-  const options = { cwd: to, encoding: "utf8", shell: process.platform === "win32" } as const
-  const names = execFileSync("npm", ["pack", "--silent", "--pack-destination", to, ...folders], options)
-  return names
+  const { status, stderr, stdout } = runProgram("npm", ["pack", "--loglevel=error", ...folders], { cwd: to })
+  if (status !== 0) throw new Error(`npm pack failed:\n${stderr}`)
+  return stdout
     .trim()
     .split("\n")
     .map((name) => join(to, name))

@@ -5,7 +5,6 @@
  * It makes a short run (`tests/shortRun.ts`), and stops at the first step that fails. `--all` runs every test with a new
  * seed, measures the coverage of the quick ones, and goes on after failures.
  */
-import { spawnSync } from "node:child_process"
 import { randomInt } from "node:crypto"
 import { mkdtempSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
@@ -13,6 +12,7 @@ import { join } from "node:path"
 import { parseArgs } from "node:util"
 import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "./ciCount.ts"
 import { root } from "./files.ts"
+import { runProgram } from "./programs.ts"
 
 /** One fault can make hundreds of tests wait for their time limit. So a short run ends after so many failed tests. */
 const maxFailures = 3
@@ -25,7 +25,7 @@ const env = { ...process.env, ...(isAll ? { WEFT_SEED: seed } : { WEFT_SHORT_RUN
 
 const npm = (step: string, args: ReadonlyArray<string>): number => {
   const started = performance.now()
-  const { status } = spawnSync("npm", args, { cwd: root, env, stdio: "inherit", shell: process.platform === "win32" })
+  const { status } = runProgram("npm", args, { env, stdio: "inherit" })
   console.log(`── ${step}: exit ${status}, ${((performance.now() - started) / 1000).toFixed(0)} s`)
   return status ?? 1
 }

@@ -3,14 +3,14 @@
  * the installed compiler. Errors and warnings fail. Exceptions need a comment `@effect-diagnostics-next-line` with the
  * reason. Writes nothing.
  */
-import { spawnSync } from "node:child_process"
 import { join } from "node:path"
 import { root } from "./files.ts"
+import { runProgram } from "./programs.ts"
 
 /** Rules that do not suit this code base, with the reason. All others keep their default. */
 const severities: Readonly<Record<string, "off">> = {}
 
-const { status } = spawnSync(
+const { status } = runProgram(
   "effect-tsgo",
   [
     "diagnostics",
@@ -24,6 +24,6 @@ const { status } = spawnSync(
     "--format",
     "text"
   ],
-  { cwd: root, stdio: "inherit", shell: process.platform === "win32" }
+  { stdio: "inherit" }
 )
 process.exitCode = status ?? 1

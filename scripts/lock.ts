@@ -1,15 +1,15 @@
 /**
- * `npm run lock`: rewrites package-lock.json from the package.json files, and completes it.
+ * `npm run lock`: rewrites the lock files of the repository and of the benchmarks, and completes them.
  *
  * npm omits optional packages that the registry does not have, which happens with mirrors that carry only some
  * platforms. `npm ci` then rejects the lock file on every platform. So this script adds the missing packages, with the
  * version that their owner pins and the platform in their name. npm fetches them only on that platform. The added
- * entries have no integrity hash. Changes only package-lock.json; `npm ci` installs it.
+ * entries have no integrity hash. Installs nothing.
  */
-import { spawnSync } from "node:child_process"
 import { readFileSync, utimesSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { root } from "./files.ts"
+import { runProgram } from "./programs.ts"
 
 interface Entry {
   readonly version?: string
@@ -47,20 +47,19 @@ const missing = (lock: Lock): ReadonlyArray<readonly [string, Entry]> =>
     })
   )
 
-const file = join(root, "package-lock.json")
-const { status } = spawnSync("npm", ["install", "--package-lock-only", "--no-audit", "--no-fund"], {
-  cwd: root,
-  stdio: "inherit",
-  shell: process.platform === "win32"
-})
-if (status !== 0) process.exit(status ?? 1)
+for (const folder of [".", "bench"]) {
+  const options = { cwd: join(root, folder), stdio: "inherit" } as const
+  const { status } = runProgram("npm", ["install", "--package-lock-only", "--ignore-scripts"], options)
+  if (status !== 0) process.exit(status ?? 1)
 
-const lock = JSON.parse(readFileSync(file, "utf8")) as Lock
-const added = missing(lock)
-const entries = [...Object.entries(lock.packages), ...added].toSorted(([a], [b]) => a.localeCompare(b, "en"))
-writeFileSync(file, `${JSON.stringify({ ...lock, packages: Object.fromEntries(entries) }, null, 2)}\n`)
-console.log(`package-lock.json: ${entries.length} packages, ${added.length} of them entered for other platforms`)
-for (const [path] of added) console.log(`  ${path.replace("node_modules/", "")}`)
+  const file = join(root, folder, "package-lock.json")
+  const lock = JSON.parse(readFileSync(file, "utf8")) as Lock
+  const added = missing(lock)
+  const entries = [...Object.entries(lock.packages), ...added].toSorted(([a], [b]) => a.localeCompare(b, "en"))
+  writeFileSync(file, `${JSON.stringify({ ...lock, packages: Object.fromEntries(entries) }, null, 2)}\n`)
+  console.log(`${folder}/package-lock.json: ${entries.length} packages, ${added.length} entered for other platforms`)
+  for (const [path] of added) console.log(`  ${path.replace("node_modules/", "")}`)
+}
 if (process.argv.includes("--installed")) {
   const now = new Date()
   utimesSync(join(root, "node_modules", ".package-lock.json"), now, now)

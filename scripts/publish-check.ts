@@ -4,22 +4,18 @@
  * `dist/consumer/node_modules`, where Node does not strip types, and run. Last, programs are bundled and run
  * (`test/bundle`). Writes only to `dist/` and a temporary folder.
  */
-import { spawnSync } from "node:child_process"
 import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { build, packageNames, staged } from "./build.ts"
 import { root } from "./files.ts"
+import { runProgram } from "./programs.ts"
 import { brokenLinks } from "./release/docs.ts"
 import { checkBundles } from "../test/bundle/checks.ts"
 
 const consumer = join(root, "dist", "consumer")
 
 const run = (cwd: string, command: string, args: ReadonlyArray<string>): boolean => {
-  const { status, stderr, stdout } = spawnSync(command, args, {
-    cwd,
-    encoding: "utf8",
-    shell: process.platform === "win32"
-  })
+  const { status, stderr, stdout } = runProgram(command, args, { cwd })
   if (status !== 0) console.log(`$ ${command} ${args.join(" ")}\n${stdout}${stderr}`)
   return status === 0
 }

@@ -8,11 +8,12 @@
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { dirname, join } from "node:path"
 import { root, type Source } from "./files.ts"
+import { installPackagesOf } from "./programs.ts"
 import { brokenLinks } from "./site/brokenLinks.ts"
 import { guideOf, llmsTxt, sidebarOf, unlistedPages } from "./site/navigation.ts"
 import { pagesOfRepository } from "./site/pages.ts"
 import { referencePages } from "./site/reference.ts"
-import { installTools, runTool, tools } from "./site/runTool.ts"
+import { runTool, tools } from "./site/runTool.ts"
 
 const isCheck = process.argv.includes("--check")
 /** Inside `tools`, because VitePress looks for its packages from the folder of the pages. */
@@ -25,7 +26,7 @@ const write = (folder: string, { path, text }: Source): void => {
   writeFileSync(join(folder, path), text)
 }
 
-installTools()
+installPackagesOf(tools)
 rmSync(work, { recursive: true, force: true })
 const reference = isCheck
   ? [{ path: "reference/index.md", text: "# API reference" }]

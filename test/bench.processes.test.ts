@@ -7,6 +7,7 @@ import { assert, it } from "@effect/vitest"
 import { isFullScale } from "@weft/domain/testing/scale"
 import type { Api, Request } from "../bench/applications/requestsChild.ts"
 import { benchmarks } from "../bench/benchmarks.ts"
+import { installPeers } from "../bench/install.ts"
 import type { Part, Subject } from "../bench/lib.ts"
 import { withChildren } from "../bench/support/children.ts"
 import { onSystem } from "../bench/support/systems.ts"
@@ -64,6 +65,7 @@ describeUnless(withoutRedis() ?? withoutPostgres(), "a benchmark runs and passes
     }))
   for (const [name, { load }] of goals) {
     it(`${name}, with its peers`, { timeout: 1_800_000 }, async () => {
+      installPeers()
       const subjects = (await load()).flatMap(({ goal, ours, peer }) => (goal === undefined ? [] : [ours, peer!]))
       for (const run of new Set(subjects.map((subject) => subject.run))) await run(0.5, 0.5)
     })

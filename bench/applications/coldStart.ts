@@ -51,7 +51,8 @@ const measuring = (program: string) => (): Promise<Parts> =>
   onSystem({ system: "Redis", appendfsync: "everysec" }, async ({ address }) => {
     const project = new Project()
     try {
-      project.install(["effect", "@redis/client", "bullmq", "ioredis", "@weft/domain", "@weft/raft", "@weft/backends"])
+      project.install(["effect", "@redis/client", "@weft/domain", "@weft/raft", "@weft/backends"])
+      project.install(["bullmq", "ioredis"], project.folder, join(import.meta.dirname, ".."))
       const plain = join(project.folder, "addJob.js")
       writeFileSync(plain, `${frame}\n${program}`)
       const bundled = await project.bundle(plain, { format: "esm", banner, minify: true })

@@ -6,8 +6,6 @@
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
-import { ClassicLevel } from "classic-level"
-import { open } from "lmdb"
 import type { Subject } from "../lib.ts"
 import { inDirectory, promiseRate, wallRate } from "../support/disk.ts"
 import { must } from "../support/peers.ts"
@@ -123,6 +121,7 @@ export const lmdb = (writers: number): Subject => ({
   name: `LMDB: ${writers === 1 ? "one writer" : `${writers} writers`}, get, put, flushed`,
   run: (seconds) =>
     inDirectory(async (directory) => {
+      const { open } = await import("lmdb")
       const db = open({ path: path.join(directory, "peer"), compression: false })
       const value = await promiseRate(
         async (writer, i) => {
@@ -143,6 +142,7 @@ export const level = (writers: number): Subject => ({
   name: `LevelDB (classic-level): ${writers === 1 ? "one writer" : `${writers} writers`}, put with sync`,
   run: (seconds) =>
     inDirectory(async (directory) => {
+      const { ClassicLevel } = await import("classic-level")
       const db = new ClassicLevel(path.join(directory, "peer"))
       const put = (writer: number, i: number) =>
         db.put(writers === 1 ? `k${i % KEYS}` : `k${writer}`, TEXT, { sync: true })

@@ -7,7 +7,7 @@ import * as path from "node:path"
 import { createInterface } from "node:readline"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { Etcd3 } from "etcd3"
+import type { Etcd3 } from "etcd3"
 import * as DRef from "@weft/domain/DRef"
 import { Store } from "@weft/domain/Store"
 import * as RemoteStore from "@weft/server/RemoteStore"
@@ -163,7 +163,8 @@ const onEtcd = async <A>(use: (client: Etcd3) => Promise<A>): Promise<A> =>
         directory
       )
     })
-    const client = new Etcd3({ hosts: ports.map(({ client }) => url(client)) })
+    const etcd = await import("etcd3")
+    const client = new etcd.Etcd3({ hosts: ports.map(({ client }) => url(client)) })
     try {
       const isReady = async () =>
         (await client

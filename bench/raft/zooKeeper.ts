@@ -1,7 +1,7 @@
 /** Three ZooKeeper servers on this machine, with their files on the disk, and the lock of ZooKeeper's documentation. */
 import * as fs from "node:fs"
 import * as path from "node:path"
-import { type Client, createClient, CreateMode } from "node-zookeeper-client"
+import type { Client } from "node-zookeeper-client"
 import { freePort, Running } from "../../packages/backends/test/services/kit.ts"
 import { inDirectory } from "../support/disk.ts"
 
@@ -12,8 +12,12 @@ const classPath = "/usr/share/java/zookeeper.jar:/usr/share/java/*"
 
 const CONNECT_SECONDS = 60
 
-const connect = (port: number): Promise<Client> =>
-  new Promise((resolve, reject) => {
+/** The flags of ZooKeeper's protocol for a node that gets the next number, and ends with its session. */
+const EPHEMERAL_SEQUENTIAL = 3
+
+const connect = async (port: number): Promise<Client> => {
+  const { createClient } = await import("node-zookeeper-client")
+  return new Promise((resolve, reject) => {
     const client = createClient(`127.0.0.1:${port}`, { sessionTimeout: 10_000 })
     const timer = setTimeout(() => reject(new Error("ZooKeeper did not start")), CONNECT_SECONDS * 1000)
     client.once("connected", () => {
@@ -22,6 +26,7 @@ const connect = (port: number): Promise<Client> =>
     })
     client.connect()
   })
+}
 
 /** Gives `clients` sessions, which use the servers in turn. */
 export const onZooKeeper = <A>(clients: number, use: (clients: ReadonlyArray<Client>) => Promise<A>): Promise<A> =>
@@ -72,7 +77,7 @@ export const createFolder = (client: Client, folder: string): Promise<string> =>
  * and until then watches the next lower one.
  */
 export const takeAndRelease = async (client: Client, folder: string): Promise<void> => {
-  const own = await call<string>((done) => client.create(`${folder}/n-`, CreateMode.EPHEMERAL_SEQUENTIAL, done))
+  const own = await call<string>((done) => client.create(`${folder}/n-`, EPHEMERAL_SEQUENTIAL, done))
   const name = path.basename(own)
   while (true) {
     const names = (await call<Array<string>>((done) => client.getChildren(folder, done))).toSorted()

@@ -27,12 +27,12 @@ export class Project {
     fs.writeFileSync(join(this.folder, "package.json"), `{ "type": "module" }\n`)
   }
 
-  /** Weft's packages come from `dist`, and all others from the repository's `node_modules`. */
-  install(names: ReadonlyArray<string>, folder = this.folder): void {
+  /** Weft's packages come from `dist`, and all others from the `node_modules` in `from`. */
+  install(names: ReadonlyArray<string>, folder = this.folder, from = root): void {
     for (const name of names) {
       const to = join(folder, "node_modules", name)
       fs.mkdirSync(dirname(to), { recursive: true })
-      if (!name.startsWith("@weft/")) fs.symlinkSync(join(root, "node_modules", name), to, "junction")
+      if (!name.startsWith("@weft/")) fs.symlinkSync(join(from, "node_modules", name), to, "junction")
       else fs.cpSync(join(root, "dist", "packages", name.slice("@weft/".length)), to, { recursive: true })
     }
   }
