@@ -34,5 +34,5 @@ it("the navigation has every page of the guide, and a new one is missed", () => 
 it("llms.txt has the ten rules, and the groups of the guide", () => {
   const text = llmsTxt(guide, pages)
   expect(text.match(/^\d+\. \*\*/gm)).toHaveLength(10)
-  expect(text.match(/(?<=^## ).*/gm)).toEqual(["Start", "Build", "Run", "Reference", "Optional"])
+  expect(text.match(/(?<=^## ).*/gm)).toEqual(["Start", "Build", "Jobs", "Run", "Reference", "Optional"])
 })
