@@ -56,7 +56,7 @@ export const rows: ReadonlyArray<Row> = [
   row(
     ["a [new process](deployment.md#a-cold-start) adds a job: plain; bundled", "Redis", "BullMQ"],
     "cold-start",
-    ...["plain", "bundled"].map((form) => `Redis, the README's imports, ${form}`)
+    ...["plain", "bundled"].map((form) => `Redis, the guide's imports, ${form}`)
   )
 ]
 

@@ -28,7 +28,7 @@ const runtime = ManagedRuntime.make(Store.layer(${backend}))
 await runtime.runPromise(mails.add({ to: "someone@example.org" }))
 await committed(() => runtime.runPromise(Effect.map(mails.counts, ({ waiting }) => waiting)))`
 
-const asInReadme = `import { Effect, ManagedRuntime, Schema } from "effect"
+const asInGuide = `import { Effect, ManagedRuntime, Schema } from "effect"
 import { DJobs, Store } from "@weft/domain"
 import * as Backends from "@weft/backends/Backends"
 ${withWeft("Backends.layerConfig()")}`
@@ -88,6 +88,6 @@ const importing = (name: string, program: string, goals: Readonly<Record<string,
 }
 
 export const workloads: ReadonlyArray<Workload> = [
-  ...importing("the README's imports", asInReadme, { plain: 0.45, bundled: 0.75 }),
+  ...importing("the guide's imports", asInGuide, { plain: 0.45, bundled: 0.75 }),
   ...importing("single modules", byModules, {})
 ]
