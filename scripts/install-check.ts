@@ -113,7 +113,7 @@ await Effect.runPromise(Effect.provide(Effect.void, Backends.layer("${address}")
 `
 
 const readPage = `import { Effect } from "effect"
-const { pageFiles } = await import(new URL("admin/pageFiles.js", import.meta.resolve("@weft/server")))
+const { pageFiles } = await import(new URL("../../src/admin/pageFiles.js", import.meta.resolve("@weft/server")))
 await Effect.runPromise(pageFiles)
 `
 
