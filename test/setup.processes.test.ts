@@ -124,7 +124,8 @@ describe("setup with a Node that is too old", () => {
   })
 
   it("does not blame npm if the download of Node fails", () => {
-    const prepares = `require("node:child_process").execFileSync(process.execPath, ["scripts/setup.mjs"])`
+    // npm runs the script `prepare` with the old Node.
+    const prepares = `Object.defineProperty(process.versions, "node", { value: "20.20.2" }); import("./scripts/setup.mjs")`
     const folder = clone(installs + prepares)
     program(join(folder, "old/micromamba"), `test "$1" = --version`)
     const { output, status } = run(folder, [program(join(folder, "old/node"), "echo v20.20.2")])
