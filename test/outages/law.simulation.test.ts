@@ -34,12 +34,16 @@ const endOf = (exit: Exit.Exit<unknown, unknown> | undefined): string => {
   return Exit.hasFails(exit) ? nameOf(Cause.squash(exit.cause)) : Cause.pretty(exit.cause)
 }
 
-const setUp = Effect.fnUntraced(function* (stage: Stage, isRemote: boolean) {
+const ways = ["locally", "over RPC", "on a remote store"] as const
+type Way = (typeof ways)[number]
+
+const setUp = Effect.fnUntraced(function* (stage: Stage, way: Way) {
+  const isRemote = way === "over RPC"
   const rows = Record.filter(table, ({ isLocal }) => !(isRemote && isLocal))
   const forRows = <R>(run: (row: Row, name: string) => Effect.Effect<unknown, unknown, R> | undefined) =>
     Effect.forEach(Object.entries(rows), ([name, row]) => run(row, name) ?? Effect.void)
   const other = yield* stage.healthy
-  const process = yield* isRemote ? stage.client(served) : stage.local
+  const process = yield* isRemote ? stage.client(served) : way === "locally" ? stage.local : stage.onRemoteStore
   const turns = [...numbers, 4].map(() => Latch.makeUnsafe())
   yield* forRows(({ prepare }, name) => prepare && other.run(prepare(handles[name])))
   for (const [i, turn] of turns.entries())
@@ -106,19 +110,17 @@ const removed = (isRemote: boolean) => ({
 /** A Layer has no caller that could get an error. */
 const layers = { "WeftWorkflow.layer": "1 waits" }
 
-describe.each([
-  ["locally", false],
-  ["over RPC", true]
-])("each wait and stream, %s", (_, isRemote) => {
+describe.each(ways)("each wait and stream, %s", (way) => {
+  const isRemote = way === "over RPC"
   const law = (title: string, play: (stage: Stage, rows: Effect.Success<ReturnType<typeof setUp>>) => Play) =>
     it(
       title,
       onStage(function* (stage) {
-        yield* play(stage, yield* setUp(stage, isRemote))
+        yield* play(stage, yield* setUp(stage, way))
       })
     )
 
-  for (const [name, fault] of isRemote && !isFullScale ? someFaults : Object.entries(faults))
+  for (const [name, fault] of way !== "locally" && !isFullScale ? someFaults : Object.entries(faults))
     law(
       `outlives ${name}: at its start, at an acknowledgement, and at a wake-up`,
       function* (stage, { handlers, produce, start, unlike }) {
@@ -138,6 +140,8 @@ describe.each([
         yield* produce(3)
         expect(unlike(/^123 waits$/)).toEqual({})
         if (isRemote) return expect(unsentWaits(stage.sent)).toEqual([])
+        // The server has a log, too.
+        if (way !== "locally") return
         // A workflow that stalls logs the failure of its job.
         const logs = stage.logs.filter((line) => !line.startsWith('Job queue "workflow/'))
         expect(logs.map((line) => line.split(".")[0])).toEqual(

@@ -1,5 +1,6 @@
 /** A store whose calls can fail, and a process that uses it directly or through a real server, in simulated time. */
 import { type Context, Deferred, Effect, Exit, Latch, Layer, Logger, Redacted, Scope, Stream } from "effect"
+import type { Protocol } from "effect/rpc/RpcClient"
 import { Backend, Store, type StoreError } from "@weft/domain"
 import { commitUnknown, overloaded, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
@@ -8,6 +9,7 @@ import { Prng } from "@weft/domain/testing/Prng"
 import * as Sim from "@weft/domain/testing/Sim"
 import { Collections } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
+import * as RemoteBackend from "../../packages/server/src/client/RemoteBackend.ts"
 import { OpenPort } from "../../packages/server/src/serve/net/listen.ts"
 import { tokenOf } from "../../packages/server/test/client/simulation/Cluster.ts"
 import { layerConnection } from "../../packages/server/test/client/simulation/connection.ts"
@@ -92,18 +94,27 @@ export class Stage {
 
   /** Starts a server on the faulty store for each host, and opens a client. */
   client(record: object, options?: Collections.RemoteOptions, hosts = ["server"]) {
+    return this.#connect(record, Collections.layerRemote<{}>(record, options), hosts)
+  }
+
+  /** The same for a process whose store is the server. */
+  get onRemoteStore() {
+    return this.#connect({}, Store.layer(RemoteBackend.layer(), { commitGraceMillis: 300 }), ["server"])
+  }
+
+  #connect<S, X>(record: object, client: Layer.Layer<S, X, Protocol>, hosts: ReadonlyArray<string>) {
     return Effect.gen({ self: this }, function* () {
       const world = new World(this.#sim, new Prng(1), yield* Effect.context())
       const network = new Network(world, { delay: 0, loss: 0 })
       const server = Layer.provide(
-        StoreServer.layerWith<{}>(record, { token: Redacted.make(tokenOf("client")) }),
+        StoreServer.layerWith<{}>(record, { token: Redacted.make(tokenOf("client")), rawStore: true }),
         this.faulty
       )
       const servers = yield* Effect.forEach(hosts, (host) =>
         Effect.provideService(open(server), OpenPort, () => network.listen(world.addHost(host)))
       )
       const connection = layerConnection(network, world.addHost("client"), hosts, ({ tag }) => this.sent.add(tag))
-      return { ...(yield* open(Layer.provide(Collections.layerRemote<{}>(record, options), connection))), servers }
+      return { ...(yield* open(Layer.provide(client, connection))), servers }
     })
   }
 

@@ -85,8 +85,8 @@ export const listenLaws: ReadonlyArray<Law> = [
   {
     name: "listen: returns for the store's changes and for a snapshot, and fails if the stream can't begin",
     run: Effect.gen(function* () {
-      yield* listen(Stream.drain(Store.changes()))
-      yield* listen(listened.map.follow())
+      yield* Effect.asVoid(listen(Stream.drain(Store.changes())))
+      yield* Effect.asVoid(listen(listened.map.follow()))
       const { reason } = yield* Effect.flip(listen(listened.map.changes({ from: -1 })))
       assert.equal(reason._tag, "InvalidInput")
     }).pipe(Effect.scoped)
