@@ -13,7 +13,7 @@ import { isFunction, isObject } from "effect/Predicate"
 import * as RcRef from "effect/RcRef"
 import { CurrentLoggers } from "effect/References"
 import * as Request from "effect/Request"
-import * as RequestResolver from "effect/RequestResolver"
+import type { RequestResolver } from "effect/RequestResolver"
 import * as Scope from "effect/Scope"
 import * as ScopedCache from "effect/ScopedCache"
 import { sharedByCopies } from "../../backend/copies.ts"
@@ -38,14 +38,18 @@ const lastFrameOf = (fiber: AnyFiber): string | undefined =>
 
 const fieldsOf = (value: unknown): Array<unknown> => (isObject(value) ? Object.values(value) : [])
 
-const requestTo = (batch: Effect.Effect<void>) =>
-  Effect.request(
-    Request.of<Request.Request<void>>()(),
-    RequestResolver.setDelayEffect(
-      RequestResolver.make(() => batch),
-      Effect.void
-    )
-  )
+type Sample = Request.Request<void>
+
+/** The module `RequestResolver` would make each process load Effect's SQL and persistence, so this is a plain object. */
+const requestTo = (batch: Effect.Effect<void>) => {
+  const resolver: Partial<RequestResolver<Sample>> = {
+    batchKey: () => batch,
+    collectWhile: () => true,
+    delay: Effect.void,
+    runAll: () => batch
+  }
+  return Effect.request(Request.of<Sample>()(), resolver as RequestResolver<Sample>)
+}
 
 /** Each runs `work` as shared work, synchronously. */
 const samples: ReadonlyArray<

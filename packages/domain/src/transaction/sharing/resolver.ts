@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type * as Request from "effect/Request"
-import * as RequestResolver from "effect/RequestResolver"
+import type * as RequestResolver from "effect/RequestResolver"
 import { Fences } from "../run/LockFences.ts"
 import { attemptOf } from "../run/runTransaction.ts"
 import { Transaction } from "../Transaction.ts"
@@ -78,5 +78,6 @@ export const perTransaction = <A extends Request.Any>(
     yield* Fiber.awaitAll(yield* Effect.forEach(parts.values(), (part) => Effect.forkChild(runPart(part, key, batch))))
   })
 
-  return RequestResolver.makeWith({ ...self, preCheck, runAll })
+  // As `RequestResolver.makeWith`, whose module would make each process load Effect's SQL and persistence.
+  return Object.assign(Object.create(Object.getPrototypeOf(self)), self, { preCheck, runAll })
 }
