@@ -112,6 +112,20 @@ onPostgres("a commit without a receipt", ({ fresh, server, url }) => {
     })
   )
 
+  it.live("is overdue although further commits without one follow it", () =>
+    Effect.gen(function* () {
+      const { orphan, other, schema } = yield* setUp
+      yield* orphan(set("a", "new"))
+      yield* ask(server(), `update ${schema}.log set written = now() + interval '1 day'`)
+      yield* Effect.all([orphan(set("b", "new")), orphan(set("c", "new"))])
+      const earlier = ["written", "waits_since"].map((column) => `${column} = ${column} - interval '2 days'`)
+      yield* ask(server(), `update ${schema}.log set ${earlier.join()}`)
+      yield* until(other.get("a"), (text) => text === "new")
+      yield* orphan(set("d", "new"))
+      assert.isEmpty(yield* ask(server(), `select from ${schema}.heads where waits_since < now()`))
+    })
+  )
+
   it.live("does not make PostgresTx lose for ever", () =>
     Effect.gen(function* () {
       const { schema } = yield* setUp
@@ -171,6 +185,38 @@ describeUnless(withoutPostgres() ?? withoutSlowDisk(), "commits of different pro
       yield* Effect.forkChild(client.set("a", "new"))
       yield* untilRow(server, "select from pg_stat_activity where wait_event = 'advisory'")
       assert.isAtMost((yield* ask(server, `select ${waitingForStandby} and usename = 'weft'`)).length, 2)
+    })
+  )
+
+  it.live("are unknown, and not refused, if their receipt can't notify", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const client = yield* open(server.url, { patienceMillis: 0, limits: { recentCommits: 2 } })
+      yield* ask(server, neverAlone("weft"))
+      // A transaction that notifies makes all others wait that do.
+      yield* untilCommitsWait(server, "notify others")
+      const request = client.request(yield* client.version, [set("a", "new")])
+      const error = yield* Effect.flip(client.store.commit([request]))
+      yield* requireStandby(server, "")
+      assert.strictEqual((yield* client.store.outcome(request.id!))._tag, "Committed")
+      assert.strictEqual(error.reason._tag, "CommitUnknown", error.message)
+    })
+  )
+
+  it.live("don't keep the session of a new listener while the standby is away", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const client = yield* open(server.url)
+      const from = yield* client.version
+      yield* untilCommitsWait(server)
+      yield* Effect.forkChild(client.set("a", "new"))
+      yield* untilRow(server, `select ${waitingForStandby} and usename = 'weft'`)
+      const change = yield* Effect.forkChild(Stream.runHead(client.store.changes({ from, values: false })))
+      const listeners = ask(server, "select pid from pg_stat_activity where wait_event = 'advisory'")
+      const [first] = yield* until(listeners, (rows) => rows.length > 0)
+      yield* until(listeners, (rows) => rows.every(({ pid }) => pid !== first!["pid"]))
+      yield* requireStandby(server, "")
+      yield* Fiber.join(change)
     })
   )
 

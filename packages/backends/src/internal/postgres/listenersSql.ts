@@ -5,6 +5,13 @@
  * must not miss the commit. So the commit shares the lock `committing` until it is visible, and a new listener waits for that.
  * Nobody else ever waits for either lock. A try that fails for another reason only costs a notification.
  */
+import { setLockTimeout } from "./planSql.ts"
+
+/**
+ * A commit keeps `committing` while its standby is away. A session that waits for a lock does not notice that its client has
+ * left, so each further try to listen would keep one. The listener gives up instead, and its process polls meanwhile.
+ */
+const registerTimeout = "'2s'"
 
 const locksOf = (schema: string) => ({
   listening: `hashtext('weft listening'), hashtext('${schema}')`,
@@ -23,5 +30,6 @@ export const mayHaveListeners = (schema: string): string => {
 /** After this statement, each commit is either visible, or finds a listener for as long as the session lasts. */
 export const registerListenerSql = (schema: string): string => {
   const { committing, listening } = locksOf(schema)
-  return `select pg_advisory_lock_shared(${listening})::text as listening, pg_advisory_xact_lock(${committing})::text as waited`
+  return `select ${setLockTimeout(registerTimeout)} as timeout,
+    pg_advisory_lock_shared(${listening})::text as listening, pg_advisory_xact_lock(${committing})::text as waited`
 }

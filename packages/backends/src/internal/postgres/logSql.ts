@@ -2,7 +2,7 @@
 import { field, settingFields } from "./commitCodec.ts"
 import { deleteLargeValues, saveLargeValues } from "./largeValues.ts"
 import { tagSql } from "./tags.ts"
-import { trimReceipts } from "./receiptsSql.ts"
+import { trimReceipts, waitsSince } from "./receiptsSql.ts"
 
 const setting = field("settings", "1", settingFields)
 
@@ -69,5 +69,6 @@ export const appendToLog = (schema: string, remaining: string): string => `${sav
     insert into ${schema}.log values (
       head.id, current_version, ${durableOnceVisible},
       head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
-      change_keys, change_versions, old_versions, old_values, new_values, freed_references
+      change_keys, change_versions, old_versions, old_values, new_values, freed_references,
+      ${waitsSince}
     );${trimLog(schema)}`

@@ -68,6 +68,12 @@ const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
  */
 const statesAfterCommit = [sqlStates.noReceipt, "57014", "53200"]
 
+/**
+ * The commit that ends a call sends its notification, and may wait too long for that, or find the queue full. No procedure
+ * runs by then, so such an error has no `where`.
+ */
+const statesOfLastCommit = ["55P03", "54000"]
+
 /** What a pooler or Node's TLS says if a user or a certificate is not accepted. They have no SQLSTATE of their own. */
 const refusal =
   /authentication failed|no such (user|database)|certificate|does not support (SSL|TLS)|refused (SSL|TLS)/i
@@ -81,11 +87,12 @@ export const wantsOtherTls = ({ reason }: SqlError): boolean => otherTls.test(Ob
 /** Classifies an error of the driver. `isSent`: whether the statement had a connection. */
 export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   const { _tag, cause } = error.reason
-  const fields: { code?: unknown; severity?: unknown; severityUnlocalized?: unknown } = Object(cause)
+  const fields: { code?: unknown; severity?: unknown; severityUnlocalized?: unknown; where?: unknown } = Object(cause)
   const message = cause instanceof Error && cause.message !== "" ? cause.message : String(fields.code ?? error.message)
   const state = String(fields.code)
   const known = kindsByState.find(([pattern]) => pattern.test(state))?.[1]
-  const mayFollowCommit = isSent && statesAfterCommit.includes(state)
+  const isOfLastCommit = fields.where === undefined && statesOfLastCommit.includes(state)
+  const mayFollowCommit = isSent && (isOfLastCommit || statesAfterCommit.includes(state))
   const failed = (kind: Kind) =>
     new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" || mayFollowCommit })
   if (!isSent) {

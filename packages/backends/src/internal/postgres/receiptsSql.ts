@@ -16,8 +16,11 @@ export const durableVersion = (schema: string): string => `coalesce(case when l.
     order by key desc limit 1
   ) end, l.durable, s.log_start)`
 
-/** Whether the last batch of the store `head` has waited too long for its receipt. Its session has ended, or a standby is away. */
-export const isOverdue = `(head.durable < head.version and head.written < statement_timestamp() - interval '5 seconds')`
+/** Whether the store `head` has waited too long for a receipt. A session has ended, or a standby is away. */
+export const isOverdue = `(head.durable < head.version and head.waits_since < statement_timestamp() - interval '5 seconds')`
+
+/** For the next row of the log. If each batch began the wait anew, a store with steady commits would never be overdue. */
+export const waitsSince = `case when head.durable < head.version and head.durable = head.logged_durable then head.waits_since end`
 
 /** The key has the id of the transaction, so that two receipts for one version don't wait for each other. */
 const receiptKey = (version: string): string => `int8send(${version}) || xid8send(pg_current_xact_id())`

@@ -67,6 +67,7 @@ create unlogged table ${schema}.marks (
 create view ${schema}.heads as
 select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
   ${durableVersion(schema)} as durable, l.written, l.writer,
+  l.durable as logged_durable, coalesce(l.waits_since, l.written) as waits_since,
   exists (select from ${schema}.cells c where ${witnessOf("s.name")} and c.version = s.epoch_start) as has_cells,
   (
     select m.written_by = m.xmin and m.written_in = m.tableoid and m.epoch_start = s.epoch_start and exists (
@@ -77,7 +78,7 @@ select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.versio
   ) as is_marked
 from ${schema}.stores s
 left join lateral (
-  select version, durable, total_bytes, written, writer
+  select version, durable, total_bytes, waits_since, written, writer
   from ${schema}.log where store = s.id order by version desc limit 1
 ) l on true;
 `
@@ -129,6 +130,7 @@ create table ${schema}.log (
   old_values bytea[] not null,
   new_values bytea[] not null,
   freed bytea[],               -- the references of the large values that no cell has after this batch
+  waits_since timestamptz,     -- if earlier batches wait for a receipt: since when none has come
   written timestamptz not null default clock_timestamp(),
   writer int not null default pg_backend_pid(),
   primary key (store, version)
