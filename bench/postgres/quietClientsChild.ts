@@ -82,12 +82,14 @@ const jobInPgBoss: Work = {
   stored: jobsInPgBoss
 }
 
+let handledJobs = 0
+
 const rowAndJobBySql: Work = {
   open: async (client) => {
     if (client === 0) {
       // Whether `add_job` must notify depends on the worker, so one runs beside the clients.
       const { run } = await storeOf(client)
-      void run(mails.worker(() => Effect.void, { concurrency: 128 }))
+      void run(mails.worker(() => Effect.sync(() => void handledJobs++), { concurrency: 128 }))
     }
     const { transact } = connect()
     return () =>
@@ -97,7 +99,11 @@ const rowAndJobBySql: Work = {
         return true
       })
   },
-  stored: jobsInWeft
+  stored: async () => {
+    const { run } = await storeOf(0)
+    await run(Effect.repeat(mails.counts, { until: (counts) => total(Object.values(counts)) === 0 }))
+    return handledJobs
+  }
 }
 
 const rowAndJobByPostgresTx: Work = {
