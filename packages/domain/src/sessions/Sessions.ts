@@ -51,7 +51,6 @@ import { SessionNames } from "../transaction/engine/SessionNames.ts"
 import { Store } from "../transaction/Store.ts"
 import { closedError, unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { Transaction } from "../transaction/Transaction.ts"
 import { sharedByCopies, otherVersion, weftVersion } from "../backend/copies.ts"
 import { IsPatient } from "../backend/Outages.ts"
 
@@ -368,6 +367,6 @@ const openShared = <Id>(
     )
   )
   // The cast is right: the caller's context has the store, and nothing else is required.
-  engine.fork(Effect.provideContext(open, withDefaultPolicy(Context.omit(Transaction)(context)) as Context.Context<Id>))
+  engine.fork(Effect.provideContext(open, withDefaultPolicy(context) as Context.Context<Id>))
   return Deferred.await(result)
 }

@@ -17,7 +17,7 @@ import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
-import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
+import { isInEffectTx, isInTransaction, NamespaceMismatch, writeInEffectTx } from "@weft/domain/internal"
 import { HolderSessions, IsPatient, Outages, unlessCutOff, untilCutOff } from "@weft/domain/internal/client"
 import {
   closedError,
@@ -124,6 +124,7 @@ export const make = (
       // `ask` refuses a call without a route.
       const { isUpkeep = false, mode = "read" } = routes.get(tag) ?? {}
       const start = outsideTransaction(tag, (fiber) => {
+        if (writes(mode) && !isUpkeep && isInEffectTx(fiber.context)) return Effect.fail(writeInEffectTx())
         if (writes(mode)) return write(tag, payload, mode, fiber)
         const cutOff = mode === "wait" ? undefined : cutOffOf(fiber)
         const minBytes = mode === "read" && hasSession() ? minReadBytes : undefined

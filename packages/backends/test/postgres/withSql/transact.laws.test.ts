@@ -1,7 +1,20 @@
 /** `PostgresTx.transact` on a real server: what commits, what runs again, and what is refused. */
 import * as PgClient from "@effect/sql-pg/PgClient"
 import { assert, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber, Layer, Option, Schedule, Scheduler, Schema, type Scope, Stream } from "effect"
+import {
+  Cause,
+  Deferred,
+  Effect,
+  Fiber,
+  Layer,
+  Option,
+  Schedule,
+  Scheduler,
+  Schema,
+  type Scope,
+  Stream,
+  TxRef
+} from "effect"
 import * as Persistence from "effect/persistence/Persistence"
 import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
 import { DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
@@ -236,6 +249,14 @@ onPostgres("PostgresTx", (on) => {
     })
     yield* PostgresTx.transact(body)
     assert.deepStrictEqual(yield* t.written, both("a", "b", "c", "d", "e"))
+  })
+
+  test("sql.afterCommit may use a TxRef, and the body may not", function* (t) {
+    const count = yield* TxRef.make(0)
+    const add = TxRef.update(count, (n) => n + 1)
+    yield* PostgresTx.transact(Effect.andThen(t.sql.afterCommit(add), Tx.transact(t.sql.afterCommit(add))))
+    assert.include(Cause.pretty(yield* Effect.flip(Effect.sandbox(PostgresTx.transact(add)))), "TxRefInTransaction")
+    assert.strictEqual(yield* TxRef.get(count), 2)
   })
 
   test("concurrent branches that fail or run again neither leave nor double a row", function* (t) {

@@ -7,6 +7,7 @@ import type * as Schedule from "effect/Schedule"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { hideForeignTransactions } from "../external/strayWrites.ts"
+import { Transaction } from "../Transaction.ts"
 
 /** A conflict, as a policy sees it. It does not fail the transaction by itself. */
 export interface Conflict {
@@ -48,11 +49,15 @@ export const ProgramPolicy = Context.Reference<Policy | "default" | undefined>("
 
 /**
  * Returns the context for background work of a store, such as heartbeats and cleanups. The application's retry policy
- * may wait long or give up, which would cost a session its lease. So this resets the policy. It also hides the SQL
- * transaction or the `Effect.tx` in which the work was started.
+ * may wait long or give up, which would cost a session its lease. So this resets the policy. It also hides the
+ * transaction in which the work was started: that of Weft, of SQL, or an `Effect.tx`.
  */
 export const withDefaultPolicy = <R>(context: Context.Context<R>): Context.Context<R> =>
-  Context.add(hideForeignTransactions(context), ProgramPolicy, "default")
+  Context.add(
+    hideForeignTransactions(Context.omit(Transaction)(context) as Context.Context<R>),
+    ProgramPolicy,
+    "default"
+  )
 
 /**
  * Whether the caller's transactions give way to all others: they don't queue for keys, take priority or index tuples. A

@@ -18,10 +18,10 @@ import * as Supervisor from "effect/Supervisor"
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { AttemptState } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
-import { type SharedKind, SharedWorkInTransaction } from "../run/defects.ts"
+import { type SharedKind, SharedWorkInTransaction, TxRefInTransaction } from "../run/defects.ts"
 import { IsOutside } from "../run/outsideTransactions.ts"
 import { Transaction, type TransactionHandle } from "../Transaction.ts"
-import { refusingTxRefs } from "./effectTx.ts"
+import { refusingState } from "./effectTx.ts"
 import { isLookupOfRcMap, sharedKindOf, waitsForRequest } from "./fiberFrames.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
@@ -76,25 +76,34 @@ export const assignWork = (fiber: AnyFiber, work: () => SharedWork | undefined):
   void state.workOf.set(fiber, work)
 
 /** Ends the whole transaction with a defect, even if its body handles the failure. */
-const refuse = ({ root }: Attempt, kind: SharedKind): Error => {
-  const defect = new SharedWorkInTransaction(root.label, kind)
+const refuse = ({ root }: Attempt, defect: Error): void => {
   if (root.active) {
     root.refusal ??= defect
     root.stale ??= { keys: [], ranges: [], local: true }
   }
-  return defect
 }
 
-/** Returns a failure if a fiber must not use an attempt. */
-export const refuseSharedWork = (fiber: AnyFiber, attempt: Attempt): Exit.Exit<never> | undefined => {
+/** Returns a failure if a fiber must not use an attempt. `given` replaces the usual defect. */
+export const refuseSharedWork = (fiber: AnyFiber, attempt: Attempt, given?: Error): Exit.Exit<never> | undefined => {
   const work = sharedWorkOf(fiber, attempt)
   if (work === undefined) return undefined
+  const defect = given ?? new SharedWorkInTransaction(attempt.root.label, work.kind)
+  refuse(attempt, defect)
   // A cache would keep a plain defect for all later callers, but it drops an interruption. `PersistedCache` stores even
   // that, unless its fiber is interrupted itself. `interruptUnsafe` would hide the defect from the other callers.
-  const cause = Cause.combine(Cause.die(refuse(attempt, work.kind)), Cause.interrupt(fiber.id))
+  const cause = Cause.combine(Cause.die(defect), Cause.interrupt(fiber.id))
   for (const each of [fiber, ...work.keepers]) (each as Internals)._interruptedCause ??= cause
   return Exit.failCause(cause)
 }
+
+const refusingTxRefs = refusingState(() => {
+  const defect = new TxRefInTransaction()
+  const fiber = Fiber.getCurrent()
+  const attempt = fiber && attemptAround(fiber)
+  // An exception becomes a plain defect, which a cache would keep. The interruption replaces it by the refusal.
+  if (fiber && attempt && refuseSharedWork(fiber, attempt, defect)) fiber.interruptUnsafe(fiber.id)
+  throw defect
+})
 
 /**
  * Called when a fiber begins a transaction. If the first caller of a batch is in no transaction, the batch uses the store
@@ -128,7 +137,8 @@ const supervisor = sharedByCopies("supervisor", (): Supervisor.Supervisor => ({
     state.blocked--
     const resumer = Fiber.getCurrent()
     if (resumer === undefined || (fiber as Internals)._interruptedCause !== undefined) return
-    if (hasUsedStore(resumer) && waitsForRequest(fiber)) refuse(attempt, "batch")
+    if (hasUsedStore(resumer) && waitsForRequest(fiber))
+      refuse(attempt, new SharedWorkInTransaction(attempt.root.label, "batch"))
   },
   onEnd() {}
 }))

@@ -1,7 +1,20 @@
 /** Transactions beside the modules of Effect that share work or state between callers. */
-import { Deferred, Effect, Exit, Fiber, Pool, RequestResolver, Schema, Stream, TxQueue, TxRef } from "effect"
+import {
+  Deferred,
+  Effect,
+  Exit,
+  Fiber,
+  Layer,
+  LayerMap,
+  Pool,
+  RequestResolver,
+  Schema,
+  Stream,
+  TxQueue,
+  TxRef
+} from "effect"
 import { describe, expect, it } from "vitest"
-import { DQueue, DRef, Store, Tx } from "../../../src/index.ts"
+import { DQueue, DRef, Lock, Store, Tx } from "../../../src/index.ts"
 import * as Operation from "../../../src/transaction/run/Operation.ts"
 import { type Elsewhere, places, runOn } from "../twoStores.ts"
 import { type Ask, ask, endOf, forks, keepers, plainResolver, type Work } from "./mechanisms.ts"
@@ -36,6 +49,14 @@ describe.each(places)("a kept result %s", (place) => {
       })
     )
 
+    it.each(["directly", "all"])("does not keep the refusal of a TxRef (%s)", (fork) =>
+      runOn(place, function* () {
+        const rate = yield* share(forks[fork]!(TxRef.get(yield* TxRef.make(3))))
+        expect(yield* endOf(Tx.transact(rate))).toMatch(/TxRefInTransaction.*Tx.outside/)
+        expect(yield* Effect.delay(rate, "1 second")).toBe(3)
+      })
+    )
+
     it("gets the committed value by Tx.outside", () =>
       runOn(place, function* (elsewhere) {
         const rate = yield* share(Tx.outside(Tx.transact(forks["all"]!(tax.get))))
@@ -47,6 +68,13 @@ describe.each(places)("a kept result %s", (place) => {
         expect(yield* sell(elsewhere, yield* share(Effect.succeed(3)))).toEqual({ result: 3, attempts: 2 })
       }))
   })
+
+  it("a store that a transaction has opened works after that one", () =>
+    runOn(place, function* () {
+      const stores = yield* LayerMap.make((_: string) => Layer.fresh(Store.layerMemory), { idleTimeToLive: "1 hour" })
+      yield* Tx.transact(Effect.provide(Effect.void, stores.get("tenant")))
+      expect(yield* Effect.provide(Lock.write("/a").withLock(tax.get), stores.get("tenant"))).toBe(19)
+    }))
 
   it("a Pool acquires outside the transaction by itself", () =>
     runOn(place, function* (elsewhere) {

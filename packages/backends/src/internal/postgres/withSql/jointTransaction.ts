@@ -2,7 +2,13 @@
  * Runs each attempt of `PostgresTx.transact` in a SQL transaction of its own. Effect's `makeWithTransaction` manages that,
  * so spans, `BeginTransaction` and `sql.afterCommit` work as in `sql.withTransaction`. Only its `COMMIT` differs.
  */
-import { type Attempt, attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
+import {
+  type Attempt,
+  attemptOf,
+  type ExternalCommit,
+  refusingOnlyWithin,
+  transactExternally
+} from "@weft/domain/internal"
 import { withoutPromise } from "@weft/domain/internal/client"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
@@ -41,7 +47,7 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
             !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
         }
         // The engine would see a promise only after the commit.
-        const inside = Effect.updateContext(withoutPromise("transaction", body), withOwnNesting)
+        const inside = Effect.updateContext(refusingOnlyWithin(withoutPromise("transaction", body)), withOwnNesting)
         return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })
       }
     )
