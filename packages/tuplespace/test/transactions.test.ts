@@ -39,6 +39,17 @@ for (const [name, backend] of [
 
   describe(`in transactions on a store ${name}`, () => {
     test(
+      "inside Effect.tx, a read may build its index, and a take is refused",
+      Effect.gen(function* () {
+        yield* jobs.out(["job", 1])
+        assert.deepStrictEqual(yield* Effect.tx(jobs.read([any, 1])), ["job", 1])
+        for (const n of [1, 2])
+          assert.include((yield* Effect.flip(Effect.tx(jobs.take(["job", n])))).message, "inside Effect.tx")
+        assert.strictEqual(yield* jobs.count([any, any]), 1)
+      })
+    )
+
+    test(
       "bytes in a tuple are copies: changed in place, they change no later read of any handle",
       Effect.gen(function* () {
         const tuple = Schema.Tuple([Schema.String, Schema.Uint8Array])

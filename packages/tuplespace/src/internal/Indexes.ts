@@ -8,7 +8,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { inSmallSteps, type StoreShape } from "@weft/domain/extension"
-import { isInTransaction, IsYielding } from "@weft/domain/internal"
+import { isInTransaction, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Compiled } from "../core/Template.ts"
 import { maxTuplesPerStep, type SpaceCells } from "./SpaceCells.ts"
@@ -49,7 +49,8 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
         else known.set(name, exit.value)
         return Effect.void
       })
-      return Effect.asVoid(built)
+      // A read may need the index inside `Effect.tx` or a SQL transaction, which refuse writes.
+      return outsideTransactions(Effect.asVoid(built))
     })
   }
 
