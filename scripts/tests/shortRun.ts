@@ -54,6 +54,7 @@ export const leftOut: ReadonlyArray<string> = [
   "packages/backends/test/postgres/operations/durability.chaos.test.ts",
   "packages/backends/test/postgres/jobsBySql.laws.test.ts",
   "packages/backends/test/postgres/operations/growth.chaos.test.ts",
+  "packages/backends/test/postgres/operations/isolation.chaos.test.ts",
   "packages/backends/test/postgres/operations/resets.chaos.test.ts",
   "packages/backends/test/postgres/operations/snapshots.chaos.test.ts",
   "packages/backends/test/postgres/partitions.processes.test.ts",

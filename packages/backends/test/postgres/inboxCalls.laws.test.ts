@@ -6,8 +6,10 @@ import * as InboxCells from "@weft/domain/core/InboxCells"
 import * as Catalog from "@weft/domain/internal/Catalog"
 import { until } from "@weft/domain/testing/until"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import * as PostgresTx from "../../src/PostgresTx.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { session, testOn, workerOf } from "./inboxTools.ts"
+import { clientLayer, elsewhere, names } from "./withSql/support.ts"
 
 type Test = ReturnType<typeof testOn>
 
@@ -52,9 +54,29 @@ const calls = (test: Test): void => {
 }
 
 const races = (test: Test): void => {
-  test("a transaction starts over only once, and that is no conflict", function* (t) {
+  test("a transaction starts over at most four times, and that is no conflict", function* (t) {
     const body = Effect.andThen(t.add("numbers", "1"), numbers.counts)
-    assert.include(yield* Tx.transactWith(body, { retry: RetryPolicy.times(0) }), { waiting: 1 })
+    assert.include(yield* Tx.transactWith(body, { retry: RetryPolicy.times(0) }), { waiting: 4 })
+  })
+
+  test("a transaction that sees a later commit also sees the jobs that SQL had added by then", function* (t) {
+    for (const i of [0, 1]) {
+      const flag = `flag ${i}`
+      const writes = [Effect.andThen(t.add("numbers", "1"), elsewhere(t.place, names.set(flag, 1)))]
+      const body = Effect.all([numbers.counts, Effect.suspend(() => writes.pop() ?? Effect.void), names.has(flag)])
+      yield* names.set("opened", 1)
+      const [{ waiting }, , hasFlag] =
+        i === 0 ? yield* Tx.transact(body) : yield* Effect.provide(PostgresTx.transact(body), clientLayer(t.place.url))
+      assert.deepStrictEqual([waiting, hasFlag], [i + 1, true])
+    }
+  })
+
+  test("a transaction that waits for a job finds it", function* (t) {
+    const { engine } = yield* Store
+    const waits = Tx.transact(Effect.flatMap(numbers.counts, ({ waiting }) => Tx.check(waiting > 0)))
+    const fiber = yield* Effect.forkChild(waits)
+    yield* until(() => engine.stats.waits > 0)
+    yield* Effect.andThen(t.add("numbers", "1"), Fiber.join(fiber))
   })
 
   test("a transaction finds a job that another process relays after its first read", function* (t) {

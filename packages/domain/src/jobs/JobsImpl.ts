@@ -582,7 +582,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   get counts() {
     return this.#base.checkedOperation("counts", (tx) =>
-      this.catchUp.before(tx, () => (this.catchUp.isForbidden(tx) ? estimateCounts : countsOf)(tx, this.#cells))
+      this.catchUp.observe(tx, () => (this.catchUp.isForbidden(tx) ? estimateCounts : countsOf)(tx, this.#cells))
     )
   }
 
@@ -596,7 +596,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   get oldestAgeMillis() {
     return this.#base.operation("oldestAgeMillis", (tx) =>
-      this.catchUp.before(tx, () => (this.catchUp.isForbidden(tx) ? estimateAge : oldestAge)(tx, this.#cells))
+      this.catchUp.observe(tx, () => (this.catchUp.isForbidden(tx) ? estimateAge : oldestAge)(tx, this.#cells))
     )
   }
 
@@ -622,7 +622,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly cancel = (id: string) =>
     this.#base.operation("cancel", (tx) => {
-      const rows = this.catchUp.before(tx, () => positionsOf(this.#queue, tx, id), { id })
+      const rows = this.catchUp.observe(tx, () => positionsOf(this.#queue, tx, id), { id })
       const job = findJob(this.#queue, tx, id)
       if (job === undefined || isDone(job.record)) return deleteRowsAt(tx, this.name, id, rows)
       if (job.record.schedule !== undefined)
@@ -634,7 +634,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly remove = (id: string) =>
     this.#base.operation("remove", (tx) => {
-      const rows = this.catchUp.before(tx, () => positionsOf(this.#queue, tx, id), { id })
+      const rows = this.catchUp.observe(tx, () => positionsOf(this.#queue, tx, id), { id })
       const job = findJob(this.#queue, tx, id)
       if (job === undefined) return deleteRowsAt(tx, this.name, id, rows)
       noteValueRemoval(this.#queue, tx, id)

@@ -3,25 +3,34 @@
  *
  * A call *looks* for a row while its first reads are on their way, so an empty inbox costs no further round trip. If a row
  * waits, the transaction ends its attempt, relays the inbox in commits of its own, and starts over. It does so only once,
- * because SQL may add rows all the time.
+ * because SQL may add rows all the time. If the call shows jobs to a body, the transaction looks again after that body.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
 import { isDenial, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
-import { allowsOtherCommits, Looks, restartAfter, transactionOf } from "../../transaction/run/Looks.ts"
+import { afterBody, allowsOtherCommits, Looks, restartAfter, transactionOf } from "../../transaction/run/Looks.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
 import type { Inbox } from "./Inbox.ts"
 import { hasInbox } from "./rows.ts"
 
+/** SQL may add rows faster than a transaction can catch up. So `observe` relays again at most so often in a row. */
+const maxFurtherRelays = 3
+
+/** No stream tells of a row. So a transaction that waits looks again after so many milliseconds, in case no worker runs. */
+const waitingLookMillis = 5000
+
 /** What a transaction knows of the inbox of one queue. */
 interface Known {
   readonly looks: Looks
   /** `forbidden`: this process may not write to the queue. */
   state: "unknown" | "relayed" | "forbidden"
+  furtherRelays: number
+  /** The last attempt that has looked again. */
+  checkedIn?: TxView
 }
 
 /** The callers of an engine share their relays, which would only conflict. */
@@ -55,6 +64,26 @@ export class CatchUp implements CatchesUp {
     return restartAfter(tx, waiting.start, this.#relay(tx, queue, known))
   }
 
+  observe<A>(tx: TxView, read: () => A, subject?: Subject): A {
+    const result = this.before(tx, read, subject)
+    if (this.isEnabled && hasInbox(tx) && afterBody(tx, (root) => this.#lookAgain(root, subject)))
+      tx.wakeAt(tx.nowMillis() + waitingLookMillis)
+    return result
+  }
+
+  /** The body may have seen a later commit of `PostgresTx`, and must then also see the jobs that its SQL has added. */
+  #lookAgain(root: TxView, subject: Subject | undefined): void {
+    const known = this.#knownTo(root, subject?.queue ?? this.inbox.name)
+    if (known.checkedIn !== root && known.state !== "forbidden") {
+      known.checkedIn = root
+      known.looks.forgetOld(root)
+      known.furtherRelays = known.state === "relayed" ? known.furtherRelays + 1 : 0
+      if (known.furtherRelays <= maxFurtherRelays) known.state = "unknown"
+      else known.furtherRelays = 0
+    }
+    this.before(root, () => {}, subject)
+  }
+
   get now(): Effect.Effect<void, StoreError, any> {
     return Operation.make(this.inbox.store, "inbox.look", (tx) => this.before(tx, () => {}))
   }
@@ -67,7 +96,11 @@ export class CatchUp implements CatchesUp {
   #knownTo(tx: TxView, queue: string): Known {
     const transaction = transactionOf(tx)
     const byQueue = this.#known.get(transaction) ?? new Map<string, Known>()
-    const known = byQueue.get(queue) ?? { looks: new Looks(), state: allowsOtherCommits(tx) ? "unknown" : "forbidden" }
+    const known = byQueue.get(queue) ?? {
+      looks: new Looks(),
+      furtherRelays: 0,
+      state: allowsOtherCommits(tx) ? "unknown" : "forbidden"
+    }
     this.#known.set(transaction, byQueue.set(queue, known))
     return known
   }

@@ -29,6 +29,8 @@ export interface CatchesUp {
   readonly isEnabled: boolean
   /** Returns the result of `read`, unless rows must be relayed first. Then the transaction starts over. */
   before<A>(tx: TxView, read: () => A, subject?: Subject): A
+  /** Like `before`, for a result that the caller may compare with its other reads, or wait on. */
+  observe<A>(tx: TxView, read: () => A, subject?: Subject): A
   /** Like `before`, for a call of several transactions. */
   readonly now: Effect.Effect<void, StoreError, any>
 }
@@ -49,7 +51,7 @@ export const findJob = ({ cells, ids }: JobIds, tx: TxView, id: string): StoredJ
 
 /** Like `findJob`, for an id whose job may still be in the inbox. */
 export const findAddedJob = <A>(queue: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined =>
-  queue.catchUp.before(tx, () => findJob(queue, tx, id), { id })
+  queue.catchUp.observe(tx, () => findJob(queue, tx, id), { id })
 
 /** The key under which a transaction remembers that it has seen the value of a job, wherever that is stored. */
 const sightingKey = ({ jobs }: JobQueue<unknown>["cells"], id: string) => jobs + encodePart(id)

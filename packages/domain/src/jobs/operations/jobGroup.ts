@@ -64,6 +64,6 @@ export const jobGroup = <A>({ base, catchUp, cells }: JobQueue<A>, given: string
         ...(rateLimit !== undefined && { rateLimit: rateLimit && { ...rateLimit } })
       }
     }),
-    counts: base.checkedOperation("group.counts", (tx) => catchUp.before(tx, () => countsOf(tx, cells, group())))
+    counts: base.checkedOperation("group.counts", (tx) => catchUp.observe(tx, () => countsOf(tx, cells, group())))
   }
 }

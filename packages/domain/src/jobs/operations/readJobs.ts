@@ -73,7 +73,7 @@ export const listJobs = <A, B>(
     base.values.convertAll(jobs, (job) => toJob(queue, results, tx, job))
   if (typeof filter !== "string") {
     const checked = Effect.andThen(
-      base.operation("list", (tx) => catchUp.before(tx, checkLimit)),
+      base.operation("list", (tx) => catchUp.observe(tx, checkLimit)),
       searchOf(filter)
     )
     return Effect.flatMap(checked, (search) => findJobs(queue, search, { after, limit }, show))
@@ -83,7 +83,7 @@ export const listJobs = <A, B>(
     if (!states.includes(filter)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(filter)}`)
     const start =
       after === undefined ? cells.lists[filter] : successor(cells.listKey(after.id, listPositionOf(after, filter)))
-    const jobs = catchUp.before(tx, () => cells.listPage(tx, filter, start, limit))
+    const jobs = catchUp.observe(tx, () => cells.listPage(tx, filter, start, limit))
     tx.prefetch(cells.valueKeys(jobs), [])
     return show(tx, jobs)
   })

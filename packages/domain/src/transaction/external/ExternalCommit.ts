@@ -101,6 +101,8 @@ export class ExternalCommit {
     if (this.failure !== undefined) return Effect.fail(this.failure)
     if (attempt.stale !== undefined) return restartExit
     if (attempt.isBlocked(Exit.void)) return attempt.retryExit
+    if (attempt.lastOperations !== undefined)
+      return Effect.flatMap(attempt.runLastOperations(), () => this.prepare(value))
     attempt.active = false
     this.result = Exit.succeed(value)
     // The request is in no batch, so it can't name a pending commit that it has read from. These commits must have

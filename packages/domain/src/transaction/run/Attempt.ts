@@ -96,6 +96,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   declare savepoint: Savepoint | undefined
   /** Only in a branch: called once, when the branch has merged or is discarded. */
   declare onEnd: ((isMerged: boolean) => void) | undefined
+  /** Only in the root: operations that run when the body has ended (`Looks.ts`). */
+  declare lastOperations: Array<(tx: TxView) => void> | undefined
   /** Only in a stale root: the defect with which the transaction ends, instead of running again. */
   declare refusal: Error | undefined
   /** Only in the root: the signal by which this attempt and its branches ask to wait. */
@@ -149,6 +151,13 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   /** The result of an effect that asks this attempt to wait for a change. */
   get retryExit(): Exit.Exit<never> {
     return Exit.die((this.root.retrySignal ??= new TransactionSignal("retry")))
+  }
+
+  /** Runs `lastOperations`, and then forgets them. */
+  runLastOperations(): Effect.Effect<void, StoreError> {
+    const operations = this.lastOperations ?? []
+    this.lastOperations = undefined
+    return Effect.forEach(operations, (run) => Effect.withFiber((fiber) => this.perform(run, fiber)), { discard: true })
   }
 
   /** Records that a fiber of the body asks to wait (`Tx.retry`). */

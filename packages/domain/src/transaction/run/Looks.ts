@@ -16,6 +16,7 @@ import { outsideTransactions } from "./outsideTransactions.ts"
 import type { TxView } from "./TxView.ts"
 
 interface Look {
+  readonly attempt: Attempt
   readonly ended: Latch.Latch
   exit?: Exit.Exit<ReadReply, StoreError>
 }
@@ -42,6 +43,14 @@ export const restartAfter = (tx: TxView, key: Key, upkeep: Effect.Effect<void, S
   return tx.reopen({ key, cell: undefined, refusal: undefined, firstSchema: undefined, renew })
 }
 
+/** Runs an operation after the body of a transaction of several operations. Returns whether this is such a transaction. */
+export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean => {
+  const { root, transaction } = asAttempt(tx)
+  if (transaction.isOneOperation) return false
+  ;(root.lastOperations ??= []).push(operation)
+  return true
+}
+
 /** The looks of one transaction. */
 export class Looks {
   readonly #byStart = new Map<Key, Look>()
@@ -50,7 +59,7 @@ export class Looks {
   begin(tx: TxView, range: Range): void {
     if (this.#byStart.has(range.start)) return
     const { engine, root, transaction } = asAttempt(tx)
-    const look: Look = { ended: Latch.makeUnsafe() }
+    const look: Look = { attempt: root, ended: Latch.makeUnsafe() }
     this.#byStart.set(range.start, look)
     const end = (exit: Exit.Exit<ReadReply, StoreError>) => {
       look.exit = exit
@@ -62,6 +71,15 @@ export class Looks {
     engine.fork(Effect.exit(Effect.onExit(sent, end)), true)
     // Cached reads would need a second round trip for their check.
     if (root.snapshot.state === "empty") root.distrustsCache = true
+  }
+
+  /** Forgets the looks of earlier attempts, and those from before a commit that this attempt may have seen. */
+  forgetOld(tx: TxView): void {
+    const { root } = asAttempt(tx)
+    for (const [start, { attempt, exit }] of this.#byStart) {
+      const isOlder = exit !== undefined && Exit.isSuccess(exit) && exit.value.version < root.version
+      if (attempt !== root || isOlder) this.#byStart.delete(start)
+    }
   }
 
   /** Whether the look has found a cell that the user may read. Like a read, it may make the operation run again. */

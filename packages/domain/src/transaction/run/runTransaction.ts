@@ -302,6 +302,12 @@ const handleBodyEnd = (
   exit: Exit.Exit<any, any>
 ): AnyEffect => {
   const { engine, fiber } = transaction
+  if (attempt.lastOperations !== undefined && attempt.active && attempt.stale === undefined) {
+    if (attempt.isBlocked(exit)) transaction.patience ??= "wanted"
+    return Effect.flatMap(Effect.exit(attempt.runLastOperations()), (last) =>
+      handleBodyEnd(transaction, attempt, self, Exit.isFailure(last) ? last : exit)
+    )
+  }
   fiber.setContext(transaction.context)
   if (attempt.isDecided === true) return finish(transaction, attempt, exit)
   const isBlocked = attempt.stale === undefined && attempt.isBlocked(exit)
