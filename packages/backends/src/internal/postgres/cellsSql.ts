@@ -8,13 +8,15 @@
  * So it is the lock of the store, and not the primary key, that keeps a key from having two rows.
  */
 
-/** An update that keeps its generation writes nothing to the index. So only one in so many begins another. */
-const updatesPerGeneration = 32
-
 /** A query for some columns of the cell of a key, in the store `head`. */
 export const findCell = (schema: string, columns: string, key: string): string =>
   `(select ${columns} from ${schema}.cells where store = head.id and key = ${key} order by generation desc limit 1)`
 
-/** The `SET` list that updates the row `t`. Without the hash, a key that changes at each odd version would never move on. */
+const currentPage = "substr(tidsend(t.ctid), 1, 4)"
+
+/**
+ * The `SET` list that updates the row `t`. Each generation costs an entry in the index. So a row begins one only after it has
+ * left its page, which a busy row does only while PostgreSQL can't remove the replaced ones.
+ */
 export const replaceCell = (version: string, value: string): string => `version = ${version}, value = ${value},
-      generation = case when hashint8(${version}) % ${updatesPerGeneration} = 0 then ${version} else t.generation end`
+      last_page = ${currentPage}, generation = case when t.last_page <> ${currentPage} then ${version} else t.generation end`

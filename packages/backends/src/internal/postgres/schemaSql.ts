@@ -108,8 +108,8 @@ create table ${schema}.cells (
   version bigint not null,
   value bytea not null,
   generation bigint not null default 0, -- the version of a recent write, by which a lookup skips replaced rows
-  -- Within a generation, a lookup meets the newest row first. Merged entries of the index would hide that order.
-  primary key (store, key, generation) with (deduplicate_items = off)
+  last_page bytea,                      -- where the row was before its last update
+  primary key (store, key, generation)
 ) with (fillfactor = 70, ${vacuumOften});
 
 -- One row for the start of the epoch, and one for each batch that changed cells. The last row has the version of the
