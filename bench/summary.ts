@@ -25,6 +25,13 @@ const orders = (work: string, store: string, workload: string): Row =>
     ...["READ COMMITTED", "SERIALIZABLE"].map((isolation) => `${workload}, beside ${isolation}`)
   )
 
+const quiet = (work: string, peer: string, workload: string): Row =>
+  row(
+    [`quiet processes ${work}, with a sync of 5 ms: 16; 64 of them`, "PostgreSQL", peer],
+    "quiet-clients",
+    ...[16, 64].map((clients) => `${workload}, ${clients} clients`)
+  )
+
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
@@ -32,6 +39,10 @@ export const rows: ReadonlyArray<Row> = [
   orders("orders, 4 processes", "Redis", `Redis, ${far}, plain`),
   orders("the same with counters for sums", "Redis", `Redis, ${far}, tuned`),
   inReadme(orders("orders, as functions of a server", "its server", `served, ${far}, functions`)),
+  inReadme(quiet("add jobs", "pg-boss", "add a job")),
+  inReadme(quiet("update entries", "SQL by hand", "an update")),
+  quiet("insert a row and a job by `add_job`", "pg-boss", "a row and a job by add_job"),
+  quiet("do that by `PostgresTx`", "pg-boss", "a row and a job by PostgresTx"),
   inReadme(
     row(
       ["one busy process adds jobs, on a fast disk", "PostgreSQL", "pg-boss"],
