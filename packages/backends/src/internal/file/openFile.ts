@@ -144,12 +144,15 @@ const badPath = (file: string, mustExist: boolean): string | undefined => {
 const noDatabase = 26
 
 /**
+ * SQLITE_IOERR_SHMLOCK and SQLITE_IOERR_SHMMAP: the file system has no shared memory. SQLITE_IOERR_SHMOPEN is not one of
+ * them, because a full or failing disk causes that.
+ */
+const sharedMemoryErrors = new Set([5130, 5386])
+
+/**
  * Explains an error of opening. Only SQLite reads the file's header. If this process opened and closed the file itself,
  * it would lose all its locks on it (fcntl(2)).
  */
-/** SQLITE_IOERR_SHMOPEN, SQLITE_IOERR_SHMLOCK and SQLITE_IOERR_SHMMAP: the file system has no shared memory. */
-const sharedMemoryErrors = new Set([4618, 5130, 5386])
-
 const openingError = (file: string, error: unknown): unknown => {
   if (sharedMemoryErrors.has(SqliteError.codeOf(error))) {
     const message = `The file system of ${file} can't share memory between processes, which a write-ahead log needs (SQLite code ${SqliteError.codeOf(error)}). It may be a network drive. Nothing was opened. Use a local disk, or journal: "rollback".`

@@ -23,7 +23,8 @@ const replay = `replay: WEFT_SEED=${seed}${isFullScale ? " WEFT_SCALE=full" : ""
 
 /** The calls to fail: `placesPerKind` of each kind, spread over a run. */
 const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prng: Prng) => {
-  const faults: Array<Fault> = []
+  // The first truncation is that of the shared memory, for which SQLite has a code of its own.
+  const faults: Array<Fault> = [{ call: "ftruncate", injection: "error=ENOSPC", when: "1" }]
   for (const call of calls) {
     for (const error of ["EIO", "ENOSPC"]) {
       // Once and for ever; the short form takes each of the two with half of the errors.
