@@ -98,7 +98,7 @@ it.each([
   ["priority queue", ranked]
 ])("%s: claims take no delayed item early, and pass over none that is due", async (_, source) => {
   const [delayed, others] = [items.slice(0, 8), items.slice(8)]
-  const urgent = { delay: 200, priority: -1 }
+  const urgent = { delay: 200, priority: source === ranked ? -1 : 0 }
   let dueMillis = 0
   const fill = Effect.gen(function* () {
     yield* source.offerAll(others)
