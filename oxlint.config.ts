@@ -115,7 +115,7 @@ const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   workflows: [...structures, "jobs"],
   admin: [...structures, "jobs", "locks", "coordination"],
   partitions: [...structures, "jobs", "admin"],
-  effect: [...structures, "jobs", "locks"]
+  effect: [...structures, "jobs", "locks", "workflows"]
 }
 
 const domainBan = (folder: string, more: ReadonlyArray<string> = []): Ban => {

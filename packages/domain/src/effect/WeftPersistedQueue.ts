@@ -23,12 +23,12 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { independently } from "../transaction/external/strayWrites.ts"
 import { Store } from "../transaction/Store.ts"
-import * as DJobs from "../jobs/DJobs.ts"
-import { withoutInbox } from "../jobs/inbox/handles.ts"
+import type * as DJobs from "../jobs/DJobs.ts"
 import * as DSet from "../collections/DSet.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import * as Tx from "../transaction/Tx.ts"
+import { itemQueue, TakeOverItem } from "../workflows/items.ts"
 
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */
@@ -78,10 +78,7 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
       const queueOf = (name: string): Queue => {
         const known = queues.get(name)
         if (known !== undefined) return known
-        const value = Schema.fromJsonString(Schema.Unknown)
-        const queue: Queue = withoutInbox(
-          DJobs.make(`${prefix}/${name}`, { value, retry, keepCompleted: Duration.infinity })
-        )
+        const queue = itemQueue(`${prefix}/${name}`, retry)
         queues.set(name, queue)
         return queue
       }
@@ -91,8 +88,14 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
           (cause) => new PersistedQueue.PersistedQueueError({ message: cause.message, cause })
         )
       return PersistedQueue.PersistedQueueStore.of({
-        offer: (options) =>
-          run(Tx.transact(Effect.andThen(names.add(options.name), offer(queueOf(options.name), options)))),
+        offer: Effect.fnUntraced(function* (options) {
+          const { element, id, name } = options
+          const add = (id: string, element: unknown) =>
+            Tx.transact(Effect.andThen(names.add(name), offer(queueOf(name), { ...options, id, element })))
+          const takeOver = yield* TakeOverItem
+          if (takeOver && (yield* takeOver({ store, queue: `${prefix}/${name}`, name, id, element, add }))) return
+          yield* run(add(id, element))
+        }),
         take: (options) => run(independently(take(queueOf(options.name), options))),
         cleanup: ({ failedTimeToLive, timeToLive }) =>
           run(

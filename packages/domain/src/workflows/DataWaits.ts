@@ -21,18 +21,18 @@ import * as DMap from "../collections/map/DMap.ts"
 import { existsKey } from "../core/sessions/SessionCells.ts"
 import * as Sessions from "../sessions/Sessions.ts"
 import { releaseInBackground } from "../transaction/run/eventually.ts"
-import { OnWait } from "../transaction/run/OnWait.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { type Entry, type Executions, Ref, together, Wait } from "./Executions.ts"
+import { type Entry, Ref } from "./entries.ts"
+import { DataWait, type Executions, together } from "./Executions.ts"
 import { forever } from "./outcomes.ts"
 
 /** A step that waits. `key` is the name of its entry, and `transact` runs a transaction of its kind, with its services. */
 export interface Probe {
   readonly key: string
-  readonly step: Effect.Effect<Entry, unknown, any>
-  readonly transact: <A>(body: Effect.Effect<A, unknown, any>) => Effect.Effect<A, unknown>
+  readonly step: Effect.Effect<Entry<"step">, unknown, any>
+  readonly transact: <A>(body: Effect.Effect<A, unknown, any>, onWait: () => void) => Effect.Effect<A, unknown>
 }
 
 /** How many executions of a dead watcher are woken at a time. */
@@ -51,28 +51,28 @@ export class DataWaits {
   readonly #executions: Executions
   /** The session of each watcher, or `null` if it has stopped. */
   readonly #watchers: DMap.DMap<string, string | null>
-  readonly #waits: DMap.DMap<Wait, Ref>
+  readonly #waits: DMap.DMap<DataWait, Ref>
 
   constructor(executions: Executions) {
     const { NullOr, String } = Schema
     this.#executions = executions
     this.#watchers = DMap.make(`${executions.name}/watchers`, { key: String, value: NullOr(String) })
-    this.#waits = DMap.make(`${executions.name}/waits`, { key: Wait, value: Ref })
+    this.#waits = DMap.make(`${executions.name}/waits`, { key: DataWait, value: Ref })
   }
 
   /** Ends the probes of a wait, in whichever process they are. Each run does this first. */
-  forget(wait: Wait) {
+  forget(wait: DataWait) {
     return this.#waits.remove(wait)
   }
 
-  #wake(wait: Wait) {
+  #wake(wait: DataWait) {
     return Tx.transact(
       Effect.flatMap(this.forget(wait), (ref) => (Option.isSome(ref) ? this.#executions.wake(ref.value) : Effect.void))
     )
   }
 
   /** The transaction of a probe. It reads the job last, so that a probe that waits hears of no other jobs. */
-  readonly #commit = Effect.fnUntraced({ self: this }, function* (wait: Wait, ref: Ref, { key, step }: Probe) {
+  readonly #commit = Effect.fnUntraced({ self: this }, function* (wait: DataWait, ref: Ref, { key, step }: Probe) {
     if ((yield* Tx.attempt).reason === "retry") return yield* Effect.fail(changed)
     if (!(yield* this.#waits.has(wait))) return
     const entry = yield* step
@@ -94,14 +94,13 @@ export class DataWaits {
    */
   readonly #probe = Effect.fnUntraced(
     { self: this },
-    function* (wait: Wait, ref: Ref, probe: Probe, permits: Semaphore.Semaphore) {
+    function* (wait: DataWait, ref: Ref, probe: Probe, permits: Semaphore.Semaphore) {
       const attempt = Effect.gen({ self: this }, function* () {
         const isIdle = Latch.makeUnsafe()
         const idle = () => void isIdle.openUnsafe()
-        const fiber = yield* Effect.forkChild(
-          Effect.provideService(probe.transact(this.#commit(wait, ref, probe)), OnWait, idle),
-          { startImmediately: true }
-        )
+        const fiber = yield* Effect.forkChild(probe.transact(this.#commit(wait, ref, probe), idle), {
+          startImmediately: true
+        })
         fiber.addObserver(idle)
         return yield* Effect.as(isIdle.await, fiber)
       })
@@ -130,9 +129,9 @@ export class DataWaits {
     /** Runs a transaction that suspends an execution, and then its probes. */
     return Effect.fnUntraced({ self: this }, function* <
       E
-    >(this: DataWaits, ref: Ref, probes: ReadonlyArray<Probe>, suspend: (wait: Wait) => Effect.Effect<void, E, Store | Tx.Transaction>) {
+    >(this: DataWaits, ref: Ref, probes: ReadonlyArray<Probe>, suspend: (wait: DataWait) => Effect.Effect<void, E, Store | Tx.Transaction>) {
       const session = (yield* Sessions.current(Store)).id
-      const wait: Wait = [(last = `${session}/${slot}`), engine.uniqueNumber()]
+      const wait: DataWait = [(last = `${session}/${slot}`), engine.uniqueNumber()]
       const all = probes.map((probe) => this.#probe(wait, ref, probe, permits))
       const wake = this.#wake(wait)
       const watch = Effect.flatMap(all.length === 1 ? all[0]! : Effect.raceAllFirst(all), (mustWake) =>

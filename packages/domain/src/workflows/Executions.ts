@@ -8,80 +8,34 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
+import type { StoreError } from "../backend/StoreError.ts"
 import { storeNow } from "../backend/storeTime.ts"
 import * as DMap from "../collections/map/DMap.ts"
 import * as DJobs from "../jobs/DJobs.ts"
 import { withoutInbox } from "../jobs/inbox/handles.ts"
 import { Store } from "../transaction/Store.ts"
-
-/** Names an execution. */
-export const Ref = Schema.Tuple([Schema.String, Schema.String])
-export type Ref = readonly [workflow: string, id: string]
-
-/**
- * What an entry of a journal records. `start`, `control` and `halt` occur once, with the name "".
- *
- * - `start`: the payload. `control`: a `Control`. `halt`: a `Halt`.
- * - `step`: the outcome of an activity. `clock`: when a durable sleep ends.
- * - `child`: that a child was started. `signal`: the outcome of a `DurableDeferred` or of a child.
- */
-export const Kind = Schema.Literals(["start", "control", "halt", "step", "clock", "child", "signal"])
-export type Kind = typeof Kind.Type
-
-export const Entry = Schema.Struct({
-  /** The store's time when the entry was made. */
-  at: Schema.Finite,
-  value: Schema.Json,
-  /** How many milliseconds a step has run before `at`. */
-  took: Schema.optionalKey(Schema.Finite),
-  /** Set for a signal that came before its execution. Such an entry expires. */
-  isEarly: Schema.optionalKey(Schema.Boolean),
-  /** Set for a signal that came after an interrupt or an `undo`. Only compensations get it. */
-  isLate: Schema.optionalKey(Schema.Boolean)
-})
-export type Entry = typeof Entry.Type
-
-/** Whether the function of an execution must stop, and who gets its outcome. Each checkpoint reads it. */
-export type Control = {
-  readonly interrupt?: { readonly at: number; readonly isUnsafe: boolean }
-  /** Set before the first compensation runs. From then on the execution can only end with a failure. */
-  readonly undo?: { readonly at: number; readonly outcome: Outcome }
-  readonly parents?: ReadonlyArray<Ref>
-}
-
-/** Why an execution has failed and stopped, and the steps and clocks that a resume forgets. */
-export type Halt = {
-  readonly defect: Schema.Json
-  readonly forget: ReadonlyArray<readonly [Kind, string]>
-  readonly isInCompensation: boolean
-}
-
-/** An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. */
-export type Outcome =
-  | { readonly value: Schema.Json }
-  | { readonly cause: ReadonlyArray<{ readonly error?: Schema.Json; readonly defect?: Schema.Json }> }
-
-export const Ending = Schema.Literals(["success", "failure", "defect", "interrupted"])
-export type Ending = typeof Ending.Type
+import { childSignal, Ending, Entry, isSameRef, Kind, type Outcome, type Owned, type Parents, Ref } from "./entries.ts"
+import { itemQueue } from "./items.ts"
+import type { Change } from "./Journal.ts"
 
 /** Names one wait for data, and who watches it (`DataWaits.ts`). */
-export const Wait = Schema.Tuple([Schema.String, Schema.Int])
-export type Wait = readonly [watcher: string, number: number]
+export const DataWait = Schema.Tuple([Schema.String, Schema.Int])
+export type DataWait = readonly [watcher: string, number: number]
 
 /** The value of an execution's job: what the last run has waited for. */
 const Suspension = Schema.Struct({
   /** The first few of these, each made by `labelOf`. */
   waitsFor: Schema.optionalKey(Schema.Array(Schema.String)),
   /** Set if a step waits for data. */
-  wait: Schema.optionalKey(Wait)
+  wait: Schema.optionalKey(DataWait)
 })
 export type Suspension = typeof Suspension.Type
 
-/** Names an entry within its journal. */
-export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
+type Key = readonly [workflow: string, id: string, Kind, name: string]
+export type Stored = ReadonlyArray<readonly [Key, Entry]>
 
-/** The name of the signal that has the outcome of a child. */
-export const childSignal = ([workflow, id]: Ref): string => `child/${workflow}/${id}`
+/** Most entries of a journal that one transaction deletes. */
+const maxDeleted = 500
 
 /** Makes the job of an execution dead, so that the execution waits for `resume`. After any other error it is retried. */
 export class WorkflowFailed extends Schema.TaggedError<WorkflowFailed>()("WorkflowFailed", {
@@ -107,18 +61,26 @@ export const now: Effect.Effect<number, never, Store> = Effect.flatMap(Store, ({
 /** The methods that change something must run inside a transaction. */
 export class Executions {
   readonly name: string
-  readonly journal: DMap.DMap<readonly [workflow: string, id: string, Kind, name: string], Entry>
+  readonly journal: DMap.DMap<Key, Entry>
+  /** The signals and interrupts that no run has moved to the journal yet. So a run reads and hears only what is new. */
+  readonly inbox: DMap.DMap<Key, Entry>
+  /** A copy of each entry of this kind, so that `weft problems` need not read journals. */
+  readonly unsettled: DMap.DMap<Ref, Entry>
   /** Callers wait for these. In the journal, each step of each execution would be reported to their processes. */
   readonly results: DMap.DMap<Ref, Entry>
   /** The executions that have a result, in the order in which they expire. */
   readonly ended: DMap.DMap<readonly [workflow: string, at: number, id: string], Ending>
   readonly #queues = new Map<string, Queue>()
+  readonly #itemQueues = new Map<string, DJobs.DJobs<unknown>>()
   readonly #limits: Limits
 
   constructor(name: string, limits: Limits = {}) {
     const { Finite, String, Tuple } = Schema
     this.name = name
-    this.journal = DMap.make(`${name}/journal`, { key: Tuple([String, String, Kind, String]), value: Entry })
+    const entries = { key: Tuple([String, String, Kind, String]), value: Entry }
+    this.journal = DMap.make(`${name}/journal`, entries)
+    this.inbox = DMap.make(`${name}/inbox`, entries)
+    this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry })
     this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry })
     this.ended = DMap.make(`${name}/ended`, { key: Tuple([String, Finite, String]), value: Ending })
     this.#limits = limits
@@ -145,37 +107,125 @@ export class Executions {
     )
   }
 
-  control(ref: Ref) {
-    // The cast is right, because only `changeControl` writes this entry.
-    return Effect.map(this.journal.get([...ref, "control", ""]), (entry) =>
-      Option.isSome(entry) ? (entry.value.value as Control) : {}
+  #itemQueue(name: string): DJobs.DJobs<unknown> {
+    let queue = this.#itemQueues.get(name)
+    if (queue === undefined) this.#itemQueues.set(name, (queue = itemQueue(name)))
+    return queue
+  }
+
+  /** Returns the inbox of an execution. Entries of one millisecond get fractions, in the order of their commits. */
+  readonly arrivals = Effect.fnUntraced({ self: this }, function* (ref: Ref) {
+    const all: Stored = yield* this.inbox.entries({ prefix: ref })
+    if (new Set(all.map(([, { at }]) => at)).size === all.length) return all
+    const found = yield* Effect.forEach(all, ([key]) => this.inbox.getVersioned(key), together)
+    return all
+      .map(([key, entry], i) => ({ key, entry, version: Option.getOrUndefined(found[i]!)?.version ?? 0 }))
+      .sort((a, b) => a.version - b.version)
+      .map(({ entry, key }, i) => [key, { ...entry, at: entry.at + i / all.length }] as const)
+  })
+
+  write(ref: Ref, changes: ReadonlyArray<Change>) {
+    const writes = changes.flatMap(({ entry, isFromInbox, kind, name }) => {
+      const key = [...ref, kind, name] as const
+      const all: Array<Effect.Effect<unknown, StoreError, Store>> = [
+        entry ? this.journal.set(key, entry) : this.journal.remove(key)
+      ]
+      if (isFromInbox) all.push(this.inbox.remove(key))
+      if (kind === "unsettled") all.push(entry ? this.unsettled.set(ref, entry) : this.unsettled.remove(ref))
+      return all
+    })
+    return Effect.all(writes, { concurrency: writes.length, discard: true })
+  }
+
+  parents(ref: Ref): Effect.Effect<Parents, StoreError, Store> {
+    // The cast is right, because the kind of an entry says what it has.
+    return Effect.map(this.journal.get([...ref, "parents", ""]), (entry) =>
+      Option.isSome(entry) ? (entry.value.value as Parents) : { all: [] }
     )
   }
 
-  readonly changeControl = Effect.fnUntraced(
-    { self: this },
-    function* (ref: Ref, change: (before: Control) => Control) {
-      const value = change(yield* this.control(ref))
-      yield* this.journal.set([...ref, "control", ""], { at: yield* now, value })
-    }
-  )
+  #setParents(ref: Ref, all: Parents["all"], owner: Ref | undefined) {
+    const value: Parents = { all, ...(owner && { owner }) }
+    return Effect.flatMap(now, (at) => this.journal.set([...ref, "parents", ""], { at, value }))
+  }
 
-  /** Starts an execution, unless it exists. Returns its result if it has one. Otherwise `parent` gets it as a signal. */
-  readonly start = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json, parent?: Ref) {
+  /** Starts an execution, unless it exists. Returns whether it is new. */
+  readonly start = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json) {
     const key = [...ref, "start", ""] as const
     const [{ job, result }, exists] = yield* Effect.all([this.find(ref), this.journal.has(key)], together)
-    if (result !== undefined) return result
+    if (result !== undefined) return false
     // An operator may have removed the job. The steps in the journal belong to the first payload.
     if (!exists) yield* this.journal.set(key, { at: yield* now, value: payload })
     if (job === undefined) yield* this.queue(ref[0]).add({}, { id: ref[1] })
-    if (parent !== undefined)
-      yield* this.changeControl(ref, (control) => ({ ...control, parents: [...(control.parents ?? []), parent] }))
-    return undefined
+    return !exists
   })
 
   /**
+   * Starts a child that the journal of `parent` does not have. Returns its outcome if it has one. Otherwise the parent gets
+   * that as a signal. A child that has ended under the same owner was stopped, or its owner has forgotten it. It starts anew.
+   */
+  readonly startChild = Effect.fnUntraced({ self: this }, function* (ref: Ref, payload: Schema.Json, parent: Ref) {
+    const [{ result }, before] = yield* Effect.all([this.find(ref), this.parents(ref)], together)
+    if (result !== undefined) {
+      // The cast is right, because each result is an outcome.
+      if (!isSameRef(before.owner, parent)) return result.value as Outcome
+      while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
+    }
+    if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
+    if (yield* this.#isAbove(ref, parent)) {
+      const defect = `${ref[0]}.execute: execution "${ref[1]}" cannot await itself, also not through a child. Give the child another idempotency key`
+      return { cause: [{ defect }] } satisfies Outcome
+    }
+    yield* this.#setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
+    return undefined
+  })
+
+  /** Whether `ref` is `other`, or one of its ancestors. */
+  readonly #isAbove = Effect.fnUntraced({ self: this }, function* (ref: Ref, other: Ref) {
+    const seen = [other]
+    for (const each of seen) {
+      if (isSameRef(each, ref)) return true
+      for (const above of (yield* this.parents(each)).all)
+        if (!seen.some((it) => isSameRef(it, above))) seen.push(above)
+    }
+    return false
+  })
+
+  /** Lets an execution outlive its parents. */
+  disown(ref: Ref) {
+    return Effect.flatMap(this.parents(ref), ({ all, owner }) =>
+      owner ? this.#setParents(ref, all, undefined) : Effect.void
+    )
+  }
+
+  /** Stops work that `ref` owns under `name`, and returns its new state. A child that others need goes on for them. */
+  readonly release = Effect.fnUntraced({ self: this }, function* (ref: Ref, name: string, owned: Owned) {
+    if (yield* this.inbox.has([...ref, "signal", name])) return "stopping"
+    if ("item" in owned) {
+      const [queue, id] = [this.#itemQueue(owned.item[0]), owned.item[1]]
+      const job = Option.getOrUndefined(yield* queue.get(id))
+      // An item that has begun may have taken effect, so it runs to its end.
+      if (job !== undefined && job.attempts > 0 && job.finishedMillis === undefined) return "stopping"
+      if (job !== undefined) yield* queue.remove(id)
+      return "stopped"
+    }
+    const { all, owner } = yield* this.parents(owned.child)
+    const others = all.filter((each) => !isSameRef(each, ref))
+    if (isSameRef(owner, ref) && others.length === 0)
+      return (yield* this.resume(owned.child, "safe")) ? "stopping" : "stopped"
+    if (others.length < all.length)
+      yield* this.#setParents(owned.child, others, isSameRef(owner, ref) ? others[0] : owner)
+    return "stopped"
+  })
+
+  /** Whether the journal or the inbox has an entry. */
+  #has(key: Key) {
+    return Effect.map(Effect.all([this.journal.has(key), this.inbox.has(key)], together), (both) => both.includes(true))
+  }
+
+  /**
    * Stores a signal, unless it has a value already, and wakes its execution. A run in progress needs no wake-up, because
-   * it suspends only if the signals that it has missed are still absent.
+   * it suspends only if its inbox is empty.
    *
    * If the execution does not exist, the signal is kept for `earlyMillis`, or dropped without that.
    */
@@ -184,17 +234,14 @@ export class Executions {
     function* (ref: Ref, name: string, value: Schema.Json, earlyMillis?: number) {
       const key = [...ref, "signal", name] as const
       const queue = this.queue(ref[0])
-      const [job, isKnown, { interrupt, undo }] = yield* Effect.all(
-        [queue.get(ref[1]), this.journal.has(key), this.control(ref)],
-        together
-      )
+      const [job, isKnown] = yield* Effect.all([queue.get(ref[1]), this.#has(key)], together)
       if (isKnown) return
-      const entry = { at: yield* now, value, ...((interrupt ?? undo) && { isLate: true }) }
+      const entry = { at: yield* now, value }
       if (Option.isSome(job)) {
-        yield* this.journal.set(key, entry)
+        yield* this.inbox.set(key, entry)
         if (job.value.state === "delayed") yield* queue.retry(ref[1])
       } else if (earlyMillis !== undefined && !(yield* this.results.has(ref)))
-        yield* this.journal.set(key, { ...entry, isEarly: true }, { timeToLive: earlyMillis })
+        yield* this.inbox.set(key, entry, { timeToLive: earlyMillis })
     }
   )
 
@@ -215,12 +262,9 @@ export class Executions {
     const { job, result } = yield* this.find(ref)
     // The journal decides whether the execution exists, because an operator may have removed its job.
     if (result !== undefined || !(yield* this.journal.has([...ref, "start", ""]))) return false
-    if (interrupt !== undefined) {
-      const first = { at: yield* now, isUnsafe: false }
-      yield* this.changeControl(ref, (was) => ({
-        ...was,
-        interrupt: { ...(was.interrupt ?? first), ...(interrupt === "unsafe" && { isUnsafe: true }) }
-      }))
+    for (const name of interrupt === undefined ? [] : interrupt === "safe" ? [""] : ["", "unsafe"]) {
+      const key = [...ref, "interrupt", name] as const
+      if (!(yield* this.#has(key))) yield* this.inbox.set(key, { at: yield* now, value: null })
     }
     if (interrupt === "unsafe" && job?.state === "active") yield* this.queue(workflow).cancel(id)
     const value = Option.getOrElse(job?.value ?? Option.none(), () => ({}))
@@ -236,6 +280,33 @@ export class Executions {
     if (Option.isSome(yield* queue.get(ref[1]))) yield* queue.remove(ref[1])
     yield* this.results.set(ref, { at, value: outcome })
     yield* this.ended.set([ref[0], at, ref[1]], ending)
-    for (const parent of (yield* this.control(ref)).parents ?? []) yield* this.signal(parent, childSignal(ref), outcome)
+    for (const parent of (yield* this.parents(ref)).all) yield* this.signal(parent, childSignal(ref), outcome)
+  })
+
+  /**
+   * Deletes a part of an execution that has ended, and returns whether more is left. The result goes last. Until then the
+   * execution counts as ended, so no new one gets a part of its journal.
+   */
+  readonly deleteSome = Effect.fnUntraced({ self: this }, function* (key: readonly [string, number, string]) {
+    const { ended, inbox, journal, results } = this
+    const ref = [key[0], key[2]] as const
+    const page = { prefix: ref, limit: maxDeleted }
+    const [exists, keys, unread] = yield* Effect.all(
+      [ended.has(key), journal.keys(page), inbox.keys(page), results.has(ref)],
+      together
+    )
+    // Another process was faster, and the journal may be that of a new execution.
+    if (!exists) return false
+    for (const entry of yield* journal.getMany(keys.filter(([, , kind]) => kind === "owned"))) {
+      // The cast is right, because the kind of an entry says what it has.
+      const owned = Option.getOrThrow(entry).value as Owned
+      if ("item" in owned) yield* this.#itemQueue(owned.item[0]).remove(owned.item[1])
+    }
+    const isMore = keys.length === maxDeleted || unread.length === maxDeleted
+    // Its owner must recognize a child until that is gone.
+    yield* journal.removeMany(isMore ? keys.filter(([, , kind]) => kind !== "parents") : keys)
+    if (unread.length > 0) yield* inbox.removeMany(unread)
+    if (!isMore) yield* Effect.all([results.removeMany([ref]), ended.removeMany([key])])
+    return isMore
   })
 }

@@ -1,61 +1,55 @@
 /**
- * Finds the failed steps that have stopped an execution or a compensation, so that a resume can run them again.
+ * The failures with which a branch would end if it failed now, so that a resume can run their work again. Pure.
  *
  * `Activity.retry` stores the failure of each attempt, so a plain replay would fail in the same way. But a failure that the
  * workflow has handled must stay. If the workflow has paid by invoice after the card was declined, a resume must not try
  * the card again.
  */
-import * as Cause from "effect/Cause"
-import * as Exit from "effect/Exit"
-import type { Halt } from "./Executions.ts"
-
-/** The steps and clocks that `Activity.retry` makes for its schedule. */
-const ofSchedule = /^(DurableClock\/)?Activity\.retry\//
 
 interface Failed {
-  readonly attempts: ReadonlyArray<number>
+  readonly attempt: number
+  /** Of the failure, and of the timers that have followed it. */
+  readonly labels: Array<string>
   readonly error: unknown
-  /** The value of `#progress` when the last attempt failed. */
-  readonly progress: number
 }
 
 export class UnhandledFailures {
-  /** By the name of the activity, the latest failure last. An activity that has succeeded in the end is not here. */
-  readonly #failed = new Map<string, Failed>()
-  #progress = 0
+  /** The last failure of each attempt, in their order. */
+  #failed: Array<Failed> = []
+  #hasGoneOn = false
 
-  /** Notes that the workflow asks for a step, a signal or a child. So it has gone on after all earlier failures. */
-  asks(name: string): void {
-    if (!ofSchedule.test(name)) this.#progress++
+  add(failed: Failed): void {
+    this.#failed = [...this.#failed.filter(({ attempt }) => attempt < failed.attempt), failed]
+    this.#hasGoneOn = false
   }
 
-  /** Notes that a compensation begins. The failures before it are not its own. */
-  clear(): void {
-    this.#failed.clear()
+  /** Adds what follows from the last failure: a timer of its retry, or the stored failure of its race. */
+  addToLast(label: string): void {
+    this.#failed.at(-1)?.labels.push(label)
   }
 
-  gets(name: string, attempt: number, exit: Exit.Exit<unknown, unknown>): void {
-    const attempts = [...(this.#failed.get(name)?.attempts ?? []), attempt]
-    this.#failed.delete(name)
-    if (Exit.isFailure(exit))
-      this.#failed.set(name, { attempts, error: Cause.squash(exit.cause), progress: this.#progress })
+  /** Takes over the failures of a branch that has ended with `error`. */
+  inherit(inner: UnhandledFailures, error: unknown): void {
+    for (const failed of inner.#behind(error)) this.add(failed)
   }
 
-  /**
-   * Returns the entries of the activities after whose failure the workflow has asked for nothing. Another branch may have
-   * gone on meanwhile, so the last activity that has failed with the workflow's own `error` counts, too.
-   */
-  entries(error: unknown): Halt["forget"] {
-    const all = [...this.#failed]
-    const last = all.filter(([, failed]) => failed.progress === this.#progress)
-    const unhandled = last.length > 0 ? last : all.filter(([, failed]) => failed.error === error).slice(-1)
-    return unhandled.flatMap(([name, { attempts }]) =>
-      attempts.flatMap((attempt): Halt["forget"] => [
-        ["step", `${name}/${attempt}`],
-        ["step", `Activity.retry/${name}/${attempt}/1`],
-        ["step", `DurableClock/Activity.retry/${name}/${attempt}/1`],
-        ["clock", `DurableClock/Activity.retry/${name}/${attempt}`]
-      ])
-    )
+  /** Notes that the branch asks for something else. It has handled the failures, unless it is in their next attempt. */
+  goOn(): void {
+    this.#hasGoneOn = true
+  }
+
+  /** Notes that a step with a compensation has succeeded. Each replay must reach it, so the way there must stay. */
+  keepWayHere(): void {
+    this.#failed = this.#hasGoneOn ? [] : this.#failed.slice(-1)
+  }
+
+  /** A branch may run a step, and then fail with the error from before, as in `Effect.tapError`. */
+  #behind(error: unknown): ReadonlyArray<Failed> {
+    return !this.#hasGoneOn || this.#failed.at(-1)?.error === error ? this.#failed : []
+  }
+
+  /** Returns the labels that a resume must forget if the branch ends with `error`. */
+  labelsBehind(error: unknown): Array<string> {
+    return this.#behind(error).flatMap(({ labels }) => labels)
   }
 }

@@ -11,6 +11,7 @@
  * - **Starts, signals, `interrupt` and `resume` join your transaction.**
  * - **A plain activity runs at least once.** With `ClusterSchema.WithTransaction` or `Transact`, its writes and its result
  *   are one commit, so they count exactly once. Such a step can wait for data with `Tx.retry`.
+ * - **An execution that fails undoes what it has done**, also in branches that have lost a race, and stops its children.
  * - **An outage or a bad deploy stalls an execution**, and never ends it.
  * - **A suspended execution holds no worker.**
  *
@@ -32,15 +33,17 @@ import { wholeOption } from "../transaction/run/numbers.ts"
 import { isInTransaction } from "../transaction/run/runTransaction.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { awaitChild, deferredResult, detachChild, scheduleClock, signalItself } from "./arrivals.ts"
+import { deferredResult, scheduleClock, signalItself } from "./arrivals.ts"
+import { awaitChild, startChild } from "./children.ts"
 import { DataWaits } from "./DataWaits.ts"
-import { Executions, type Halt, type Ref } from "./Executions.ts"
+import type { Halt, Ref } from "./entries.ts"
+import { Executions } from "./Executions.ts"
 import { expire } from "./expiry.ts"
 import { handleJob } from "./handleJob.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec } from "./outcomes.ts"
 import { CurrentRun, type WorkflowRun, type Shared } from "./WorkflowRun.ts"
-import { runStep, suspended } from "./steps.ts"
-import { checkEffectInternals } from "./effectInternals.ts"
+import { runStep } from "./steps.ts"
+import { makeRecognizer } from "./effectInternals.ts"
 import { isOutage } from "../backend/errors.ts"
 
 export { Transact, type Transactor } from "./steps.ts"
@@ -62,6 +65,13 @@ export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
   readonly keep?: Duration.Input | undefined
   /** Most steps, sleeps, signals and children of one execution. Beyond that, it stops as failed. Default: 10,000. */
   readonly maxJournalEntries?: number | undefined
+  /** Most bytes of one execution's payload, results and signals, as JSON. Beyond that, it stops as failed. Default: 16 MiB. */
+  readonly maxJournalBytes?: number | undefined
+  /**
+   * How long a step, a child or a queued item may go on after its branch has ended, until `weft problems` reports it. The
+   * execution still waits for it. Default: 5 minutes.
+   */
+  readonly settleTime?: Duration.Input | undefined
 }
 
 type Engine = WorkflowEngine.WorkflowEngine["Service"]
@@ -78,17 +88,19 @@ const inRun = <A, R>(
     run === undefined ? Effect.die(new Error("Activities and durable waits work only inside a workflow")) : use(run)
   )
 
-/** The engine's interface has no errors. Inside a workflow an error ends the run, and elsewhere it is a defect. */
-const guarded = <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>): Effect.Effect<A> =>
-  Effect.flatMap(
-    runOf(shared),
-    (run) => run?.guard(self) ?? Effect.orDie(Effect.provideService(self, Store, shared.store))
-  )
+/**
+ * The engine's interface has no errors. Inside a workflow an error ends the run, and elsewhere it is a defect. So it is in
+ * a transaction, because a step that waits for data outlives its run.
+ */
+const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.Effect<A, E, Store>) {
+  const run = isInTransaction(yield* Effect.context()) ? undefined : yield* runOf(shared)
+  return yield* run?.guard(self) ?? Effect.orDie(Effect.provideService(self, Store, shared.store))
+})
 
 const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
   const { job, result } = yield* executions.find(ref)
   if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
-  if (job?.state === "delayed" && job.failure === undefined) return suspended
+  if (job?.state === "delayed" && job.failure === undefined) return new Workflow.Suspended({})
   if (job?.state !== "dead" && job?.state !== "cancelled") return undefined
   const halt = Option.getOrUndefined(yield* executions.journal.get([...ref, "halt", ""]))
   // The cast is right, because the kind of an entry says what it has.
@@ -117,16 +129,8 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
-    const isJoining = isInTransaction(yield* Effect.context())
-    if (isJoining && !discard) {
-      const message = `Workflow "${workflow._tag}" starts after the commit, so a transaction can't wait for it. Use { discard: true }`
-      return yield* Effect.die(new Error(message))
-    }
-    const run = isJoining ? undefined : yield* runOf(shared)
-    if (run !== undefined)
-      return yield* discard ? detachChild(run, ref, payload) : awaitChild(run, workflow, ref, payload)
     const start = Tx.transact(executions.start(ref, payload))
-    if (discard) return yield* guarded(shared, start)
+    if (discard) return yield* Effect.asVoid(guarded(shared, start))
     yield* wait(start)
     if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
     // The caller's schedule limits how long it waits for a suspended execution.
@@ -147,19 +151,55 @@ const forCallers = (shared: Shared, closed: Effect.Effect<never>): Omit<Workflow
   }
 }
 
+/** Effect would interrupt a child only together with the whole function. So its own `execute` serves only other callers. */
+const withChildren = (shared: Shared, ofCallers: Engine["execute"]): Engine["execute"] =>
+  Effect.fnUntraced(function* (workflow, options): Effect.fn.Return<any, any, any> {
+    const { detached = false, discard = false, executionId } = options
+    if (!discard && isInTransaction(yield* Effect.context())) {
+      const message = `Workflow "${workflow._tag}" starts after the commit, so a transaction can't wait for it. Use { discard: true }`
+      return yield* Effect.die(new Error(message))
+    }
+    const run = yield* runOf(shared)
+    if (run === undefined || (detached && !discard)) return yield* ofCallers(workflow, options)
+    const child: Ref = [workflow._tag, executionId]
+    const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(options.payload))
+    return yield* discard
+      ? Effect.as(startChild(run, child, payload, detached), executionId)
+      : awaitChild(run, workflow, child, payload)
+  })
+
+const makeShared = Effect.fnUntraced(function* (options: Options) {
+  const {
+    maxActive,
+    maxJournalBytes = 16 * 2 ** 20,
+    maxJournalEntries = 10_000,
+    rateLimit,
+    settleTime = "5 minutes"
+  } = options
+  wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
+  wholeOption("maxJournalBytes of WeftWorkflow", maxJournalBytes, 1)
+  const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
+  return {
+    store: yield* Store,
+    executions,
+    dataWaits: new DataWaits(executions),
+    recognizer: yield* makeRecognizer,
+    maxJournalEntries,
+    maxJournalBytes,
+    settleMillis: Math.min(millisOption("settleTime of WeftWorkflow", settleTime), Number.MAX_SAFE_INTEGER),
+    reported: new Set<string>()
+  } satisfies Shared
+})
+
 type ForRuns = "register" | "activityExecute" | "deferredResult" | "deferredDone" | "scheduleClock"
 
 const make = Effect.fnUntraced(function* (options: Options) {
-  const { concurrency = 100, grace, keep = "30 days", maxActive, maxJournalEntries = 10_000, rateLimit } = options
+  const { concurrency = 100, grace, keep = "30 days" } = options
   const keepMillis = millisOption("keep of WeftWorkflow", keep)
   if (keepMillis === 0) throw new RangeError("keep of WeftWorkflow must be longer than 0 ms")
   wholeOption("concurrency of WeftWorkflow", concurrency, 1)
-  wholeOption("maxJournalEntries of WeftWorkflow", maxJournalEntries, 1)
-  yield* checkEffectInternals
-  const [store, scope] = [yield* Store, yield* Effect.scope]
-  const executions = new Executions(options.name ?? "workflow", { maxActive, rateLimit })
-  const dataWaits = new DataWaits(executions)
-  const shared: Shared = { store, executions, dataWaits, maxJournalEntries, reported: new Set() }
+  const [shared, scope] = [yield* makeShared(options), yield* Effect.scope]
+  const { dataWaits, executions, store } = shared
   const closed = Deferred.makeUnsafe<never>()
   yield* Effect.addFinalizer(() => Deferred.interrupt(closed))
   const chores: ReadonlyArray<Effect.Effect<void, StoreError, Store>> =
@@ -183,21 +223,23 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const outcome = yield* encodeExit(deferred, given.exit)
     const run = yield* runOf(shared)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
-    if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, outcome)
+    if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
     yield* guarded(shared, Tx.transact(executions.signal([workflowName, executionId], name, outcome, keepMillis)))
   })
   // Effect would decode each outcome itself, and turn one that it can't read into a defect. So these three methods replace
   // those of `makeUnsafe`, which never calls its own.
   const unused = () => Effect.never
+  const ofEffect = WorkflowEngine.makeUnsafe({
+    ...forCallers(shared, Deferred.await(closed)),
+    register,
+    scheduleClock: (_, { clock }) => inRun(shared, (run) => scheduleClock(run, clock)),
+    activityExecute: unused,
+    deferredResult: unused,
+    deferredDone: unused
+  })
   const engine: Engine = {
-    ...WorkflowEngine.makeUnsafe({
-      ...forCallers(shared, Deferred.await(closed)),
-      register,
-      scheduleClock: (_, { clock }) => inRun(shared, (run) => scheduleClock(run, clock)),
-      activityExecute: unused,
-      deferredResult: unused,
-      deferredDone: unused
-    }),
+    ...ofEffect,
+    execute: withChildren(shared, ofEffect.execute),
     activityExecute: (activity, attempt) => inRun(shared, (run) => runStep(run, activity, attempt)),
     deferredResult: (deferred) => inRun(shared, (run) => deferredResult(run, deferred)),
     deferredDone

@@ -1,260 +1,326 @@
-/** One run of an execution, in the process that has its job: a replay of its journal, and then new steps. */
+/**
+ * One run of an execution, in the process that has its job: a replay of its journal, and then new work.
+ *
+ * A branch that asks for a step, a signal, a sleep or a child only joins the list of waits, and blocks. `drive.ts` starts
+ * work and ends the waits, one at a time. So no branch sees a suspension until the whole run is closed.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Fiber from "effect/Fiber"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
-import type * as Schema from "effect/Schema"
-import * as Scope from "effect/Scope"
-import type * as Workflow from "effect/workflow/Workflow"
-import * as WorkflowEngine from "effect/workflow/WorkflowEngine"
-import { StoreError } from "../backend/StoreError.ts"
+import type { SchedulerDispatcher } from "effect/Scheduler"
+import * as Activity from "effect/workflow/Activity"
+import * as Workflow from "effect/workflow/Workflow"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { Store } from "../transaction/Store.ts"
-import * as Tx from "../transaction/Tx.ts"
-import { ArrivalOrder, quietTurns } from "./ArrivalOrder.ts"
-import type { DataWaits, Probe } from "./DataWaits.ts"
-import {
-  type Control,
-  type Entry,
-  type Executions,
-  type Halt,
-  type Kind,
-  labelOf,
-  now,
-  type Ref,
-  together,
-  WorkflowFailed
-} from "./Executions.ts"
-import { stalls } from "./outcomes.ts"
-import { UnhandledFailures } from "./UnhandledFailures.ts"
-import { makeInstance } from "./effectInternals.ts"
-import { isOutage } from "../backend/errors.ts"
-
-export type Instance = WorkflowEngine.WorkflowInstance["Service"]
+import { type Branch, onRun } from "./Branch.ts"
+import { Branches } from "./Branches.ts"
+import type { DataWaits } from "./DataWaits.ts"
+import { Debts } from "./Debts.ts"
+import { type AnyExit, type AnyFiber, isInterruptible, type Recognizer } from "./effectInternals.ts"
+import { type Entry, isFailure, isTimer, labelOf, type Path, prefixes, type Ref } from "./entries.ts"
+import type { Executions } from "./Executions.ts"
+import { History, idOf } from "./History.ts"
+import type { Journal } from "./Journal.ts"
+import { decodeExit, type Schemas } from "./outcomes.ts"
+import { OwnedWork } from "./OwnedWork.ts"
+import { RunStorage } from "./RunStorage.ts"
+import { describe } from "./timeline.ts"
+import type { HeadStart, Request, Wait } from "./Wait.ts"
 
 /** What all runs of an engine share. */
 export interface Shared {
   readonly store: Store.Shape
   readonly executions: Executions
   readonly dataWaits: DataWaits
+  readonly recognizer: Recognizer
   readonly maxJournalEntries: number
-  /** The repeated names that this process has reported. */
+  readonly maxJournalBytes: number
+  readonly settleMillis: number
+  /** The warnings that this process has logged. */
   readonly reported: Set<string>
 }
 
-type Stored = ReadonlyArray<readonly [readonly [string, string, Kind, string], Entry]>
+/**
+ * | state | when | starts |
+ * | --- | --- | --- |
+ * | `running` | at first | all work |
+ * | `stopping` | an interrupt is known, and the function has not got it yet | only steps that had begun |
+ * | `unwinding` | the function is interrupted, or has ended | the work of its handlers |
+ * | `collecting` | an earlier run has begun to undo, and the function is replayed for its compensations | nothing |
+ * | `finalizing` | a compensation or another finalizer runs. `pays` is its debt | all work |
+ * | `closed` | the run suspends or ends. With `broken`, its job fails | nothing |
+ */
+export type State =
+  | { readonly _tag: "running" | "stopping" | "unwinding" | "collecting" }
+  | { readonly _tag: "finalizing"; readonly pays: string | undefined }
+  | { readonly _tag: "closed"; readonly broken?: Cause.Cause<unknown> }
 
 export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
 })
 
-/** Most repeated names that a process remembers. Names may contain data, so there may be any number of them. */
+/** The step in whose code a fiber is. */
+export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/WeftWorkflow/CurrentStep", {
+  defaultValue: () => undefined
+})
+
+/** Most warnings that a process remembers. Names may contain data, so there may be any number of them. */
 const maxReported = 1_000
+
+/** Interrupts the calling fiber, even in a finalizer. No handler of errors can catch that. */
+const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
+  Workflow.suspend(Context.getUnsafe(fiber.context, WorkflowInstance))
+)
 
 export class WorkflowRun {
   readonly shared: Shared
   readonly ref: Ref
   readonly job: DJobs.Run<unknown, Store, number>
-  readonly instance: Instance
-  /** Has the fibers that watch for arrivals. It closes when the workflow's fiber has ended. */
-  readonly scope = Scope.makeUnsafe()
-  readonly preemption = WorkflowEngine.makeDeferredState()
-  readonly order: ArrivalOrder
-  readonly failures = new UnhandledFailures()
-  /** The step whose failure has stopped a workflow with `SuspendOnFailure`. Such a failure has no entry. */
-  haltedStep: string | undefined
-  readonly failedCompensations: Array<{ readonly cause: Cause.Cause<never>; readonly forget: Halt["forget"] }> = []
-  /** The names of the signals that a branch has asked for in vain. Each tells whether a branch still waits for it. */
-  readonly missed = new Map<string, () => boolean>()
-  /** The steps that wait for data, by the names of their entries. */
-  readonly probes = new Map<string, Probe>()
-  control: Control = {}
-  /** Whether the workflow's function has returned, failed or suspended. Only its finalizers run from then on. */
-  hasBodyEnded = false
-  /** Whether the function has an outcome, so that its compensations and other finalizers run. */
-  isEnding = false
-  /** The store's time just before the signals were read. A clock that is due later might pass an unread signal. */
-  knownMillis = 0
-  /** Whether the run has waited for anything since it has read the journal, so that new signals are likely. */
-  isLive = false
-  /** Why this run can't go on. Nothing that the workflow does from then on is its outcome. */
-  broken: Cause.Cause<unknown> | undefined
-  fiber: Fiber.Fiber<unknown, unknown> | undefined
-  /** The first outcome of each new step. Steps with one name may run side by side, and a replay finds only one entry. */
-  readonly outcomes = new Map<string, Entry>()
-  readonly #entries = new Map<string, Entry>()
-  readonly #asked = new Set<string>()
-  /** The names of clocks that are not stored yet. The next commit takes them along. */
-  readonly #newClocks = new Set<string>()
-  #hasAdvanced = false
-  #stepsInFlight = 0
-  readonly #noSteps = Latch.makeUnsafe(true)
+  readonly instance: WorkflowInstance["Service"]
+  readonly journal: Journal
+  readonly history: History
+  readonly storage: RunStorage = new RunStorage(this)
+  readonly debts: Debts = new Debts(this)
+  readonly owned: OwnedWork = new OwnedWork(this)
+  readonly branches: Branches = new Branches({
+    changed: () => this.changed(),
+    compensationsAround: (branch) => this.debts.around(branch),
+    orphaned: (children) => this.owned.orphan(children)
+  })
+  state: State
+  /** By their ids, the oldest first. */
+  readonly waits = new Map<string, Wait>()
+  /** The steps that were waiting for signals when the last run suspended. They ask again only after their new start. */
+  readonly resumed = new Map<string, HeadStart>()
+  readonly decidedRaces = new Set<string>()
+  /** The store's time at the run's latest move. */
+  nowMillis: number
+  #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
+  readonly #names = new Set<string>()
+  #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
-  constructor(shared: Shared, workflow: Workflow.Any, job: WorkflowRun["job"], expected: ReadonlyArray<string>) {
+  constructor(shared: Shared, workflow: Workflow.Any, job: WorkflowRun["job"], journal: Journal, nowMillis: number) {
     this.shared = shared
     this.ref = [workflow._tag, job.id]
     this.job = job
-    this.order = new ArrivalOrder(expected)
-    // Effect skips the compensations of an abandoned instance. A broken run needs that. So does a compensation that
-    // suspends: Effect goes on closing the scope, and the next compensation would overtake it.
-    this.instance = makeInstance(workflow, job.id, () => this.broken !== undefined || this.isCompensationWaiting)
-  }
-
-  get isCompensationWaiting(): boolean {
-    return this.instance.suspended && this.instance.scope.state._tag === "Closed"
-  }
-
-  /** When the execution was interrupted, or its compensations began. `Infinity` if neither has happened. */
-  get stopMillis(): number {
-    return Math.min(this.control.interrupt?.at ?? Infinity, this.control.undo?.at ?? Infinity)
-  }
-
-  /** An execution that has stopped is replayed only to collect its compensations. Until these begin, it starts nothing. */
-  get refusesWork(): boolean {
-    return this.stopMillis < Infinity && !this.hasBodyEnded
-  }
-
-  /** Whether an instance is that of an activity. The copies that races make share the scope of their original. */
-  isInsideStep(instance: Instance): boolean {
-    return instance.scope !== this.instance.scope
+    this.instance = WorkflowInstance.initial(workflow, job.id)
+    this.journal = journal
+    this.history = new History(journal.turns)
+    this.state = { _tag: journal.has("undo") ? "collecting" : journal.has("interrupt") ? "stopping" : "running" }
+    this.nowMillis = nowMillis
+    this.#lastTurn = { millis: nowMillis }
+    for (const [name, { at, value }] of journal.all("begun"))
+      if (value === "waiting") this.resumed.set(name, { cameMillis: at, givenMillis: nowMillis })
   }
 
   get label(): string {
     return `Execution ${this.ref[1]} of workflow ${JSON.stringify(this.ref[0])}`
   }
 
-  entry(kind: Kind, name = ""): Entry | undefined {
-    return this.#entries.get(labelOf(kind, name))
+  get lastTurnMillis(): number {
+    return this.#lastTurn.millis
   }
 
-  /** Takes entries of the journal that were read after the store's time `millis`. */
-  learn(stored: Stored, millis: number): void {
-    for (const [[, , kind, name], entry] of stored) this.#entries.set(labelOf(kind, name), entry)
-    // The cast is right, because the kind of an entry says what it has. A checkpoint may have read a newer one.
-    this.control = { ...(this.entry("control")?.value as Control | undefined), ...this.control }
-    this.knownMillis = Math.max(this.knownMillis, millis)
-    const arrivals = [...this.#entries].flatMap(([label, { at, value }]) => {
-      if (label.startsWith("clock ")) return [{ label: `signal ${label.slice("clock ".length)}`, at: Number(value) }]
-      return label.startsWith("signal ") || label.startsWith("step ") ? [{ label, at }] : []
-    })
-    this.order.know(arrivals)
+  /** Wakes the run, after the present fiber has gone as far as it can. */
+  changed(): void {
+    const sleeper = this.#sleeper
+    this.#sleeper = undefined
+    sleeper?.dispatcher.scheduleTask(() => sleeper.latch.openUnsafe(), 0)
   }
 
-  /** Ends the run, so that its job fails with this cause. */
+  /** Returns an effect that waits for the first change after this call. */
+  nextChange({ currentDispatcher: dispatcher }: AnyFiber): Effect.Effect<void> {
+    this.#sleeper = { latch: Latch.makeUnsafe(), dispatcher }
+    return this.#sleeper.latch.await
+  }
+
+  /** Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome. */
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never> {
     return Effect.suspend(() => {
-      this.broken ??= cause
-      this.fiber?.interruptUnsafe()
-      return Effect.interrupt
+      if (this.state._tag !== "closed") this.state = { _tag: "closed", broken: cause }
+      this.changed()
+      return suspendFiber
     })
   }
 
-  /** Runs a part of the engine, whose interface has no errors. So an error ends the run. */
+  /** Runs a part of the engine for a branch. The engine's interface has no errors, so an error ends the run. */
   guard<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, never, Exclude<R, Store>> {
-    return Effect.catch(Effect.provideService(self, Store, this.shared.store), (error) => {
-      // The store would refuse this write again, and each retry would repeat the step before it.
-      const isRefused = StoreError.is(error) && !stalls(Cause.fail(error))
-      const message =
-        isRefused && `${this.label} can't store what it has done. Resume or interrupt it. ${error.message}`
-      return this.abandon(Cause.fail(message === false ? error : new WorkflowFailed({ message })))
-    })
+    const guarded = Effect.catch(Effect.provideService(self, Store, this.shared.store), (error) =>
+      this.abandon(Cause.fail(this.storage.explain(error)))
+    )
+    return Effect.suspend(() => (this.state._tag === "closed" ? suspendFiber : guarded))
   }
 
-  /** Ends the run if the journal is full. Compensations may go on, so that `interrupt` can still end the execution. */
-  get checkRoom(): Effect.Effect<void> {
-    const max = this.shared.maxJournalEntries
-    if (this.#entries.size < max || this.stopMillis < Infinity || this.hasBodyEnded) return Effect.void
-    const message = `${this.label} has too many steps, sleeps, signals and children (maxJournalEntries is ${max}). It has stopped, and keeps what it has done. Raise maxJournalEntries and resume it, or interrupt it. Let a long loop go on in a new execution`
-    return this.abandon(Cause.fail(new WorkflowFailed({ message })))
-  }
-
-  /** Logs a warning if the run has used this name before. */
-  noteName(kind: "step" | "clock", name: string, shown: string): Effect.Effect<void> {
-    const label = labelOf(kind, name)
-    this.order.touch()
-    if (!this.#asked.has(label)) {
-      this.#asked.add(label)
-      return Effect.void
-    }
+  /** Logs a warning once for each workflow and process. */
+  warnOnce(text: string): Effect.Effect<void> {
     const { reported } = this.shared
-    const key = `${this.ref[0]} ${label}`
+    const key = `${this.ref[0]} ${text}`
     if (reported.has(key)) return Effect.void
     if (reported.size >= maxReported) reported.clear()
     reported.add(key)
-    return Effect.logWarning(
-      `${this.label} uses the name ${JSON.stringify(shown)} twice. The second ${kind === "step" ? "step gets the result of the first, and does not run" : "sleep ends with the first"}. Give each its own name, such as one with the index of the loop`
-    )
+    return Effect.logWarning(`${this.label} ${text}`)
   }
 
-  /** Lets the current transaction commit only while this run has the job, and adds the new clocks to it. */
-  readonly fence = Effect.gen({ self: this }, function* () {
-    const { executions } = this.shared
-    const checked = Effect.catchTag(this.job.check, "JobLost", (lost) => this.abandon(Cause.fail(lost)))
-    const [, control] = yield* Effect.all([checked, executions.control(this.ref)], together)
-    this.control = control
-    for (const name of this.#newClocks) {
-      yield* executions.journal.set([...this.ref, "clock", name], this.entry("clock", name)!)
-      yield* Tx.onCommit(Effect.sync(() => this.#newClocks.delete(name)))
-    }
-  })
-
-  /** Commits an idempotent `body` while this run has the job. It waits for the end of an outage, to keep finished work. */
-  checkpoint<A, E, R>(body: Effect.Effect<A, E, R>) {
-    const retries = (error: unknown) => isOutage(error) && this.broken === undefined
-    return this.guard(this.shared.store.engine.outages.retry(Tx.transact(Effect.andThen(this.fence, body)), retries))
+  /** Returns whether the run has used this label before, and notes that it has now. */
+  isRepeated(label: string): boolean {
+    return this.#names.size === this.#names.add(label).size
   }
 
-  /** Adds an entry to the journal, in the current transaction. */
-  readonly record = Effect.fnUntraced({ self: this }, function* (kind: Kind, name: string, entry: Entry) {
-    yield* this.shared.executions.journal.set([...this.ref, kind, name], entry)
-    // A job with many crashes backs off for hours, and is dead in the end. A new checkpoint resets that count.
-    if (this.job.attempts > 1 && !this.#hasAdvanced) yield* this.job.saveCheckpoint(this.#entries.size)
-    const remember = () => {
-      this.#entries.set(labelOf(kind, name), entry)
-      this.#hasAdvanced = this.isLive = true
-    }
-    yield* Tx.onCommit(Effect.sync(remember))
-  })
-
-  /** Like `record`, with the present time. */
-  recordNow(kind: Kind, name: string, value: Schema.Json) {
-    return Effect.flatMap(now, (at) => this.record(kind, name, { at, value }))
+  branchOf(fiber: AnyFiber): Branch {
+    return this.branches.of(fiber, fiber.getRef(CurrentStep))
   }
 
-  setClock(name: string, at: number, dueMillis: number): void {
-    this.#entries.set(labelOf("clock", name), { at, value: dueMillis })
-    this.#newClocks.add(name)
-  }
-
-  /** Stores the new clocks now. Otherwise a crash during a long step would start them again. */
-  get saveClocks(): Effect.Effect<void> {
-    return Effect.suspend(() => (this.#newClocks.size === 0 ? Effect.void : this.checkpoint(Effect.void)))
-  }
-
-  asStepInFlight<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
-    return Effect.acquireUseRelease(
-      Effect.sync(() => {
-        this.#stepsInFlight++
-        this.#noSteps.closeUnsafe()
-      }),
-      () => self,
-      () => Effect.sync(() => --this.#stepsInFlight === 0 && this.#noSteps.openUnsafe())
-    )
-  }
-
-  /**
-   * Waits for `arrival` as long as other steps keep the run alive, and returns whether it has come. A branch that suspended
-   * at once would lose each race against such a step.
-   */
-  whileStepsRun(arrival: Effect.Effect<unknown, unknown>): Effect.Effect<boolean> {
-    const untilIdle = Effect.repeat(Effect.andThen(this.#noSteps.await, quietTurns), {
-      until: () => this.#stepsInFlight === 0
+  /** Blocks until the run gives the wait its entry. If the branch is interrupted, blocks until the run drops the wait. */
+  ask(request: Request, path?: Path): Effect.Effect<Entry> {
+    return Effect.withFiber((fiber) => {
+      const branch = this.branchOf(fiber)
+      const compensations = isTimer(request.name) ? [] : this.debts.around(branch)
+      if (branch.step !== undefined && compensations.length > 0) {
+        const text = `${this.label} has a compensation inside ${describe(branch.step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step`
+        return Effect.die(new Error(text))
+      }
+      return Effect.callback<Entry>((resume) => {
+        if (this.state._tag === "closed") return resume(suspendFiber)
+        const wait = this.#add({ ...request, branch, compensations, resume }, path)
+        return Effect.callback<void>((dropped) => {
+          if (!this.waits.has(wait.id) || this.state._tag === "closed") return dropped(Effect.void)
+          wait.interruption = this.branches.reason
+          wait.resume = () => dropped(Effect.void)
+          this.changed()
+        }, onRun)
+      }, onRun)
     })
-    return Effect.flatMap(quietTurns, () =>
-      this.#stepsInFlight === 0
-        ? Effect.succeed(false)
-        : Effect.raceFirst(Effect.isSuccess(arrival), Effect.as(untilIdle, false))
+  }
+
+  #add(asked: Request & Pick<Wait, "branch" | "compensations" | "resume">, given: Path | undefined): Wait {
+    const { branch, kind, name } = asked
+    const label = labelOf(kind, name)
+    const path = given ?? this.history.newPath(branch.path, label)
+    const wait: Wait = {
+      ...asked,
+      label,
+      path,
+      id: idOf(path),
+      headStart: this.#lastTurn.headStart,
+      state: { _tag: "idle" },
+      fiber: undefined,
+      innerWaits: 0,
+      interruption: undefined
+    }
+    this.waits.set(wait.id, wait)
+    this.debts.asked(wait)
+    if (branch.step !== undefined) branch.step.innerWaits++
+    // A finalizer is uninterruptible, and handles no failure.
+    for (const { failures, fiber } of isTimer(name) ? [] : branch.lineage) {
+      if (!isInterruptible(fiber)) break
+      failures.goOn()
+    }
+    this.changed()
+    return wait
+  }
+
+  /** Like `ask`, and decodes the outcome. The first run decodes, too, so that it sees what each replay will. */
+  readonly outcome = Effect.fnUntraced({ self: this }, function* (request: Request, schemas: Schemas, path?: Path) {
+    const { kind, name, work } = request
+    const label = labelOf(kind, name)
+    const entry = yield* this.ask(request, path)
+    const exit = yield* this.decode(describe(label), schemas, entry)
+    const fiber = yield* Effect.fiber
+    const { failures } = this.branchOf(fiber)
+    if (isTimer(name)) {
+      if (name.includes(prefixes.retry)) failures.addToLast(label)
+    } else if (Exit.isFailure(exit)) {
+      // Nobody would send a signal from outside again.
+      const labels = work === undefined && entry.causes === undefined ? [] : [label, ...(entry.causes ?? [])]
+      failures.add({ attempt: fiber.getRef(Activity.CurrentAttempt), labels, error: Cause.squash(exit.cause) })
+    }
+    return exit
+  })
+
+  /** Effect would turn an entry that new code can't read into a defect, and compensate. */
+  decode(what: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
+    return Effect.catch(decodeExit(schemas, value), (error) => this.abandon(Cause.fail(this.unreadable(what, error))))
+  }
+
+  unreadable(what: string, { message }: { readonly message: string }): Error {
+    return new Error(
+      `${this.label} has stalled, because this code can't read the stored outcome of ${what}. Nothing is lost. Deploy code whose Schema reads it. ${message}`
     )
   }
+
+  /** Marks the stored turn of a path as taken, or adds a new one to the history. */
+  noteTurn(how: "given" | "dropped", path: Path, urgency: "beforeWork" | "later" | "never"): void {
+    const stored = this.history.turnOf(idOf(path))
+    if (stored !== undefined) stored.state = "taken"
+    else if (urgency !== "never") this.journal.addTurn([how, path], urgency)
+  }
+
+  #remove(wait: Wait, headStart: HeadStart | undefined): void {
+    this.waits.delete(wait.id)
+    if (wait.branch.step !== undefined) wait.branch.step.innerWaits--
+    this.#lastTurn = { millis: this.nowMillis, headStart }
+    this.branches.reason = wait.interruption ?? "lost"
+  }
+
+  /** Gives a wait its entry. Without `isLogged`, each replay gives it as soon as it is asked for. */
+  give(wait: Wait, entry: Entry, isLogged: boolean): void {
+    const { branch, compensations, kind, label, name, path } = wait
+    const isNewSignal = kind === "signal" && !isTimer(name) && this.history.turnOf(wait.id) === undefined
+    const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
+    // A lone step can't come in another order. A lone signal can: after an interrupt.
+    const hasRivals = this.waits.size > 1 || this.branches.absent().length > 0
+    this.noteTurn("given", path, !isLogged ? "never" : hasRivals ? "beforeWork" : kind === "signal" ? "later" : "never")
+    this.history.noteGiven(label)
+    this.#remove(wait, isTimer(name) ? undefined : headStart)
+    if (compensations.length > 0 && !isFailure(entry)) {
+      for (const { labels } of compensations) labels.add(label)
+      for (const { failures } of branch.lineage) failures.keepWayHere()
+    }
+    wait.resume(Effect.succeed(entry))
+  }
+
+  /** Lets the function pass a step without a result, which does not run. */
+  skip(wait: Wait): void {
+    this.#remove(wait, undefined)
+    for (const compensation of wait.compensations) compensation.hasSkipped = true
+    wait.resume(Effect.succeed({ at: this.nowMillis, value: { value: null } }))
+  }
+
+  /** Ends a cancelled wait whose work has settled, and lets its branch unwind. */
+  drop(wait: Wait, isLogged: boolean): void {
+    const isNew = this.history.turnOf(wait.id) === undefined
+    this.noteTurn("dropped", wait.path, isLogged ? "beforeWork" : "never")
+    this.#remove(wait, this.#lastTurn.headStart)
+    if (isNew && wait.kind === "step") this.journal.remove("begun", wait.name, "later")
+    if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
+    if (wait.interruption === undefined) this.branches.interrupt(wait.branch)
+    else wait.resume(Effect.interrupt)
+  }
+
+  /** Starts the function or a finalizer. */
+  fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Branch {
+    // Effect interrupts the forks of a fiber before it reports the fiber's end.
+    const noteEnd = (exit: AnyExit) =>
+      Effect.sync(() => void (this.branches.reason = Exit.isFailure(exit) ? "failed" : "lost"))
+    return this.branches.fork<R>(Effect.scoped(Effect.onExit(self, noteEnd)), context)
+  }
+
+  /** Interrupts all branches, and waits for their ends. Steps end first, because they may use the function's resources. */
+  readonly close: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
+    if (this.state._tag !== "closed") this.state = { _tag: "closed" }
+    const waits = [...this.waits.values()]
+    this.waits.clear()
+    for (const areSteps of [true, false]) {
+      const isMeant = ({ step }: Branch) => (step !== undefined) === areSteps
+      const roots = this.branches.roots.filter(isMeant)
+      this.instance.suspended ||= roots.length > 0
+      for (const branch of [...roots, ...this.branches.deferred].filter(isMeant)) this.branches.interrupt(branch)
+      for (const wait of waits) if (isMeant(wait.branch)) wait.resume(suspendFiber)
+      yield* Fiber.awaitAll(roots.map(({ fiber }) => fiber))
+    }
+  })
 }

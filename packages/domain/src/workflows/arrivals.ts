@@ -1,195 +1,108 @@
-/** Gives a run what comes from outside: signals, the ends of durable sleeps, and the outcomes of children. */
+/** Lets branches wait for signals, durable sleeps and races. Effect makes a `DurableDeferred` of each. */
+import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import type * as Schema from "effect/Schema"
 import type * as DurableClock from "effect/workflow/DurableClock"
-import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { isInTransaction } from "../transaction/run/runTransaction.ts"
-import { outsideTransactions } from "../transaction/run/outsideTransactions.ts"
-import * as Tx from "../transaction/Tx.ts"
-import { quietTurns } from "./ArrivalOrder.ts"
-import { childSignal, type Entry, labelOf, now, type Outcome, type Ref } from "./Executions.ts"
-import { type Schemas } from "./outcomes.ts"
+import { type AnyExit, countFinalizers } from "./effectInternals.ts"
+import { labelOf, type Outcome, prefixes } from "./entries.ts"
+import { now } from "./Executions.ts"
+import { idOf } from "./History.ts"
+import type { Schemas } from "./outcomes.ts"
+import { describe } from "./timeline.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
-import { decodeOrStall, suspended } from "./steps.ts"
-import { despiteOutages } from "../transaction/run/patiently.ts"
-import { isOutage } from "../backend/errors.ts"
-import { Store } from "../transaction/Store.ts"
 
-/** Returns when the clock with this name ends, if there is one. */
-export const dueOf = (run: WorkflowRun, name: string): number | undefined => run.entry("clock", name)?.value as number
+type Signal = Schemas & { readonly name: string }
 
-/**
- * Returns a signal that the run has read, or the end of a clock that was due by then.
- *
- * A compensation may suspend, so an interrupted execution may be replayed many times. If its body got what has arrived
- * since the interrupt, a later replay could go further, and even succeed. So only the compensations get these.
- */
-const known = (run: WorkflowRun, name: string): Entry | undefined => {
-  const due = dueOf(run, name)
-  const signal = run.entry("signal", name)
-  if (signal !== undefined && !(run.refusesWork && signal.isLate === true)) return signal
-  const hasRung = due !== undefined && due <= (run.refusesWork ? run.stopMillis : run.knownMillis)
-  return hasRung ? { at: due, value: { value: null } } : undefined
-}
-
-/**
- * Reads all signals again. If it read only one, that one could pass an earlier one. It reads the control, too. Otherwise
- * the run could pass an interrupt, and make a step whose compensation no replay reaches.
- */
-const readSignals = Effect.fnUntraced(function* (run: WorkflowRun) {
-  const millis = yield* now
-  // The kinds are in alphabetical order, so one range has both.
-  const range = { from: [...run.ref, "control", ""], until: [...run.ref, "start", ""] } as const
-  run.learn(yield* run.shared.executions.journal.entries(range), millis)
-})
-
-const hasSignal = (run: WorkflowRun, name: string) => run.shared.executions.journal.has([...run.ref, "signal", name])
-
-const untilSignal = (run: WorkflowRun, name: string) =>
-  run.guard(
-    despiteOutages(
-      Store,
-      Tx.transact(Effect.flatMap(hasSignal(run, name), Tx.check)),
-      (error) => isOutage(error) && run.broken === undefined
-    )
-  )
-
-/** Waits until the store's time has reached `dueMillis`. */
-const untilDue = (run: WorkflowRun, dueMillis: number): Effect.Effect<void> =>
-  Effect.flatMap(run.guard(now), (millis) =>
-    millis >= dueMillis ? Effect.void : Effect.andThen(Effect.sleep(dueMillis - millis), untilDue(run, dueMillis))
-  )
-
-const untilArrival = Effect.fnUntraced(function* (run: WorkflowRun, name: string) {
-  yield* run.saveClocks
-  const due = dueOf(run, name)
-  yield* due === undefined ? untilSignal(run, name) : Effect.raceFirst(untilDue(run, due), untilSignal(run, name))
-})
-
-/** A sleep that ends within so many milliseconds stays in its run. A suspension would cost four commits and a replay. */
-const maxSleepInRunMillis = 1_000
-
-/** Waits for an arrival as long as the run should stay for it. Returns whether it has come. */
-const waitInRun = Effect.fnUntraced(function* (run: WorkflowRun, name: string) {
-  const due = dueOf(run, name)
-  if (due !== undefined && due - (yield* run.guard(now)) <= maxSleepInRunMillis)
-    return yield* Effect.as(run.asStepInFlight(untilDue(run, due)), true)
-  if (due === undefined && run.isLive && (yield* run.guard(hasSignal(run, name)))) return true
-  // A step that waited for the end of all steps would wait for itself.
-  return !run.isInsideStep(yield* WorkflowInstance) && (yield* run.whileStepsRun(untilArrival(run, name)))
-})
-
-/** Returns an arrival when it is its turn, or `undefined` if the branch must suspend. */
-const receive = (run: WorkflowRun, name: string) =>
-  run.order.asking(
-    labelOf("signal", name),
-    Effect.gen(function* () {
-      const mustWait = known(run, name) === undefined && !run.refusesWork
-      if (mustWait && (yield* waitInRun(run, name))) yield* run.guard(readSignals(run))
-      const entry = known(run, name)
-      if (entry !== undefined) yield* run.order.turn(labelOf("signal", name), entry.at)
-      return entry
-    })
-  )
-
-/**
- * A branch that has suspended can't go on. If another branch keeps the run alive, the arrival ends the run, as in Effect's
- * engines, and the next run delivers it.
- */
-const preemptOnArrival = Effect.fnUntraced(function* (run: WorkflowRun, name: string) {
-  // Most runs suspend within these turns, and so never ask the store.
-  yield* quietTurns
-  yield* quietTurns
-  yield* untilArrival(run, name)
-  yield* run.preemption.deferredDone(run.ref[1], name)
-})
-
-export const deferredResult = Effect.fnUntraced(function* (
-  run: WorkflowRun,
-  deferred: Schemas & { readonly name: string }
-) {
-  const { name } = deferred
-  const { awaitedDeferreds } = yield* WorkflowInstance
-  // `DurableDeferred.raceAll` only looks whether its winner is stored, and a transaction may run many times.
-  const isAwaited = awaitedDeferreds.has(name)
-  const isOrdered = isAwaited && !isInTransaction(yield* Effect.context())
-  run.order.touch()
-  if (isAwaited) run.failures.asks(name)
-  const entry = isOrdered ? yield* receive(run, name) : known(run, name)
-  if (entry !== undefined) {
-    run.order.markDelivered(labelOf("signal", name))
-    return Option.some(yield* decodeOrStall(run, `the signal "${name}"`, deferred, entry))
+/** Returns the stored winner of a race, or `None` to let Effect run its branches. */
+const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
+  const { history, journal } = run
+  const { name } = race
+  const branch = run.branchOf(yield* Effect.fiber)
+  const label = labelOf("signal", name)
+  const path = history.newPath(branch.path, label)
+  const [id, winner] = [idOf(path), journal.get("signal", name)]
+  // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
+  const wasInterrupted = history.hasTurnsInside(id) && history.turnOf(id) === undefined
+  if (winner !== undefined && (run.decidedRaces.has(name) || (winner.mustReplay !== true && !wasInterrupted))) {
+    history.passInside(id)
+    return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
   }
-  if (!isAwaited || run.refusesWork) return Option.none()
-  const before = run.missed.get(name)
-  run.missed.set(name, () => awaitedDeferreds.has(name) || before?.() === true)
-  if (before === undefined) yield* Effect.forkIn(outsideTransactions(preemptOnArrival(run, name)), run.scope)
+  branch.nextRace = {
+    path,
+    outer: branch.race,
+    finalizersBefore: countFinalizers(run.instance.scope),
+    mustReplay: false
+  }
   return Option.none()
 })
 
-/** Stores a signal that a run sends to its own execution, such as the winner of a race. */
-export const signalItself = (run: WorkflowRun, name: string, outcome: Outcome) =>
-  run.checkpoint(
-    Effect.flatMap(run.shared.executions.journal.get([...run.ref, "signal", name]), (found) =>
-      Option.isSome(found) ? Effect.void : run.recordNow("signal", name, outcome)
-    )
-  )
+export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, signal: Signal) {
+  const { name } = signal
+  const what = describe(labelOf("signal", name))
+  const isAwaited = (yield* WorkflowInstance).awaitedDeferreds.has(name)
+  const isJoining = isInTransaction(yield* Effect.context())
+  if (isAwaited && isJoining) {
+    const text = `A transaction can't wait for ${what}, because nobody sees its writes until it commits. Nothing was written. Wait before or after the transactional step`
+    return yield* Effect.die(new Error(text))
+  }
+  if (isAwaited) {
+    const offer = run.owned.offers.get(name)
+    if (offer === undefined && name.startsWith(prefixes.item))
+      yield* run.warnOnce(
+        `can't stop or repeat ${what}, because its queue is not in the workflows' store. Provide WeftPersistedQueue.layerStore() on that store`
+      )
+    return Option.some(yield* run.outcome(offer ?? { kind: "signal", name }, signal))
+  }
+  if (name.startsWith(prefixes.race) && !isJoining) return yield* enterRace(run, signal)
+  const entry = run.journal.get("signal", name)
+  return entry === undefined ? Option.none() : Option.some(yield* run.decode(what, signal, entry))
+})
+
+/** Notes a signal that a run sends to its own execution, such as the winner of a race. */
+export const signalItself = Effect.fnUntraced(function* (
+  run: WorkflowRun,
+  name: string,
+  exit: AnyExit,
+  value: Outcome
+) {
+  const at = yield* run.guard(now)
+  const { failures, race: around } = run.branchOf(yield* Effect.fiber)
+  const label = labelOf("signal", name)
+  const race = name.startsWith(prefixes.race) ? around : undefined
+  const stored = run.journal.get("signal", name)
+  const causes = Exit.isFailure(exit) ? { causes: failures.labelsBehind(Cause.squash(exit.cause)) } : {}
+  if (Exit.isFailure(exit)) failures.addToLast(label)
+  const mustReplay =
+    race !== undefined && (race.mustReplay || countFinalizers(run.instance.scope) > race.finalizersBefore)
+  if (stored === undefined) run.journal.put("signal", name, { at, value, ...causes, mustReplay }, "beforeWork")
+  run.changed()
+  if (race === undefined) return
+  run.decidedRaces.add(name)
+  run.history.noteGiven(label)
+  if (stored === undefined && !mustReplay) run.noteTurn("given", race.path, "beforeWork")
+  if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
+    return
+  const text = `${run.label} has stalled, because ${describe(label)} has another result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`
+  return yield* run.abandon(Cause.fail(new Error(text)))
+})
 
 /** The latest time that a `Date` can have, in milliseconds. */
 const endOfTime = 8.64e15
 
 export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
   const { name } = clock.deferred
-  if (!isInTransaction(yield* Effect.context())) yield* run.noteName("clock", name, clock.name)
-  if (run.entry("clock", name) !== undefined) return
-  yield* run.checkRoom
+  // The wait that follows is refused.
+  if (isInTransaction(yield* Effect.context())) return
   const at = yield* run.guard(now)
-  run.setClock(name, at, Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime))
-})
-
-/**
- * Starts a child, unless the journal says that this was done. A child's last commit stores its outcome as a signal of its
- * parents. So a replay reads no children, and they may expire first.
- */
-const startChild = Effect.fnUntraced(function* (
-  run: WorkflowRun,
-  child: Ref,
-  payload: Schema.Json,
-  isAwaited: boolean
-) {
-  const mark = `${child.join("/")}${isAwaited ? "" : " (not awaited)"}`
-  run.order.touch()
-  run.failures.asks(mark)
-  if (run.entry("child", mark) !== undefined) return true
-  if (run.refusesWork || run.isCompensationWaiting) return false
-  yield* run.checkRoom
-  yield* run.checkpoint(
-    Effect.gen(function* () {
-      const result = yield* run.shared.executions.start(child, payload, isAwaited ? run.ref : undefined)
-      yield* run.recordNow("child", mark, child)
-      if (isAwaited && result !== undefined) yield* run.recordNow("signal", childSignal(child), result.value)
-    })
-  )
-  return true
-})
-
-export const detachChild = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
-  if (!(yield* startChild(run, child, payload, false))) return yield* Workflow.suspend(yield* WorkflowInstance)
-})
-
-export const awaitChild = Effect.fnUntraced(function* (
-  run: WorkflowRun,
-  schemas: Schemas,
-  child: Ref,
-  payload: Schema.Json
-) {
-  if (!(yield* startChild(run, child, payload, true))) return suspended
-  const name = childSignal(child)
-  const entry = yield* receive(run, name)
-  if (entry === undefined && !run.refusesWork) run.missed.set(name, () => true)
-  if (entry === undefined) return suspended
-  return new Workflow.Complete({ exit: yield* decodeOrStall(run, `the child ${child.join(" ")}`, schemas, entry) })
+  if (run.isRepeated(labelOf("clock", name)))
+    yield* run.warnOnce(
+      `uses the name ${JSON.stringify(clock.name)} twice. The second sleep ends with the first. Give each its own name, such as one with the index of the loop`
+    )
+  const value = Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime)
+  if (!run.journal.has("clock", name)) run.journal.put("clock", name, { at, value }, "later")
 })

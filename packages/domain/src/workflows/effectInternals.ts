@@ -1,40 +1,84 @@
-/** What workflows need of Effect beyond its public interface, and the check that the installed version still has it. */
+/**
+ * What workflows need of Effect beyond its public interface, and the check that the installed version still has it.
+ *
+ * Effect never tells its engine that a step has a compensation. But while the step runs, the stack of its fiber has the
+ * function that will register it. This file runs `withCompensation` once, and remembers the source text of that function,
+ * as `fiberFrames.ts` does for caches.
+ */
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
+import type * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { unknownEffect } from "../backend/errors.ts"
 
-type Instance = WorkflowInstance["Service"]
-export type Finalizer = (exit: Exit.Exit<unknown, unknown>) => Effect.Effect<void>
+export type AnyFiber = Fiber.Fiber<unknown, unknown>
+export type AnyExit = Exit.Exit<unknown, unknown>
+export type Finalizer = (exit: AnyExit) => Effect.Effect<unknown>
 
-/** Makes an instance whose compensations Effect skips while `isAbandoned` returns `true`. */
-export const makeInstance = (workflow: Workflow.Any, id: string, isAbandoned: () => boolean): Instance =>
-  Object.defineProperty(WorkflowInstance.initial(workflow, id), "abandoned", { get: isAbandoned, set: () => {} })
-
-/** Replaces each finalizer that an instance has now. Compensations are finalizers. */
-export const wrapFinalizers = ({ scope: { state } }: Instance, wrap: (finalizer: Finalizer) => Finalizer): void => {
-  if (state._tag !== "Open") return
-  state.finalizer &&= wrap(state.finalizer)
-  for (const [key, finalizer] of state.finalizers ?? []) state.finalizers!.set(key, wrap(finalizer))
+/** The frame of one call of `withCompensation`. `payload` gets the value of its effect, and registers the compensation. */
+export interface Frame {
+  payload: (value: unknown) => Effect.Effect<void, never, WorkflowInstance>
 }
 
-/** Whether each of so many finalizers is wrapped, and only the first one runs if it abandons the instance. */
-const controlsFinalizers = Effect.fnUntraced(function* (count: number) {
-  const seen = { runs: 0, wraps: 0 }
-  const workflow = Workflow.make("check", { payload: {}, idempotencyKey: () => "" })
-  const instance = makeInstance(workflow, "", () => seen.runs > 0)
-  const add = Workflow.addFinalizer(() => Effect.sync(() => void seen.runs++))
-  yield* Effect.provideService(Effect.replicateEffect(add, count), WorkflowInstance, instance)
-  wrapFinalizers(instance, (finalizer) => (exit) => Effect.map(finalizer(exit), () => void seen.wraps++))
-  yield* Scope.close(instance.scope, Exit.void)
-  return seen.runs === 1 && seen.wraps === count
-})
+/** Fields of a fiber that Effect does not publish. */
+interface FiberInternals {
+  readonly _stack?: ReadonlyArray<Partial<Frame>>
+  readonly interruptible?: boolean
+}
 
-/** With another Effect, compensations could run after a lost lease, or fail unseen. So the engine refuses to start. */
-export const checkEffectInternals: Effect.Effect<void> = Effect.gen(function* () {
-  // A scope keeps a single finalizer in another field than several.
-  if ((yield* controlsFinalizers(1)) && (yield* controlsFinalizers(2))) return
-  return yield* Effect.die(unknownEffect("control the compensations of a workflow"))
+export const isInterruptible = (fiber: AnyFiber): boolean => (fiber as FiberInternals).interruptible === true
+
+/** Returns the frames of a fiber that may be those of compensations, the outermost first. */
+export const framesOf = (fiber: AnyFiber): ReadonlyArray<Frame> =>
+  (fiber as FiberInternals)._stack?.filter((frame): frame is Frame => typeof frame.payload === "function") ?? []
+
+export const countFinalizers = ({ state }: Scope.Scope): number =>
+  state._tag === "Open" ? (state.finalizers?.size ?? 1) : 0
+
+/** Returns the finalizers of a scope, the first one first. A scope keeps a single one in another field than several. */
+export const finalizersOf = ({ state }: Scope.Scope): Array<Finalizer> => {
+  if (state._tag !== "Open") return []
+  return state.finalizer === undefined ? [...(state.finalizers?.values() ?? [])] : [state.finalizer]
+}
+
+/** Closes a scope, and leaves it to the caller to run its finalizers. */
+export const takeFinalizers = (scope: Scope.Scope, exit: AnyExit): Array<Finalizer> => {
+  const finalizers = finalizersOf(scope)
+  scope.state = { _tag: "Closed", exit }
+  return finalizers
+}
+
+export interface Recognizer {
+  readonly isCompensation: (frame: Frame) => boolean
+  /** Whether `Workflow.addFinalizer` has added a finalizer. Any other releases a resource of one run. */
+  readonly isDurable: (finalizer: Finalizer) => boolean
+}
+
+/** With another Effect, a compensation could be lost without a word. So the engine refuses to start. */
+export const makeRecognizer: Effect.Effect<Recognizer> = Effect.gen(function* () {
+  const instance = WorkflowInstance.initial(Workflow.make("check", { payload: {}, idempotencyKey: () => "" }), "")
+  let [frameText, registrations] = ["", 0]
+  const step = Effect.withFiber((fiber) => {
+    const frame = framesOf(fiber).at(-1)
+    if (frame === undefined || !isInterruptible(fiber)) return Effect.void
+    const register = frame.payload
+    frameText = String(register)
+    frame.payload = (value) => Effect.map(register(value), () => void registrations++)
+    return Effect.void
+  })
+  const sample = Workflow.withCompensation(step, () => Effect.void).pipe(
+    Effect.interruptible,
+    Effect.provideService(WorkflowInstance, instance),
+    Scope.provide(instance.scope)
+  )
+  yield* sample
+  const finalizerText = String(finalizersOf(instance.scope)[0])
+  yield* sample
+  const isDurable = (finalizer: Finalizer) => String(finalizer) === finalizerText
+  // A runtime that hides source text gives the same text for all functions.
+  if (registrations !== 2 || finalizersOf(instance.scope).filter(isDurable).length !== 2 || frameText === finalizerText)
+    return yield* Effect.die(unknownEffect("control the compensations of a workflow"))
+  return { isCompensation: ({ payload }) => String(payload) === frameText, isDurable }
 })

@@ -5,28 +5,13 @@ import * as Random from "effect/Random"
 import * as Tx from "../transaction/Tx.ts"
 import { type Executions, now, together } from "./Executions.ts"
 
-/** How many executions are deleted at a time, and how many entries in one transaction. */
+/** How many executions are deleted at a time. */
 const pageSize = 100
-const maxEntries = 500
 
 /** A process waits up to this many milliseconds after an expiry. So deletions share commits, and processes rarely meet. */
 const maxLateMillis = 60_000
 
 const maxSleepMillis = 3_600_000
-
-/** The result goes last. Until then the execution counts as ended, so no new one gets a part of its journal. */
-const deleteSome = Effect.fnUntraced(function* (
-  { ended, journal, results }: Executions,
-  key: readonly [string, number, string]
-) {
-  const ref = [key[0], key[2]] as const
-  const reads = [ended.has(key), journal.keys({ prefix: ref, limit: maxEntries }), results.has(ref)] as const
-  const [exists, keys] = yield* Effect.all(reads, together)
-  // Another process was faster, and the journal may be that of a new execution.
-  if (!exists) return
-  yield* journal.removeMany(keys)
-  if (keys.length < maxEntries) yield* Effect.all([results.removeMany([ref]), ended.removeMany([key])])
-}, Tx.transact)
 
 /** Deletes what has expired, also of workflows that no process has any more. Then sleeps until more may expire. */
 export const expire = Effect.fnUntraced(function* (executions: Executions, keepMillis: number) {
@@ -39,7 +24,7 @@ export const expire = Effect.fnUntraced(function* (executions: Executions, keepM
     if (at > limit) sleepMillis = Math.min(sleepMillis, at - limit)
     else {
       const keys = yield* ended.keys({ from, until: [workflow, limit + 1, ""], limit: pageSize })
-      yield* Effect.forEach(keys, (key) => deleteSome(executions, key), together)
+      yield* Effect.forEach(keys, (key) => Tx.transact(executions.deleteSome(key)), together)
     }
     next = yield* ended.first({ from: at > limit ? [workflow, Number.MAX_VALUE, ""] : from })
   }

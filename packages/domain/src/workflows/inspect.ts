@@ -4,8 +4,10 @@ import * as Option from "effect/Option"
 import { shorten } from "../collections/queue/leases/describeCause.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { Executions, maxBackoffMillis, now, type Ref, type Suspension, together } from "./Executions.ts"
-import { awaited, type Journal, resultOf, timelineOf } from "./timeline.ts"
+import type { Ref } from "./entries.ts"
+import { Executions, maxBackoffMillis, now, type Suspension, together } from "./Executions.ts"
+import { Journal } from "./Journal.ts"
+import { awaited, describe, type Entries, resultOf, timelineOf, unpaid } from "./timeline.ts"
 
 /**
  * `ready`: it waits for a worker. `stalled`: its last run has failed, and is retried. `failed`: it waits for `resume` or
@@ -106,6 +108,15 @@ export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: F
   return { count: ids.length, among: latest.length, id: ids[0]!, last }
 })
 
+/** Counts the executions that have waited too long for work to end, up to `maxStalled`, and describes the oldest wait. */
+export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) {
+  const nowMillis = yield* now
+  const all = yield* executions.unsettled.entries({ prefix: [tag], limit: maxStalled })
+  const late = all.filter(([, { at }]) => at <= nowMillis).sort(([, a], [, b]) => a.at - b.at)
+  // The cast is right, because the kind of an entry says what it has.
+  return late[0] && { count: late.length, id: late[0][0][1], what: describe(late[0][1].value as string) }
+})
+
 const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
   job?.state === "delayed" && job.failure === undefined ? (Option.getOrUndefined(job.value)?.waitsFor ?? []) : []
 
@@ -166,23 +177,31 @@ export const ended = Effect.fnUntraced(function* (found: Found, page: { cursor: 
 })
 
 /** Several steps may end within one millisecond. Their versions tell their order, unless a restore has written them. */
-const journalOf = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref) {
-  const keys = yield* journal.keys({ prefix: ref })
+const entriesOf = Effect.fnUntraced(function* ({ inbox, journal }: Executions, ref: Ref) {
+  const [keys, unread] = yield* Effect.all([journal.keys({ prefix: ref }), inbox.entries({ prefix: ref })], together)
   const found = yield* Effect.forEach(keys, journal.getVersioned, together)
-  return found
+  const stored = found
     .flatMap((entry, i) => (Option.isSome(entry) ? [{ ...entry.value, key: keys[i]! }] : []))
     .sort((a, b) => a.version - b.version)
-    .map(({ key: [, , kind, name], value }): Journal[number] => [kind, name, value])
+    .map(({ key, value }) => [key, value] as const)
+  return [...stored, ...unread].map(([[, , kind, name], entry]): Entries[number] => [kind, name, entry])
 })
+
+const journalOf = (entries: Entries): Journal => {
+  const journal = new Journal()
+  for (const entry of entries) journal.learn(...entry)
+  return journal
+}
 
 /** Returns an execution with its time line and its failed runs, all of one moment. `undefined` if there is none. */
 export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
   const ref: Ref = [tag, id]
-  const [{ job, result }, { interrupt, parents = [] }, journal, failures] = yield* Effect.all(
-    [executions.find(ref), executions.control(ref), journalOf(executions, ref), executions.queue(tag).failures(id)],
+  const [{ job, result }, entries, failures] = yield* Effect.all(
+    [executions.find(ref), entriesOf(executions, ref), executions.queue(tag).failures(id)],
     together
   )
-  const start = journal.find(([kind]) => kind === "start")?.[2]
+  const journal = journalOf(entries)
+  const start = journal.get("start")
   if (start === undefined && result === undefined) return undefined
   const end = result && resultOf(result.value)
   return {
@@ -192,17 +211,18 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
     payload: start?.value,
     startedMillis: start?.at,
     result: end?.value,
-    isInterrupting: interrupt !== undefined && result === undefined,
+    isInterrupting: journal.has("interrupt") && result === undefined,
+    owed: end?.outcome === "success" ? [] : unpaid(journal).map(describe),
     session: job?.state === "active" ? job.session : undefined,
-    parents: parents.map(([workflow, id]) => ({ workflow, id })),
-    timeline: timelineOf(journal, waitsOf(job), job?.addedMillis ?? 0),
+    parents: (journal.get("parents")?.value.all ?? []).map(([workflow, id]) => ({ workflow, id })),
+    timeline: timelineOf(entries, waitsOf(job), job?.addedMillis ?? 0),
     failures
   }
 }, Tx.transact)
 
 /**
  * Returns `false` if the execution has ended or does not exist. `abort` ends it at once, as interrupted. That needs no
- * worker and no code that can read it, but runs no compensation and interrupts no child.
+ * worker and no code that can read it, but runs no compensation. `show` then lists what is still owed.
  */
 export const change = Effect.fnUntraced(function* (
   { executions, tag }: Found,
@@ -213,8 +233,13 @@ export const change = Effect.fnUntraced(function* (
   if (action !== "abort") return yield* executions.resume(ref, action === "interrupt" ? "safe" : undefined)
   const reads = [executions.results.has(ref), executions.journal.has([...ref, "start", ""])] as const
   const [hasEnded, exists] = yield* Effect.all(reads, together)
-  if (exists && !hasEnded) yield* executions.end(ref, { cause: [{}] }, "interrupted")
-  return exists && !hasEnded
+  if (!exists || hasEnded) return false
+  const journal = journalOf(yield* entriesOf(executions, ref))
+  for (const [name, { value }] of journal.all("owned"))
+    if (value.state !== "stopped" && !journal.has("signal", name)) yield* executions.release(ref, name, value)
+  if (journal.has("unsettled")) yield* executions.unsettled.remove(ref)
+  yield* executions.end(ref, { cause: [{}] }, "interrupted")
+  return true
 }, Tx.transact)
 
 /** Resumes the failed executions whose error contains `error`, and returns how many. They start within the queue's limits. */

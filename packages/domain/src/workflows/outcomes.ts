@@ -7,7 +7,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { StoreError } from "../backend/StoreError.ts"
 import { Store } from "../transaction/Store.ts"
-import type { Outcome } from "./Executions.ts"
+import type { Outcome } from "./entries.ts"
 import { isOutage } from "../backend/errors.ts"
 
 /** The Schemas of an activity, a `DurableDeferred` or a workflow. */

@@ -1,4 +1,4 @@
-/** Runs the activities of a workflow, or returns their outcomes from the journal. */
+/** Runs the activities of a workflow, each in a fiber of its own, and puts their outcomes into the journal. */
 import * as Cause from "effect/Cause"
 import * as ClusterSchema from "effect/cluster/ClusterSchema"
 import * as Context from "effect/Context"
@@ -9,14 +9,20 @@ import type * as Activity from "effect/workflow/Activity"
 import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { messageOf } from "../collections/queue/leases/describeCause.ts"
+import { OnWait } from "../transaction/run/OnWait.ts"
+import { withoutPromise } from "../transaction/run/promises.ts"
 import { isInTransaction } from "../transaction/run/runTransaction.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { type Entry, labelOf, now, type Outcome, together } from "./Executions.ts"
-import { decodeExit, encodeExit, type Schemas, stalls } from "./outcomes.ts"
-import type { Instance, WorkflowRun } from "./WorkflowRun.ts"
+import type { Probe } from "./DataWaits.ts"
+import { type Entry, labelOf, type Outcome } from "./entries.ts"
+import { now, together } from "./Executions.ts"
+import { allowsWork } from "./nextMove.ts"
+import { encodeExit, stalls } from "./outcomes.ts"
+import type { StepState, Wait, Work } from "./Wait.ts"
+import { CurrentStep, type WorkflowRun } from "./WorkflowRun.ts"
 
-type Step = Activity.Activity<any, any, any>
+type AnyActivity = Activity.Activity<any, any, any>
 
 /** Runs an effect as a transaction of the store, as `Tx.transact` and `PostgresTx.transact` do. */
 export type Transactor = <A, E, R>(body: Effect.Effect<A, E, R>) => Effect.Effect<A, unknown, unknown>
@@ -30,153 +36,167 @@ export const Transact: Context.Reference<Transactor | undefined> = Context.Refer
   { defaultValue: () => undefined }
 )
 
-/** Set inside a transactional step. */
-const IsTransactional = Context.Reference<boolean>("@weft/domain/WeftWorkflow/IsTransactional", {
-  defaultValue: () => false
-})
+/** A step that has begun. */
+interface Step {
+  readonly run: WorkflowRun
+  readonly activity: AnyActivity
+  readonly wait: Wait
+  readonly entryOf: (outcome: Outcome) => Effect.Effect<Entry<"step">>
+}
 
-export const suspended: Workflow.Suspended = new Workflow.Suspended({})
+const idle: StepState = { _tag: "idle" }
 
-/** Decodes an entry for a run. Effect would turn an entry that new code can't read into a defect, and compensate. */
-export const decodeOrStall = (run: WorkflowRun, what: string, schemas: Schemas, { value }: Pick<Entry, "value">) =>
-  Effect.catch(decodeExit(schemas, value), ({ message }) => {
-    const text = `${run.label} has stalled, because this code can't read the stored outcome of ${what}. Nothing is lost. Deploy code whose Schema reads it. ${message}`
-    return run.abandon(Cause.fail(new Error(text)))
-  })
+/** Ends the transaction of a step that must not write any more. */
+const refused = Symbol("refused")
 
-const entryOf = (value: Outcome, began: number) => Effect.map(now, (at): Entry => ({ at, value, took: at - began }))
+const stall = ({ activity, run }: Step, cause: Cause.Cause<unknown>) => {
+  const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
+  return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
+}
 
-const succeed = (activity: Step) =>
-  Effect.flatMap(activity.execute, (value) => encodeExit(activity, Exit.succeed(value)))
-
-/**
- * Runs a step in one transaction with its entry. Returns `"waits"` if the step has called `Tx.retry`, and `"refused"` if
- * the execution was interrupted.
- */
-const commitStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: Step, key: string, began: number) {
-  // The same step may have run beside this one, or may have committed although it was interrupted.
-  const stored = run.shared.executions.journal.get([...run.ref, "step", key])
-  const [, found] = yield* Effect.all([run.fence, stored], together)
-  if (Option.isSome(found)) return found.value
-  if (run.refusesWork) return "refused"
-  const outcome = yield* Tx.orElse(Effect.scoped(succeed(activity)), () => Effect.undefined)
-  if (outcome === undefined) return "waits"
-  const entry = yield* entryOf(outcome, began)
-  yield* run.record("step", key, entry)
-  return entry
-})
-
-const runTransactional = Effect.fnUntraced(function* (
-  run: WorkflowRun,
-  activity: Step,
-  key: string,
-  transactor: Transactor,
-  isNested: boolean
-) {
-  const { store } = run.shared
+/** Runs a step in one transaction with its entry. If it returns without an entry, the step has written nothing. */
+const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Transactor) {
+  const { activity, entryOf, run, wait } = step
+  const { journal, shared, storage } = run
   const context = yield* Effect.context<any>()
-  if ((Context.getOrUndefined(context, Store) ?? store).engine !== store.engine)
+  if ((Context.getOrUndefined(context, Store) ?? shared.store).engine !== shared.store.engine)
     return yield* Effect.die(new Error(`The step "${activity.name}" is a transaction, but not of the workflows' store`))
-  const inside = Context.add(Context.add(context, Store, store), IsTransactional, true)
-  const transact = <A>(body: Effect.Effect<A, unknown, any>) =>
-    // The cast is right: the context of an activity has the services of its transaction, or that dies.
-    Effect.provideContext(transactor(body) as Effect.Effect<A, unknown, any>, inside) as Effect.Effect<A, unknown>
-  const step = Effect.scoped(succeed(activity))
-  // This waits as the step does. It always fails, so that the writes of the step are dropped.
-  const untilReady = Effect.exit(transact(Effect.andThen(step, Effect.fail("ready"))))
-  const began = yield* Effect.provideService(now, Store, store)
-  while (true) {
-    const result = yield* run.asStepInFlight(transact(commitStep(run, activity, key, began)))
-    if (typeof result === "object") return result
-    if (result === "waits" && !isNested && (yield* run.whileStepsRun(untilReady))) continue
-    if (result === "waits")
-      run.probes.set(key, { key, transact, step: Effect.flatMap(step, (it) => entryOf(it, began)) })
-    return yield* Workflow.suspend(yield* WorkflowInstance)
+  // Effect repeats an interrupted activity unless it is suspended. Within one transaction, its writes would count twice.
+  const inside = context.pipe(
+    Context.add(Store, shared.store),
+    Context.add(WorkflowInstance, { ...Context.get(context, WorkflowInstance), suspended: true })
+  )
+  const probe: Probe = {
+    key: wait.name,
+    step: Effect.scoped(withoutPromise("transaction", activity.execute)).pipe(
+      Effect.flatMap((value) => encodeExit(activity, Exit.succeed(value))),
+      Effect.flatMap(entryOf)
+    ),
+    // The casts are right: the context of an activity has the services of its transaction, or that dies.
+    transact: <A>(body: Effect.Effect<A, unknown, any>, onWait: () => void) =>
+      Effect.provideContext(
+        transactor(body) as Effect.Effect<A, unknown, any>,
+        Context.add(inside, OnWait, onWait)
+      ) as Effect.Effect<A, unknown>
   }
+  const enter = (state: StepState) => {
+    if (wait.state._tag !== "aborting") wait.state = state
+    run.changed()
+  }
+  const isAlone = run.waits.size === 1
+  // The step's code comes first. The reads of the engine would hide that a wait has read nothing, and can never end.
+  const attempt = Effect.gen(function* () {
+    enter({ _tag: "running" })
+    const entry = yield* probe.step
+    const writes = [storage.record("step", wait.name, entry), storage.write(isAlone ? storage.unsaved : [])]
+    const [isInterrupted] = yield* run.guard(Effect.all([storage.fence, storage.noteProgress, ...writes], together))
+    if (isInterrupted || !allowsWork(run, wait)) return yield* Effect.fail(refused)
+    wait.state = { _tag: "committing" }
+  })
+  const exit = yield* Effect.exit(probe.transact(attempt, () => enter({ _tag: "waitsForData", probe })))
+  if (Exit.isSuccess(exit) || Cause.squash(exit.cause) === refused) return
+  if (Cause.hasInterruptsOnly(exit.cause) || stalls(exit.cause)) return yield* stall(step, exit.cause)
+  if (wait.state._tag !== "committing") return yield* exit
+  // A transactor may fail after its commit. The step has then succeeded.
+  const stored = yield* run.guard(shared.executions.journal.get([...run.ref, "step", wait.name]))
+  return Option.isSome(stored) ? journal.learn("step", wait.name, stored.value) : yield* exit
 })
 
-/**
- * Stores the outcome of a plain step, or the failure of a transactional one, and returns the entry that counts. A transactor
- * may fail after its commit. The step has then succeeded.
- */
-const storeOutcome = Effect.fnUntraced(function* (
-  run: WorkflowRun,
-  key: string,
-  value: Outcome,
-  began: number,
-  mayExist: boolean
-) {
-  const found = mayExist ? yield* run.shared.executions.journal.get([...run.ref, "step", key]) : Option.none()
-  if (Option.isSome(found)) return found.value
-  const made = yield* entryOf(value, began)
-  const entry = run.outcomes.get(key) ?? made
-  run.outcomes.set(key, entry)
-  yield* run.record("step", key, entry)
-  return entry
-})
+/** The step has taken effect. A stored failure would hide that from its compensation, so the execution waits for a person. */
+const unusable = ({ activity }: Step, defect: unknown): StepState => {
+  const text = `The step "${activity.name}" has run, but its result can't be stored. Mend it, and resume. ${String(defect)}`
+  return { _tag: "paused", failure: { error: new Error(text), forget: [] } }
+}
 
-/** Runs a step that has no entry. Returns its entry, or how it has suspended. */
-const runNew = Effect.fnUntraced(function* (run: WorkflowRun, activity: Step, key: string, outer: Instance) {
-  const { annotations } = activity
-  const transactor =
-    Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
-  const began = yield* run.guard(now)
-  const instance = WorkflowInstance.initial(outer.workflow, outer.executionId)
-  instance.interrupted = run.instance.interrupted
-  const body: Effect.Effect<Entry | Outcome, unknown, any> = transactor
-    ? runTransactional(run, activity, key, transactor, run.isInsideStep(outer))
-    : succeed(activity)
-  const ran = body.pipe(
-    Effect.catchCauseIf(stalls, (cause) => {
-      const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
-      return run.abandon(Cause.fail(new Error(text, { cause: Cause.squash(cause) })))
-    }),
+/** Runs a step, and returns the next state of its wait. */
+const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor | false) {
+  const { activity, entryOf, run, wait } = step
+  const { journal } = run
+  const { failures } = run.branchOf(yield* Effect.fiber)
+  const store = Effect.fnUntraced(function* (exit: Exit.Exit<unknown, unknown>) {
+    const entry = yield* entryOf(yield* encodeExit(activity, exit))
+    const causes = Exit.isFailure(exit) ? failures.labelsBehind(Cause.squash(exit.cause)) : []
+    journal.put("step", wait.name, causes.length === 0 ? entry : { ...entry, causes }, "now")
+    journal.remove("begun", wait.name, "later")
+    return idle
+  })
+  const ran = yield* (transactor ? runTransactional(step, transactor) : activity.execute).pipe(
+    Effect.catchCauseIf(stalls, (cause) => stall(step, cause)),
     // The journal keeps no stack.
     Effect.tapCauseIf(Cause.hasDies, (cause) =>
       Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, cause)
     ),
     Workflow.intoResult,
-    Effect.provideService(WorkflowInstance, instance)
+    Effect.exit
   )
-  const stored = Effect.flatMap(ran, (result): Effect.Effect<Entry | Workflow.Suspended> => {
-    if (instance.failed) run.haltedStep ??= activity.name
-    if (result._tag === "Suspended") return Effect.succeed(result)
-    const { exit } = result
-    if (Exit.isSuccess(exit) && "at" in exit.value) return Effect.succeed(exit.value)
-    const outcome = Exit.isSuccess(exit) ? Effect.succeed(exit.value) : encodeExit(activity, exit)
-    return Effect.flatMap(outcome, (value) => run.checkpoint(storeOutcome(run, key, value, began, Boolean(transactor))))
-  })
-  return yield* transactor ? stored : run.asStepInFlight(stored)
+  if (run.state._tag === "closed") return idle
+  if (Exit.isSuccess(ran) && ran.value._tag === "Complete") {
+    const { exit } = ran.value
+    if (Exit.isFailure(exit)) return yield* store(exit)
+    if (transactor) return idle
+    const stored = Effect.andThen(withoutPromise("step", exit), store(exit))
+    return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
+  }
+  journal.remove("begun", wait.name, "later")
+  // The workflow does not capture defects. Someone who interrupts such an execution wants it to end.
+  if (Exit.isFailure(ran)) return allowsWork(run, wait) ? yield* stall(step, ran.cause) : idle
+  if (ran.value._tag !== "Suspended" || ran.value.failed !== true) return { _tag: "paused" } satisfies StepState
+  const error = Cause.squash(ran.value.cause ?? Cause.empty)
+  return { _tag: "paused", failure: { error, forget: failures.labelsBehind(error) } } satisfies StepState
 })
 
-export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: Step, attempt: number) {
-  const { name } = activity
-  const context = yield* Effect.context<WorkflowInstance>()
-  if (isInTransaction(context)) {
-    // An activity inside a transactional step commits with that step, or not at all. So it needs no entry.
-    if (Context.get(context, IsTransactional))
-      return new Workflow.Complete({ exit: yield* Effect.exit(activity.execute) })
-    const message = `The activity "${name}" can't run inside a transaction. Annotate it with ClusterSchema.WithTransaction instead`
-    return yield* Effect.die(new Error(message))
+const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Context<any>): Work => {
+  const { annotations } = activity
+  const transactor =
+    Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)
+  const start = (wait: Wait) => {
+    const { instance, nowMillis: began, shared, state } = run
+    const pays = state._tag === "finalizing" && state.pays !== undefined ? { pays: state.pays } : {}
+    const entryOf = (value: Outcome) =>
+      Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({ at, value, took: at - began, ...pays }))
+    const running = Effect.onExit(runToEnd({ run, activity, wait, entryOf }, transactor), (exit) => {
+      const isAborted = wait.state._tag === "aborting"
+      wait.state = Exit.isSuccess(exit) ? exit.value : idle
+      return Exit.isSuccess(exit) || isAborted ? Effect.void : run.abandon(exit.cause)
+    })
+    const own = WorkflowInstance.initial(instance.workflow, instance.executionId)
+    const inside = context.pipe(Context.add(WorkflowInstance, own), Context.add(CurrentStep, wait))
+    return run.branches.fork(running, inside, wait).fiber
   }
+  return { _tag: transactor ? "transactional" : "plain", start, isVoid: activity.successSchema.ast._tag === "Void" }
+}
+
+/** Two steps may have compensations with the same name. Each must run, so the second one is named after its debt. */
+const keyOf = ({ journal, state }: WorkflowRun, name: string, attempt: number): string => {
   const key = `${name}/${attempt}`
-  yield* run.noteName("step", key, name)
-  run.failures.asks(name)
-  const label = labelOf("step", key)
-  let entry = run.entry("step", key)
-  if (entry === undefined) {
-    // Nobody knows when the data of a waiting step has changed. So a time limit that has ended comes first.
-    if (run.order.isExpected(label)) yield* run.order.turn(label, run.knownMillis + 1)
-    if (run.broken !== undefined) return yield* Effect.interrupt
-    if (run.refusesWork || run.isCompensationWaiting) return suspended
-    yield* run.checkRoom
-    const result = yield* runNew(run, activity, key, Context.get(context, WorkflowInstance))
-    if (Workflow.isResult(result)) return result
-    entry = result
-  }
-  // The first run decodes, too, so that it sees what each replay will.
-  const exit = yield* decodeOrStall(run, `the step "${name}"`, activity, entry)
-  run.order.markDelivered(label)
-  run.failures.gets(name, attempt, exit)
+  if (state._tag !== "finalizing" || state.pays === undefined) return key
+  const own = `${name} (for ${state.pays})/${attempt}`
+  return journal.has("step", own) || (journal.get("step", key)?.pays ?? state.pays) !== state.pays ? own : key
+}
+
+/** An activity inside a transactional step commits with that step, or not at all. So it needs no entry. */
+const insideTransaction = (activity: AnyActivity, attempt: number, outer: Wait | undefined) => {
+  const refuse = (text: string) => Effect.die(new Error(`The activity "${activity.name}" ${text}`))
+  if (outer?.work?._tag !== "transactional")
+    return refuse("can't run inside a transaction. Annotate it with ClusterSchema.WithTransaction instead")
+  if (attempt > 1 && !outer.name.endsWith(`/${attempt}`))
+    return refuse(
+      "can't be retried inside one transaction, because the writes of all attempts would count. Nothing was written. Put Activity.retry around the transactional step"
+    )
+  return Effect.exit(withoutPromise("transaction", activity.execute))
+}
+
+export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: AnyActivity, attempt: number) {
+  const context = yield* Effect.context<any>()
+  if (isInTransaction(context))
+    return new Workflow.Complete({
+      exit: yield* insideTransaction(activity, attempt, Context.get(context, CurrentStep))
+    })
+  const name = keyOf(run, activity.name, attempt)
+  const exit = yield* run.outcome({ kind: "step", name, work: workOf(run, activity, context) }, activity)
+  if (run.isRepeated(labelOf("step", name)))
+    yield* run.warnOnce(
+      `uses the name ${JSON.stringify(activity.name)} twice. The second step gets the result of the first, and does not run. Give each its own name, such as one with the index of the loop`
+    )
   return new Workflow.Complete({ exit })
 })

@@ -1,15 +1,18 @@
 /** Turns the journal of an execution into what people want to see: its steps and waits, in the order of time. Pure. */
 import type * as Schema from "effect/Schema"
 import {
-  childSignal,
-  type Control,
   type Ending,
   type Entry,
+  isFailure,
   type Kind,
   labelOf,
   type Outcome,
+  type Owned,
+  partsOf,
+  prefixes,
   type Ref
-} from "./Executions.ts"
+} from "./entries.ts"
+import type { Journal } from "./Journal.ts"
 
 /** Something that an execution has done, has got, or waits for. Times are in milliseconds since 1970. */
 export interface Event {
@@ -29,10 +32,9 @@ export interface Event {
 }
 
 /** The entries of one execution, in the order of their commits. */
-export type Journal = ReadonlyArray<readonly [Kind, name: string, Entry]>
+export type Entries = ReadonlyArray<readonly [Kind, name: string, Entry]>
 
-/** Effect's prefixes for the names of its own steps and signals. */
-const [ofClock, ofRetry, ofRace, ofChild] = ["DurableClock/", "Activity.retry/", "raceAll/", "child/"]
+const { child: ofChild, clock: ofClock, item: ofItem, race: ofRace, retry: ofRetry } = prefixes
 
 /** Returns the value of an outcome, or its errors and defects. */
 export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: Ending } => {
@@ -62,6 +64,40 @@ export const awaited = (label: string): Pick<Event, "kind" | "name"> => {
   return { kind: "signal", name }
 }
 
+/** Names an entry in a message. */
+export const describe = (label: string): string => {
+  const [kind, name] = partsOf(label)
+  const named = (what: string, text: string) => `${what} ${JSON.stringify(text)}`
+  if (kind === "finalizers") return "what a finalizer without a step undoes"
+  if (kind === "step") return named("the step", splitLast(name)[0])
+  if (name.startsWith(ofRace)) return named("the race", name.slice(ofRace.length))
+  if (name.startsWith(ofItem)) return named("an item of the queue", splitLast(name.slice(ofItem.length))[0])
+  const other = awaited(label)
+  return named(`the ${other.kind}`, other.name)
+}
+
+/** Most entries that a message names. */
+const maxListed = 5
+
+export const listOf = (labels: ReadonlyArray<string>): string => {
+  const all = [...new Set(labels.map(describe))]
+  return all.slice(0, maxListed).join(", ") + (all.length > maxListed ? ` and ${all.length - maxListed} more` : "")
+}
+
+/** Returns the labels of the work that has succeeded, or may have, and whose compensation has not run. */
+export const unpaid = (journal: Journal): Array<string> =>
+  [...journal.all("debt")].flatMap(([label, { value }]) => {
+    if (value !== "open") return value === "owed" ? label : []
+    const [kind, name] = partsOf(label)
+    const outcome = journal.get(kind, name)
+    if (outcome !== undefined) return isFailure(outcome) ? [] : label
+    const hasBegun =
+      kind === "step"
+        ? journal.has("begun", name)
+        : (journal.get("owned", name)?.value.state ?? "stopped") !== "stopped"
+    return hasBegun ? label : []
+  })
+
 const ofStep = (key: string, { at, took = 0, value }: Entry): Event | undefined => {
   const [name, attempt] = splitLast(key)
   const times = { startMillis: at - took, endMillis: at }
@@ -73,14 +109,14 @@ const ofStep = (key: string, { at, took = 0, value }: Entry): Event | undefined 
 
 /** `waitsFor`: the labels of what the execution has been waiting for, since `sinceMillis`. */
 export const timelineOf = (
-  journal: Journal,
+  journal: Entries,
   waitsFor: ReadonlyArray<string>,
   sinceMillis: number
 ): ReadonlyArray<Event> => {
   const signals = new Map(journal.flatMap(([kind, name, entry]) => (kind === "signal" ? [[name, entry] as const] : [])))
   const left = new Set(waitsFor)
   const waitingOrNone = (signal: string) => (left.delete(labelOf("signal", signal)) ? "waiting" : "none")
-  const eventOf = ([kind, name, entry]: Journal[number]): Event | undefined => {
+  const eventOf = ([kind, name, entry]: Entries[number]): Event | undefined => {
     const { at, value } = entry
     if (kind === "step") return ofStep(name, entry)
     if (kind === "clock")
@@ -96,13 +132,16 @@ export const timelineOf = (
       const named = isRace ? ({ kind: "race", name: name.slice(ofRace.length) } as const) : { kind, name }
       return { ...named, startMillis: at, endMillis: at, ...resultOf(value) }
     }
-    if (kind === "child") {
-      // The casts are right, because the kind of an entry says what it has.
-      const ref = value as Ref
-      const end = signals.get(childSignal(ref))
-      const result = end ? resultOf(end.value) : ({ outcome: waitingOrNone(childSignal(ref)) } as const)
+    if ((kind === "owned" || kind === "detached") && name.startsWith(ofChild)) {
+      // The casts are right, because the kind and the name of an entry say what it has.
+      const { child: ref, state } =
+        kind === "owned" ? (value as Owned & { child: Ref }) : { child: value as Ref, state: "" }
+      const end = signals.get(name)
+      const result = end
+        ? resultOf(end.value)
+        : ({ outcome: state === "stopped" ? "interrupted" : waitingOrNone(name) } as const)
       return {
-        kind,
+        kind: "child",
         name: ref[0],
         child: { workflow: ref[0], id: ref[1] },
         startMillis: at,
@@ -110,10 +149,8 @@ export const timelineOf = (
         ...result
       }
     }
-    const interrupt = kind === "control" ? (value as Control).interrupt : undefined
-    return (
-      interrupt && { kind: "interrupt", name: "", outcome: "none", startMillis: interrupt.at, endMillis: interrupt.at }
-    )
+    const isInterrupt = kind === "interrupt" && name === ""
+    return isInterrupt ? { kind, name, outcome: "none", startMillis: at, endMillis: at } : undefined
   }
   const stored = journal.flatMap((each) => eventOf(each) ?? []).sort((a, b) => a.startMillis - b.startMillis)
   return [

@@ -32,6 +32,7 @@ const defect = (what: string, outcome: string) => (): Exit.Exit<never> =>
 export const returnedPromise = {
   handler: /* @__PURE__ */ defect("A handler", "Its attempt has failed"),
   transaction: /* @__PURE__ */ defect("The body of a transaction", "Nothing was written"),
+  step: /* @__PURE__ */ defect("A step", "It is not stored as done"),
   lock: /* @__PURE__ */ defect("The work under a lock", "The lock does not protect it")
 }
 

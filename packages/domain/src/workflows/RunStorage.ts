@@ -1,0 +1,152 @@
+/** The reads and the commits of a run. Each commit checks that the run still has its job. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import { isOutage } from "../backend/errors.ts"
+import { StoreError } from "../backend/StoreError.ts"
+import { patiently } from "../transaction/run/patiently.ts"
+import { StepLimit } from "../transaction/StepLimit.ts"
+import { Store } from "../transaction/Store.ts"
+import * as Tx from "../transaction/Tx.ts"
+import { type Entry, type Kind } from "./entries.ts"
+import { now, type Stored, together, WorkflowFailed } from "./Executions.ts"
+import type { Change } from "./Journal.ts"
+import { stalls } from "./outcomes.ts"
+import type { Command } from "./Wait.ts"
+import type { WorkflowRun } from "./WorkflowRun.ts"
+import * as Cause from "effect/Cause"
+
+/** Most changes of the journal, and most starts and stops of children, in one commit. */
+const maxChanges = 200
+
+export class RunStorage {
+  readonly #run: WorkflowRun
+  readonly #limit = new StepLimit(maxChanges)
+  #hasAdvanced = false
+  /** `read`: the run has not waited since it has read its inbox. `watched`: a fiber will report the next entry. */
+  inbox: "read" | "unknown" | "watched" | "hasNews" = "read"
+  /** The store's time just before the inbox was read. A clock that is due later might pass an unread signal. */
+  knownMillis = 0
+
+  constructor(run: WorkflowRun) {
+    this.#run = run
+  }
+
+  /** The store would refuse a write again, and each retry would repeat the step before it. So that waits for a person. */
+  explain<E>(error: E): E | WorkflowFailed {
+    if (!StoreError.is(error) || stalls(Cause.fail(error))) return error
+    const message = `${this.#run.label} can't store what it has done. Resume or interrupt it. ${error.message}`
+    return new WorkflowFailed({ message })
+  }
+
+  /** Takes the entries that the inbox had after the store's time `millis`. */
+  receive(entries: Stored, millis: number): void {
+    const run = this.#run
+    this.knownMillis = Math.max(this.knownMillis, millis)
+    for (const [[, , kind, name], entry] of entries) {
+      if (run.journal.isTakenFromInbox(kind, name)) continue
+      run.journal.takeFromInbox(kind, name, kind === "signal" && run.owned.endsStop(name, entry) ? undefined : entry)
+      if (kind === "interrupt" && run.state._tag === "running") run.state = { _tag: "stopping" }
+    }
+  }
+
+  readonly readInbox = Effect.gen({ self: this }, function* () {
+    const { executions, store } = this.#run.shared
+    if (this.inbox !== "watched") this.inbox = "read"
+    const millis = yield* now
+    this.receive(yield* store.engine.outages.retry(Tx.transact(executions.arrivals(this.#run.ref)), isOutage), millis)
+  })
+
+  /** Waits until the inbox has a new entry, and tells the run. The run then meets any error by its own read. */
+  readonly watchInbox = Effect.gen({ self: this }, function* () {
+    const { journal, ref, shared } = this.#run
+    const hasNews = Effect.flatMap(shared.executions.inbox.keys({ prefix: ref }), (keys) =>
+      Tx.check(keys.some(([, , kind, name]) => !journal.isTakenFromInbox(kind, name)))
+    )
+    yield* Effect.ignore(patiently(Store, Tx.transact(hasNews)))
+    this.inbox = "hasNews"
+    this.#run.changed()
+  })
+
+  /** Lets the current transaction commit only while this run has the job. Returns whether there is a new interrupt. */
+  readonly fence = Effect.gen({ self: this }, function* () {
+    const { job, journal, ref, shared } = this.#run
+    const [, interrupt] = yield* Effect.all(
+      [job.check, shared.executions.inbox.get([...ref, "interrupt", ""])],
+      together
+    )
+    const isNew = Option.isSome(interrupt) && !journal.has("interrupt")
+    if (isNew) this.inbox = "hasNews"
+    return isNew
+  })
+
+  /** Adds an entry to the journal, in the current transaction. */
+  record<K extends Kind>(kind: K, name: string, entry: Entry<K>): Command {
+    const { journal, ref, shared } = this.#run
+    const learn = Effect.sync(() => journal.learn(kind, name, entry))
+    return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), Tx.onCommit(learn))
+  }
+
+  /** A job with many crashes backs off for hours, and is dead in the end. A checkpoint with a new step resets that count. */
+  readonly noteProgress = Effect.gen({ self: this }, function* () {
+    const { job, journal } = this.#run
+    if (job.attempts === 1 || this.#hasAdvanced) return
+    yield* job.saveCheckpoint(journal.size)
+    yield* Tx.onCommit(Effect.sync(() => void (this.#hasAdvanced = true)))
+  })
+
+  get unsaved(): ReadonlyArray<Change> {
+    this.#run.debts.countUnnamed()
+    return this.#run.journal.unsaved(this.#run.nowMillis)
+  }
+
+  /** Whether the changes are few and small enough to join a commit that can't be divided. */
+  get fitsAnyCommit(): boolean {
+    const { unsaved } = this
+    return unsaved.length <= 16 && JSON.stringify(unsaved).length <= 4_096 && this.#run.owned.stops.length === 0
+  }
+
+  /** Writes changes in the current transaction. */
+  write(changes: ReadonlyArray<Change>): Command {
+    const { journal, ref, shared } = this.#run
+    if (changes.length === 0) return Effect.void
+    return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(Effect.sync(() => journal.saved(changes))))
+  }
+
+  /** Commits exactly once. It waits for the end of an outage, to keep finished work. */
+  #commit<E>(body: Effect.Effect<unknown, E, Store | Tx.Transaction>) {
+    if (this.inbox === "read") this.inbox = "unknown"
+    return patiently(Store, Tx.transact(Effect.all([this.fence, body], together)))
+  }
+
+  /** Stores all changes, stops what the run has released, and then runs `starts`. That is one commit unless it is too large. */
+  readonly save = Effect.fnUntraced(
+    { self: this },
+    function* (starts?: ReadonlyArray<Command>) {
+      const [changes, commands] = [[...this.unsaved], [...this.#run.owned.stops, ...(starts ?? [])]]
+      const saveSome = Effect.fnUntraced({ self: this }, function* (this: RunStorage, limit: number) {
+        const some = changes.slice(0, limit)
+        const next = some.length === changes.length ? commands.slice(0, limit - some.length) : []
+        const progress = some.some(({ entry, kind }) => kind === "step" && entry) ? this.noteProgress : Effect.void
+        const committed = this.#commit(Effect.all([this.write(some), Effect.all(next, together), progress]))
+        const lost = yield* Effect.catchTag(Effect.as(committed, undefined), "JobLost", Effect.succeed)
+        changes.splice(0, some.length)
+        commands.splice(0, next.length)
+        return lost
+      })
+      while (changes.length + commands.length > 0) {
+        const lost = yield* this.#limit.run(saveSome)
+        if (lost !== undefined) return yield* lost
+      }
+    },
+    Effect.mapError((error) => this.explain(error))
+  )
+
+  /** Makes the last commit of the run, after all its changes or together with them. */
+  readonly finish = Effect.fnUntraced({ self: this }, function* <
+    A,
+    E
+  >(this: RunStorage, last: (changes: Command) => Effect.Effect<A, E, Store>) {
+    if (!this.fitsAnyCommit) yield* this.save()
+    return yield* last(this.write(this.unsaved))
+  })
+}
