@@ -157,6 +157,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
             </>
           ),
           "Waits for": waitsOf(execution) || undefined,
+          [state === "ended" ? "Never undone" : "A failure undoes"]: execution.owed.join(", ") || undefined,
           Worker: execution.worker,
           Id: <code>{execution.id}</code>,
           Started: moment(execution.startedMillis),

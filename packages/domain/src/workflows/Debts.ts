@@ -10,6 +10,7 @@ import * as Scope from "effect/Scope"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { Branch } from "./Branch.ts"
 import { countFinalizers, type Finalizer, finalizersOf, type Frame, framesOf } from "./effectInternals.ts"
+import { unnamedDebts } from "./entries.ts"
 import { unpaid } from "./timeline.ts"
 import type { Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
@@ -121,7 +122,7 @@ export class Debts {
     const named = unpaid(journal).filter((label) =>
       journal.get("debt", label)!.value === "owed" ? !this.#registered.has(label) : !this.#reached.has(label)
     )
-    return this.#unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, "finalizers "] : named
+    return this.#unnamed < (journal.get("finalizers")?.value ?? 0) ? [...named, unnamedDebts] : named
   }
 
   /** The labels of what has succeeded inside a `withCompensation` whose effect has not. */

@@ -96,6 +96,8 @@ export class WorkflowRun {
   readonly waits = new Map<string, Wait>()
   /** The steps that were waiting for signals when the last run suspended. They ask again only after their new start. */
   readonly resumed = new Map<string, HeadStart>()
+  /** The labels of the new steps that the run has passed on the way to its compensations. */
+  readonly skipped: Array<string> = []
   readonly decidedRaces = new Set<string>()
   /** The store's time at the run's latest move. */
   nowMillis: number
@@ -285,6 +287,7 @@ export class WorkflowRun {
 
   /** Lets the function pass a step without a result, which does not run. */
   skip(wait: Wait): void {
+    this.skipped.push(wait.label)
     this.#remove(wait, undefined)
     for (const compensation of wait.compensations) compensation.hasSkipped = true
     wait.resume(Effect.succeed({ at: this.nowMillis, value: { value: null } }))

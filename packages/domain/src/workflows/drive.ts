@@ -151,7 +151,7 @@ const suspend = (run: WorkflowRun): void => {
 /** Makes moves until `isDone`, and returns `true`. Returns `false` if the run can only wait, and has closed. */
 export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {
   const fiber = yield* Effect.fiber
-  for (let skips = 0; ;) {
+  while (true) {
     run.nowMillis = Math.max(run.nowMillis, yield* now)
     const { instance, journal, state, storage } = run
     if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
@@ -162,9 +162,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") suspend(run)
     else if (isDone()) return true
     else {
-      const move = nextMove(run, skips)
-      if (move._tag === "skip") skips++
-      const action = make(run, fiber, move)
+      const action = make(run, fiber, nextMove(run))
       if (action !== undefined) yield* action
     }
   }

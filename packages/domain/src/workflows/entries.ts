@@ -111,6 +111,9 @@ export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { 
 /** Names an entry within its journal. */
 export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 
+/** Stands for the finalizers that belong to no step, in a list of debts. */
+export const unnamedDebts: string = labelOf("finalizers", "")
+
 export const partsOf = (label: string): readonly [Kind, name: string] => {
   const space = label.indexOf(" ")
   // The cast is right, because only `labelOf` makes labels.

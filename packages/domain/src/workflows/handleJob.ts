@@ -88,6 +88,7 @@ const end = Effect.fnUntraced(function* (
     )
   run.owned.releaseAll()
   run.journal.remove("unsettled", "", "later")
+  run.journal.remove("finalizers", "", "later")
   yield* run.storage.finish((changes) =>
     Tx.transact(Effect.all([changes, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
   )

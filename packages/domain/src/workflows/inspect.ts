@@ -4,7 +4,7 @@ import * as Option from "effect/Option"
 import { shorten } from "../collections/queue/leases/describeCause.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import * as Tx from "../transaction/Tx.ts"
-import type { Ref } from "./entries.ts"
+import { type Ref, unnamedDebts } from "./entries.ts"
 import { Executions, maxBackoffMillis, now, type Suspension, together } from "./Executions.ts"
 import { Journal } from "./Journal.ts"
 import { awaited, describe, type Entries, resultOf, timelineOf, unpaid } from "./timeline.ts"
@@ -212,7 +212,10 @@ export const show = Effect.fnUntraced(function* ({ executions, tag }: Found, id:
     startedMillis: start?.at,
     result: end?.value,
     isInterrupting: journal.has("interrupt") && result === undefined,
-    owed: end?.outcome === "success" ? [] : unpaid(journal).map(describe),
+    owed:
+      end?.outcome === "success"
+        ? []
+        : [...unpaid(journal), ...(journal.has("finalizers") ? [unnamedDebts] : [])].map(describe),
     session: job?.state === "active" ? job.session : undefined,
     parents: (journal.get("parents")?.value.all ?? []).map(([workflow, id]) => ({ workflow, id })),
     timeline: timelineOf(entries, waitsOf(job), job?.addedMillis ?? 0),

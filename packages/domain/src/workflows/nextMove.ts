@@ -116,9 +116,17 @@ const endDeferral = (run: WorkflowRun): Move | undefined => {
   return branch && { _tag: "interruptBranch", branch }
 }
 
+/** The waits that have no stored turn. */
+const freshWaits = ({ history, waits }: WorkflowRun): ReadonlyArray<Wait> =>
+  [...waits.values()].filter(({ id }) => history.turnOf(id) === undefined)
+
 /** Returns the move that repeats a stored turn, if its wait is ready for it. */
 const repeat = (run: WorkflowRun, turn: StoredTurn): Move | undefined => {
-  if (turn.id === stopId) return { _tag: "interruptFunction" }
+  if (turn.id === stopId) {
+    // Lone steps have no turns, so the function may not have come as far as it was at the interrupt.
+    const fresh = freshWaits(run)
+    return giveStep(run, fresh, false) ?? waitForAbsent(run) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
+  }
   const wait = run.waits.get(turn.id)
   if (wait === undefined) return undefined
   if (turn.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
@@ -134,10 +142,10 @@ const waitForAbsent = (run: WorkflowRun): Move | undefined => {
 }
 
 /** An execution that stops runs no step that a deploy has added. But its compensations may lie behind one. */
-const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, skips: number): Move | undefined => {
+const skipNewStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const isVoid = ({ work }: Wait) => work !== undefined && work._tag !== "outside" && work.isVoid
   const wait = waits.find((it) => isVoid(it) && isUnstarted(run, it) && !canStart(run, it) && !isCancelled(it))
-  return wait && skips < maxSkips && run.debts.missing.length > 0 ? { _tag: "skip", wait } : undefined
+  return wait && run.skipped.length < maxSkips && run.debts.missing.length > 0 ? { _tag: "skip", wait } : undefined
 }
 
 const earliest = <A>(all: Iterable<A>, rank: (each: A) => number | undefined): A | undefined => {
@@ -159,7 +167,7 @@ const giveStep = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolea
  * No branch is ready for the next stored turn. Its branch may be absent, or behind a step that has no turn: a lone one, or
  * one that a deploy has added. Later turns wait for these, and else the run passes the gap.
  */
-const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>, skips: number): Move | undefined => {
+const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefined => {
   const { history } = run
   const stored = [...run.waits.keys(), stopId].flatMap((id) => history.turnOf(id) ?? [])
   const later = earliest(stored, (turn) => repeat(run, turn) && turn.position)
@@ -172,7 +180,7 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>, skips: number): 
   const isBusy = fresh.some((wait) => isInFlight(run, wait))
   return (
     start(run, fresh) ??
-    skipNewStep(run, fresh, skips) ??
+    skipNewStep(run, fresh) ??
     (isBusy ? waitUntil(run, run.lastTurnMillis + run.shared.settleMillis) : undefined) ?? {
       _tag: "passHistory",
       until: later.position
@@ -262,13 +270,13 @@ export const stepsToSettle = (run: WorkflowRun): ReadonlyArray<Wait> =>
   [...run.waits.values()].filter((it) => !isTimer(it.name) && (isInFlight(run, it) || canStart(run, it)))
 
 /** Once the function has come as far as before, and its steps have ended, it gets its interrupt. */
-const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>, skips: number): Move | undefined => {
+const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined => {
   const { _tag } = run.state
   if (_tag !== "stopping" && _tag !== "collecting") return undefined
   if (_tag === "stopping" && run.owned.namesIn("running").length > 0) return { _tag: "releaseAll" }
   if (stepsToSettle(run).length > 0) return undefined
   const last = run.debts.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
-  return waitForAbsent(run) ?? skipNewStep(run, waits, skips) ?? { _tag: last }
+  return waitForAbsent(run) ?? skipNewStep(run, waits) ?? { _tag: last }
 }
 
 /** A timer or a promise ends by itself. A semaphore or a queue may wait for a branch that waits for days. */
@@ -294,19 +302,18 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   return stay ?? { _tag: "suspend" }
 }
 
-/** `skips`: how many new steps the run has passed. */
-export const nextMove = (run: WorkflowRun, skips: number): Move => {
+export const nextMove = (run: WorkflowRun): Move => {
   const { history, storage } = run
   const replayed = endDeferral(run) ?? (history.next && repeat(run, history.next))
   if (replayed !== undefined) return replayed
-  const waits = [...run.waits.values()].filter(({ id }) => history.turnOf(id) === undefined)
+  const waits = freshWaits(run)
   const ended =
-    crossGap(run, waits, skips) ?? settle(run, waits, true) ?? giveStep(run, waits, true) ?? giveArrival(run, waits)
+    crossGap(run, waits) ?? settle(run, waits, true) ?? giveStep(run, waits, true) ?? giveArrival(run, waits)
   if (ended !== undefined) return ended
   const dues = waits.map((wait) => dueOf(run, wait) ?? Infinity).filter((due) => due > storage.knownMillis)
   const dueMillis = dues.reduce((first, due) => Math.min(first, due), Infinity)
   const mayHaveCome =
     storage.inbox === "unknown" && waits.some(({ name, work }) => work === undefined && !isTimer(name))
   if (dueMillis <= run.nowMillis || mayHaveCome) return { _tag: "readInbox" }
-  return stop(run, waits, skips) ?? start(run, waits) ?? rest(run, waits, dueMillis)
+  return stop(run, waits) ?? start(run, waits) ?? rest(run, waits, dueMillis)
 }

@@ -135,6 +135,12 @@ const checkWorkflow = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryO
       detail: Workflows.whyFailed(worstStall)
     })
   }
+  const overdue = yield* Workflows.overdue(found)
+  if (overdue !== undefined) {
+    const message = `${some(overdue.count, "execution")} with work that does not end`
+    const detail = `Execution ${overdue.id} has waited for ${overdue.what} for longer than settleTime. Nothing is undone until that ends`
+    problems.push({ kind: "unsettledExecutions", level: "error", collection, message, detail })
+  }
   const defects = yield* Workflows.recentDefects(found)
   if (defects !== undefined) {
     const message = `${some(defects.count, "execution")} of the last ${defects.among} ended with a defect`

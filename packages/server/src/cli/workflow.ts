@@ -102,6 +102,7 @@ const printDetail = Effect.fnUntraced(function* (found: ExecutionDetail) {
     failure: found.failure,
     nextRun: date(found.nextMillis),
     interrupt: isInterrupting ? "was requested" : undefined,
+    owed: found.owed.join(", ") || undefined,
     parents: parents.length === 0 ? undefined : parents.map(({ id, workflow }) => `${workflow} ${id}`).join(", "),
     result: found.result
   }
@@ -125,6 +126,13 @@ const show = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Prints an execution: its steps, what it waits for, and why it has stalled or failed"))
 
+/** Prints an execution that was ended by force, with what a person must now undo. */
+const printOwed = Effect.fnUntraced(function* (workflow: Workflows.Found, id: string, json: boolean) {
+  const owed = (yield* Workflows.show(workflow, id))?.owed ?? []
+  if (json) return yield* printValue(json, { id, owed })
+  yield* Console.log([id, ...owed.map((what) => `  not undone: ${what}`)].join("\n"))
+})
+
 /** Prints each execution that it has changed. */
 const change = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
@@ -138,7 +146,7 @@ const change = Effect.fnUntraced(function* (
       Effect.map(Workflows.change(workflow, id, action), (isDone) => (isDone ? id : undefined))
     )
     if (id === undefined) left.push(text)
-    else yield* printValue(json, id)
+    else yield* action === "abort" ? printOwed(workflow, id, json) : printValue(json, id)
   }
   if (left.length > 0)
     return yield* new NothingThere({ message: `There is no execution ${left.join(", ")}, or it has ended already.` })
@@ -150,7 +158,7 @@ const interrupt = Command.make(
     ...target,
     name,
     executions: Argument.atLeast(execution, 1),
-    force: toggle("force", "Ends them at once, without a worker. Runs no compensation, and interrupts no child")
+    force: toggle("force", "Ends them at once, without a worker. Runs no compensation, and lists those that are owed")
   },
   Effect.fnUntraced(function* ({ executions, force, json, name }) {
     yield* change(yield* open(name), executions, force ? "abort" : "interrupt", json)

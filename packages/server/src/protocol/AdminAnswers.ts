@@ -25,6 +25,7 @@ export const Problem = Struct({
     "inbox",
     "pausedQueue",
     "stalledExecutions",
+    "unsettledExecutions",
     "workflowDefects",
     "failedExecutions",
     "deadLetters",
@@ -270,6 +271,8 @@ export const ExecutionDetail = Struct({
   /** Its value, or its error. */
   result: optional(Json),
   isInterrupting: Flag,
+  /** What a failure would have to undo. After the end, what was never undone. */
+  owed: Schema.Array(Schema.String),
   worker: optional(Text),
   parents: List(ExecutionRef),
   /** In the order of time. The page gets the last `maxRows` of `eventCount`. */

@@ -153,7 +153,11 @@ it("through a server, a user with the right interrupts, and resumes all failed e
       yield* stop
       yield* json(`job remove ${queue} ${yield* Order.executionId({ order: "large" })}`)
       expect(yield* json("workflow show Order large")).toMatchObject([0, { state: "failed" }])
-      expect(yield* json("workflow interrupt Order large rare --force")).toHaveLength(3)
+      expect(yield* json("workflow interrupt Order large rare --force")).toMatchObject([
+        0,
+        { owed: expect.arrayContaining(['the step "reserve"']) },
+        { owed: [] }
+      ])
       const [, ended] = yield* json("workflow show Order large")
       expect([ended.outcome, ended.timeline.map(({ name }: { name: string }) => name)]).toEqual([
         "interrupted",
