@@ -1,6 +1,6 @@
 /** Activities of workflows that are transactions, on a cluster of one process. */
 import { assert, describe, it } from "@effect/vitest"
-import { Effect, Fiber, Layer, Option, Schema } from "effect"
+import { Effect, Fiber, Layer, Option, Schedule, Schema } from "effect"
 import {
   ClusterSchema,
   ClusterWorkflowEngine,
@@ -12,7 +12,7 @@ import {
 } from "effect/cluster"
 import { Rpc } from "effect/rpc"
 import { Activity, DurableClock, Workflow, type WorkflowEngine } from "effect/workflow"
-import { DQueue, DRef, Store } from "@weft/domain"
+import { DQueue, DRef, Store, Tx } from "@weft/domain"
 import * as WeftCluster from "@weft/domain/effect/WeftCluster"
 import { outsideTransactions } from "@weft/domain/internal"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
@@ -45,13 +45,17 @@ const withdrawThen = (rest: Step) =>
     execute: Effect.andThen(Effect.orDie(balance.update((cents) => cents - 30)), rest)
   }).annotate(ClusterSchema.WithTransaction, true)
 
-const Bank = Entity.make("Bank", [Rpc.make("Deposit", { payload: { result: Schema.Number }, success: Schema.Int })])
+const Bank = Entity.make("Bank", [
+  Rpc.make("Deposit", { payload: { result: Schema.Number }, success: Schema.Int }),
+  Rpc.make("Notify")
+])
   .annotateRpcs(ClusterSchema.Persisted, true)
   .annotateRpcs(ClusterSchema.WithTransaction, true)
 
 /** Adds 1 to the balance, and responds with the given result. */
 const bank = Bank.toLayer({
-  Deposit: ({ payload }) => Effect.as(Effect.orDie(balance.update((cents) => cents + 1)), payload.result)
+  Deposit: ({ payload }) => Effect.as(Effect.orDie(balance.update((cents) => cents + 1)), payload.result),
+  Notify: (): Effect.Effect<void, never, Store> => Effect.as(Effect.orDie(balance.set(0)), Promise.resolve())
 })
 
 const start = Transfer.execute({ id: "one" })
@@ -128,6 +132,44 @@ describe.each([
       assert.deepStrictEqual([response._tag, yield* balance.get], ["Failure", 100])
     }).pipe(Effect.provide(cluster(Effect.succeed(0))))
   )
+
+  it.live("or a handler that returns a promise writes nothing", () =>
+    Effect.gen(function* () {
+      assert.include(String(yield* Effect.exit((yield* Bank.client)("a").Notify())), "has returned a promise")
+      assert.strictEqual(yield* balance.get, 100)
+    }).pipe(Effect.provide(cluster(Effect.succeed(0))))
+  )
+
+  const withdraw = Effect.orDie(balance.update((cents) => cents - 30))
+  const repeats: ReadonlyArray<readonly [string, (interrupt: Effect.Effect<void>) => Step<unknown>, string, number]> = [
+    ["after a write is refused", (interrupt) => Effect.all([withdraw, interrupt]), "would count twice", 100],
+    [
+      "after a nested transaction is refused",
+      (interrupt) => Effect.all([Effect.orDie(Tx.transact(withdraw)), interrupt]),
+      "would count twice",
+      100
+    ],
+    ["before its writes counts once", (interrupt) => Effect.all([interrupt, withdraw, withdraw]), "Success", 40],
+    [
+      "within Tx.transact counts once",
+      (interrupt) => Effect.orDie(Tx.transact(Effect.all([withdraw, interrupt]))),
+      "Success",
+      70
+    ]
+  ]
+  it.live.each(repeats)("that is interrupted %s", ([, body, result, cents]) => {
+    let tries = 0
+    const activity = Activity.make({
+      name: "repeated",
+      error: Schema.String,
+      execute: body(Effect.suspend(() => (++tries === 1 ? Effect.interrupt : Effect.void))),
+      interruptRetryPolicy: Schedule.recurs(1)
+    }).annotate(ClusterSchema.WithTransaction, true)
+    return Effect.gen(function* () {
+      assert.include(String(yield* Effect.exit(start)), result)
+      assert.strictEqual(yield* balance.get, cents)
+    }).pipe(Effect.provide(cluster(Effect.as(activity, 1))))
+  })
 
   describe.each([
     ["", Transfer],

@@ -8,7 +8,7 @@
  */
 import * as Cause from "effect/Cause"
 import * as MessageStorage from "effect/cluster/MessageStorage"
-import type * as Reply from "effect/cluster/Reply"
+import * as Reply from "effect/cluster/Reply"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -16,10 +16,12 @@ import * as Workflow from "effect/workflow/Workflow"
 import { StoreError } from "../../backend/StoreError.ts"
 import { isSignal } from "../../transaction/engine/signals.ts"
 import { independently } from "../../transaction/external/strayWrites.ts"
+import { isPromise, returnedPromise } from "../../transaction/run/promises.ts"
 import { transact } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { unknownEffect } from "../../backend/errors.ts"
+import { refuseRepeat, watchTries } from "./repeatedActivity.ts"
 
 type Storage = MessageStorage.MessageStorage["Service"]
 type Step = Effect.Effect<unknown, unknown>
@@ -55,6 +57,14 @@ const setbackOf = (reply: Reply.Reply<any>): Saved["setback"] => {
   return Exit.isFailure(result.exit) ? { cause: result.exit.cause } : undefined
 }
 
+/** Replaces a response that is a promise by a defect. `Schema.Void` would store it as a success. */
+const refusePromise = (given: Reply.ReplyWithContext<any>): Reply.ReplyWithContext<any> => {
+  const { context, reply, rpc } = given
+  if (reply._tag !== "WithExit" || Exit.isFailure(reply.exit) || !isPromise(reply.exit.value)) return given
+  const refusal = new Reply.WithExit<any>({ id: reply.id, requestId: reply.requestId, exit: returnedPromise.handler() })
+  return new Reply.ReplyWithContext({ reply: refusal, context, rpc })
+}
+
 /**
  * One attempt. Each has a scope and a list `later` of its own. Otherwise a caller could get the response of an attempt
  * that was not committed.
@@ -64,6 +74,7 @@ const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A
   let later: Array<Step> = []
   let value: A
   const run = Effect.scoped(handler).pipe(
+    watchTries,
     Effect.provideService(CurrentSaved, saved),
     Effect.provideService(AfterCommit, later),
     Effect.flatMap((result) => {
@@ -126,14 +137,15 @@ const transactional = (storage: Storage, store: Store.Shape): Storage => ({
       if (message.envelope.address.entityType === clockEntity) saved?.timers.push(storage.saveRequest(message))
       return storage.saveRequest(message)
     }),
-  saveReply: (reply) =>
+  saveReply: (given) =>
     CurrentSaved.use((saved) => {
+      const reply = refusePromise(given)
       if (saved !== undefined) [saved.reply, saved.setback] = [storage.saveReply(reply), setbackOf(reply.reply)]
       return storage.saveReply(reply)
     }),
   withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
     AfterCommit.use((outer) => {
-      const committed = transact(attemptOf(handler), Store, { aroundWait }).pipe(
+      const committed = transact(attemptOf(handler), Store, { aroundWait, refuse: refuseRepeat }).pipe(
         independently,
         Effect.provideService(Store, store),
         Effect.catchIf(StoreError.is, Effect.die)

@@ -191,7 +191,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     fiber: Fiber.Fiber<any, any>,
     opening?: Opening<unknown>
   ): Effect.Effect<A, StoreError> {
-    const refused = refuseSharedWork(fiber, this)
+    const refused = refuseSharedWork(fiber, this) ?? this.transaction.options.refuse?.(fiber.context)
     if (refused !== undefined) return refused
     try {
       this.begin()

@@ -47,6 +47,8 @@ export interface TransactOptions {
   readonly durability?: Durability | undefined
   /** Called when a commit has joined the queue of this process. Later transactions of the process see its writes. */
   readonly onQueued?: (() => void) | undefined
+  /** Called before each operation, with the context of its fiber. An operation for which it returns a defect does not run. */
+  readonly refuse?: (context: Context.Context<never>) => Effect.Effect<never> | undefined
   /** Wraps each wait for a change. */
   readonly aroundWait?: (wait: Effect.Effect<void, unknown>) => Effect.Effect<void, unknown>
 }
