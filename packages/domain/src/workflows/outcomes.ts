@@ -5,7 +5,10 @@ import * as Exit from "effect/Exit"
 import * as Predicate from "effect/Predicate"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
+import { sharedByCopies } from "../backend/copies.ts"
 import { StoreError } from "../backend/StoreError.ts"
+import * as JsonCodec from "../schema/json/JsonCodec.ts"
+import { causesOf, isSqlOutage } from "../transaction/external/sqlOutages.ts"
 import { Store } from "../transaction/Store.ts"
 import type { Outcome } from "./entries.ts"
 import { isOutage } from "../backend/errors.ts"
@@ -16,43 +19,51 @@ export interface Schemas {
   readonly errorSchema: Schema.Constraint
 }
 
-interface JsonCodec {
+interface Codec {
   readonly encode: (value: unknown) => Effect.Effect<Schema.Json, Schema.SchemaError>
   readonly decode: (json: unknown) => Effect.Effect<any, Schema.SchemaError>
 }
 
-const codecs = new WeakMap<Schema.Constraint, JsonCodec>()
+const codecs = new WeakMap<Schema.Constraint, Codec>()
 
-export const jsonCodec = (schema: Schema.Constraint): JsonCodec => {
+export const jsonCodec = (schema: Schema.Constraint): Codec => {
   let codec = codecs.get(schema)
   if (codec === undefined) {
     // The cast is right: the types of Effect's engine make each caller provide the services of its Schemas.
-    const json = Schema.toCodecJson(schema as Schema.Codec<unknown, unknown>)
+    const given = schema as Schema.Codec<unknown, unknown>
+    // Most steps and all clocks have no result. They store `null`, without a mark.
+    const json = given.ast._tag === "Void" ? JsonCodec.of(given) : JsonCodec.stored(given)
     codecs.set(schema, (codec = { encode: Schema.encodeUnknownEffect(json), decode: Schema.decodeUnknownEffect(json) }))
   }
   return codec
 }
 
-export const defects: JsonCodec = jsonCodec(Schema.Defect())
+export const defects: Codec = jsonCodec(Schema.Defect())
 
 const encodeDefect = (defect: unknown) => Effect.map(Effect.orDie(defects.encode(defect)), (json) => ({ defect: json }))
 
 /** An error that does not fit its Schema is stored as a defect. Dies if a value does not fit. */
 export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>): Effect.Effect<Outcome> => {
-  // `Schema.Any` passes `undefined` through, which is no JSON. Effect's engines store `null`, too.
   if (Exit.isSuccess(exit))
-    return Effect.map(Effect.orDie(jsonCodec(schemas.successSchema).encode(exit.value)), (it) => ({
-      value: it ?? null
-    }))
+    return Effect.map(Effect.orDie(jsonCodec(schemas.successSchema).encode(exit.value)), (value) => ({ value }))
   const reasons = Effect.forEach(exit.cause.reasons, (reason): Effect.Effect<{}> => {
     if (reason._tag !== "Fail") return reason._tag === "Die" ? encodeDefect(reason.defect) : Effect.succeed({})
     return Effect.matchEffect(jsonCodec(schemas.errorSchema).encode(reason.error), {
-      onSuccess: (error) => Effect.succeed({ error: error ?? null }),
+      onSuccess: (error) => Effect.succeed({ error }),
       onFailure: () => encodeDefect(reason.error)
     })
   })
   return Effect.map(reasons, (cause) => ({ cause }))
 }
+
+/**
+ * The errors and defects that were read from the store. One may look like an outage, as in a signal that another process
+ * has sent. But each replay reads it again, so a stall would never end.
+ */
+const storedErrors = sharedByCopies("storedErrors", () => new WeakSet<object>())
+
+const decodeError = (codec: Codec, json: unknown) =>
+  Effect.tap(codec.decode(json), (error) => Effect.sync(() => Predicate.isObject(error) && storedErrors.add(error)))
 
 export const decodeExit = (
   schemas: Schemas,
@@ -62,8 +73,9 @@ export const decodeExit = (
   const outcome = json as Outcome
   if ("value" in outcome) return Effect.map(jsonCodec(schemas.successSchema).decode(outcome.value), Exit.succeed)
   const reasons = Effect.forEach(outcome.cause, (reason): Effect.Effect<Cause.Reason<unknown>, Schema.SchemaError> => {
-    if ("error" in reason) return Effect.map(jsonCodec(schemas.errorSchema).decode(reason.error), Cause.makeFailReason)
-    if ("defect" in reason) return Effect.map(defects.decode(reason.defect), Cause.makeDieReason)
+    if ("error" in reason)
+      return Effect.map(decodeError(jsonCodec(schemas.errorSchema), reason.error), Cause.makeFailReason)
+    if ("defect" in reason) return Effect.map(decodeError(defects, reason.defect), Cause.makeDieReason)
     return Effect.succeed(Cause.makeInterruptReason())
   })
   return Effect.map(reasons, (all) => Exit.failCause(Cause.fromReasons(all)))
@@ -72,35 +84,21 @@ export const decodeExit = (
 /** The reasons of a `StoreError` that follow from what the step itself has asked for. */
 const ownFaults = ["InvalidInput", "NotUnique", "LimitExceeded"]
 
-/**
- * PostgreSQL's codes for a server that shuts down, starts, has become read-only or lacks resources. Effect reports these
- * as unknown errors, which it does not call retryable.
- */
-const postgresOutage = /^(53...|57P0.|58...|25006)$/
-
-const field = (value: unknown, name: string): unknown => (Predicate.hasProperty(value, name) ? value[name] : undefined)
-
-const isSqlOutage = (reason: unknown): boolean =>
-  field(reason, "isRetryable") === true ||
-  field(reason, "_tag") === "AuthenticationError" ||
-  postgresOutage.test(String(field(field(reason, "cause"), "code")))
-
 /** Whether an error says nothing of the step, so that the step must run again. */
-const isForeign = (error: unknown): boolean =>
-  StoreError.is(error)
-    ? !ownFaults.includes(error.reason._tag)
-    : field(error, "_tag") === "SqlError" && isSqlOutage(field(error, "reason"))
-
-/** Effect's own interfaces, such as `KeyValueStore`, wrap the error of their store. */
-const isForeignDefect = (defect: unknown): boolean => isForeign(defect) || isForeign(field(defect, "cause"))
+const isForeign = (error: unknown): boolean => {
+  const causes: ReadonlyArray<object> = causesOf(error)
+  if (causes.some((cause) => storedErrors.has(cause))) return false
+  const ofStore = causes.find(StoreError.is)
+  return ofStore === undefined ? isSqlOutage(error) : !ownFaults.includes(ofStore.reason._tag)
+}
 
 /**
  * Whether a failure says nothing about the workflow: a store or a database is away, or this version of the code can't
- * read the data. It does not matter whether the error has become a defect.
+ * read the data. It does not matter whether the error has become a defect, or the `cause` of another error.
  */
 export const stalls = (cause: Cause.Cause<unknown>): boolean =>
   cause.reasons.some((reason) =>
-    reason._tag === "Die" ? isForeignDefect(reason.defect) : isForeign(field(reason, "error"))
+    reason._tag === "Die" ? isForeign(reason.defect) : reason._tag === "Fail" && isForeign(reason.error)
   )
 
 /** Repeats background work after any error, until it succeeds or the store is closed. Logs each error but an outage. */

@@ -77,6 +77,8 @@ export const untilAllEnded = (server: PostgresServer) =>
  */
 export type Fault = "unsent" | "unanswered" | "delayed" | "silent"
 
+type Cut = "destroy" | "resetAndDestroy"
+
 export interface Proxy {
   readonly url: string
   /** The faults of the next commits, in order. */
@@ -85,6 +87,8 @@ export interface Proxy {
   readonly deliver: Effect.Effect<void>
   /** The next connection that sends this text gets no response from then on. */
   readonly silenceAt: (text: string) => void
+  /** The next connection that sends such a text is closed or reset instead. */
+  readonly cutAt: (text: RegExp, how: Cut) => void
 }
 
 const isCancelRequest = (bytes: Buffer): boolean => bytes.length >= 16 && bytes.readInt32BE(4) === 80_877_102
@@ -96,6 +100,7 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
   let deliver = (done: () => void) => done()
   let silent: net.Socket | undefined
   let silencingText: string | undefined
+  let cut: { readonly text: RegExp; readonly how: Cut } | undefined
   const server = net.createServer({ noDelay: true }, (client) => {
     const upstream = net.connect({ host: target.hostname, port: Number(target.port), noDelay: true })
     for (const socket of [client, upstream]) sockets.add(socket.on("error", () => {}))
@@ -107,6 +112,11 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
       else if (fault === "unanswered") client.destroy()
     })
     client.on("data", (bytes) => {
+      if (cut?.text.test(bytes.toString("latin1")) === true) {
+        client[cut.how]()
+        cut = undefined
+        return
+      }
       // The driver has given up, and would wait some more seconds.
       if (isCancelRequest(bytes)) silent?.destroy()
       if (/\bcommit\b/i.test(bytes.toString("latin1"))) fault = faults.shift()
@@ -132,6 +142,7 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
     url: own.href,
     faults,
     silenceAt: (text) => (silencingText = text),
+    cutAt: (text, how) => (cut = { text, how }),
     deliver: Effect.callback((resume) => deliver(() => resume(Effect.void)))
   }
   return proxy

@@ -6,6 +6,8 @@ import * as PostgresTx from "../../../../src/PostgresTx.ts"
 
 export interface Client<T = any> {
   readonly driver: PostgresTx.Driver<T>
+  /** The client itself. It takes the place of `tx` for a statement outside of any transaction. */
+  readonly pool: unknown
   readonly insert: (tx: T, name: string) => PromiseLike<unknown>
   /** Sends the result of `toSql`. */
   readonly call: (tx: T, call: SqlCall) => PromiseLike<unknown>
@@ -19,8 +21,10 @@ export interface Client<T = any> {
 const ignore = () => {}
 
 /** Drizzle and Kysely leave it to the application to listen to a connection that is in use. */
-const listeningPool = (url: string, max: number) =>
-  new Pool({ connectionString: url, max }).on("error", ignore).on("connect", (each) => each.on("error", ignore))
+const listeningPool = (url: string, max: number, waitMillis?: number) =>
+  new Pool({ connectionString: url, max, connectionTimeoutMillis: waitMillis })
+    .on("error", ignore)
+    .on("connect", (each) => each.on("error", ignore))
 
 /** For the clients that have no nested transactions. */
 const savepointBy =
@@ -46,9 +50,10 @@ const drizzleTable = async () => {
 
 /** Each loads its package only when it is used, because some tests start many processes. */
 const opening = {
-  pg: async (url: string, max: number) => {
-    const pool = new Pool({ connectionString: url, max }).on("error", ignore)
+  pg: async (url: string, max: number, waitMillis?: number) => {
+    const pool = new Pool({ connectionString: url, max, connectionTimeoutMillis: waitMillis }).on("error", ignore)
     return client(PostgresTx.pg(pool), {
+      pool,
       insert: (tx, name) => tx.query("insert into users values ($1)", [name]),
       call: (tx, { text, values }) => tx.query(text, values),
       savepoint: savepointBy((tx, sql) => tx.query(sql)),
@@ -56,10 +61,11 @@ const opening = {
       close: () => pool.end()
     })
   },
-  Drizzle: async (url: string, max: number) => {
+  Drizzle: async (url: string, max: number, waitMillis?: number) => {
     const [{ drizzle }, { sql, users }] = await Promise.all([import("drizzle-orm/node-postgres"), drizzleTable()])
-    const db = drizzle(listeningPool(url, max))
+    const db = drizzle(listeningPool(url, max, waitMillis))
     return client(PostgresTx.drizzle(db), {
+      pool: db,
       insert: (tx, name) => tx.insert(users).values({ name }),
       call: (tx, { strings, values }) => tx.execute(sql(strings, ...values)),
       savepoint: (tx, body) => tx.transaction(body),
@@ -67,11 +73,14 @@ const opening = {
       close: () => db.$client.end()
     })
   },
-  "Drizzle on Postgres.js": async (url: string, max: number) => {
+  "Drizzle on Postgres.js": async (url: string, max: number, waitMillis?: number) => {
     const [{ drizzle }, { sql, users }] = await Promise.all([import("drizzle-orm/postgres-js"), drizzleTable()])
     const { default: postgres } = await import("postgres")
-    const db = drizzle(postgres(url, { max, prepare: false, backoff: () => 0 }))
+    const db = drizzle(
+      postgres(url, { max, queue_timeout: (waitMillis ?? 0) / 1000, prepare: false, backoff: () => 0 })
+    )
     return client(PostgresTx.drizzle(db), {
+      pool: db,
       insert: (tx, name) => tx.insert(users).values({ name }),
       call: (tx, { strings, values }) => tx.execute(sql(strings, ...values)),
       savepoint: (tx, body) => tx.transaction(body),
@@ -79,11 +88,12 @@ const opening = {
       close: () => db.$client.end({ timeout: 0 })
     })
   },
-  Kysely: async (url: string, max: number) => {
+  Kysely: async (url: string, max: number, waitMillis?: number) => {
     const { Kysely, ParseJSONResultsPlugin, PostgresDialect, sql } = await import("kysely")
-    const dialect = new PostgresDialect({ pool: listeningPool(url, max) })
+    const dialect = new PostgresDialect({ pool: listeningPool(url, max, waitMillis) })
     const db = new Kysely<{ users: { name: string } }>({ dialect, plugins: [new ParseJSONResultsPlugin()] })
     return client(PostgresTx.kysely(db), {
+      pool: db,
       insert: (tx, name) => tx.insertInto("users").values({ name }).execute(),
       call: (tx, { strings, values }) => sql(strings, ...values).execute(tx),
       savepoint: savepointBy((tx, text) => sql.raw(text).execute(tx)),
@@ -91,13 +101,14 @@ const opening = {
       close: () => db.destroy()
     })
   },
-  Prisma: async (url: string, max: number) => {
+  Prisma: async (url: string, max: number, waitMillis?: number) => {
     const [{ PrismaPg }, { makePrismaClient }] = await Promise.all([
       import("@prisma/adapter-pg"),
       import("./prismaClient.ts")
     ])
-    const prisma = makePrismaClient(new PrismaPg({ connectionString: url, max }))
-    return client(PostgresTx.prisma(prisma, { maxWait: 600_000, timeout: 600_000 }), {
+    const prisma = makePrismaClient(new PrismaPg({ connectionString: url, max, connectionTimeoutMillis: waitMillis }))
+    return client(PostgresTx.prisma(prisma, { maxWait: waitMillis ?? 600_000, timeout: 600_000 }), {
+      pool: prisma,
       insert: (tx, name) => tx.users.create({ data: { name } }),
       call: (tx, { strings, values }) => tx.$queryRaw(strings, ...values),
       savepoint: (tx, body) => tx.$transaction(body),
@@ -111,9 +122,10 @@ export type ClientName = keyof typeof opening
 
 export const clientNames = Object.keys(opening) as ReadonlyArray<ClientName>
 
-export const openClient = (name: ClientName, url: string, maxConnections = 4) =>
+/** `waitMillis` limits the wait for a connection of the pool. */
+export const openClient = (name: ClientName, url: string, maxConnections = 4, waitMillis?: number) =>
   Effect.acquireRelease(
-    Effect.promise(() => opening[name](url, maxConnections)),
+    Effect.promise(() => opening[name](url, maxConnections, waitMillis)),
     ({ close }) => Effect.promise(close)
   )
 

@@ -1,4 +1,5 @@
 /** Finds the error of the server in the wrappers of a SQL client, and classifies it as `@effect/sql-pg` would. Pure. */
+import { causesOf, isSqlOutage } from "@weft/domain/internal"
 import * as Sql from "effect/sql/SqlError"
 
 interface ServerError {
@@ -8,27 +9,14 @@ interface ServerError {
   readonly constraint: string | undefined
 }
 
-/** A cause may refer to itself. */
-const maxCauses = 8
-
-/** Returns an error and its causes. Prisma has the cause in `meta`. */
-const causesOf = (error: unknown): ReadonlyArray<Record<string, any>> => {
-  const causes: Array<Record<string, any>> = []
-  for (let next: any = error; typeof next === "object" && next !== null && causes.length < maxCauses;) {
-    causes.push(next)
-    next = next.meta?.driverAdapterError ?? next.cause
-  }
-  return causes
-}
-
 /** Prisma's own codes and Node's `EPIPE` look like a SQLSTATE, but have no severity. */
 const serverErrorOf = (error: unknown): ServerError | undefined => {
   const found = causesOf(error).findLast((each) => (each["severity"] ?? each["originalCode"]) !== undefined)
   if (found === undefined) return undefined
-  const { code, constraint, constraint_name, detail, message, originalCode, originalMessage } = found
+  const { code, constraint, constraint_name, detail, message, originalCode, originalMessage, severity } = found
   const name: unknown = constraint_name ?? constraint?.index ?? constraint
   const fields = { code: String(originalCode ?? code), detail, constraint: typeof name === "string" ? name : undefined }
-  return Object.assign(new Error(originalMessage ?? message), fields)
+  return Object.assign(new Error(originalMessage ?? message), fields, { severity })
 }
 
 const reasonsByState = [
@@ -61,7 +49,10 @@ const classify = (
 }
 
 /** The error for a query of the body. Its cause is what the query has thrown. */
-export const queryError = (error: unknown): Sql.SqlError => classify(error, error, Sql.UnknownError)
+export const queryError = (error: unknown): Sql.SqlError => {
+  const unknown = classify(error, error, Sql.UnknownError)
+  return isSqlOutage(unknown) ? classify(error, error, Sql.ConnectionError) : unknown
+}
 
 /**
  * The error for one of Weft's own statements. Its cause is the innermost one, because a wrapper may quote the statement
