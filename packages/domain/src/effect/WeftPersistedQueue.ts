@@ -28,6 +28,7 @@ import * as DSet from "../collections/DSet.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import * as Tx from "../transaction/Tx.ts"
+import { prefixes } from "../workflows/entries.ts"
 import { itemQueue, TakeOverItem } from "../workflows/items.ts"
 
 export interface Options {
@@ -96,7 +97,11 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
           if (takeOver && (yield* takeOver({ store, queue: `${prefix}/${name}`, name, id, element, add }))) return
           yield* run(add(id, element))
         }),
-        take: (options) => run(independently(take(queueOf(options.name), options))),
+        take: (options) => {
+          // The item of a workflow fails only by an outage, and its execution would wait for ever if it were given up.
+          const maxAttempts = options.name.startsWith(prefixes.item) ? Infinity : options.maxAttempts
+          return run(independently(take(queueOf(options.name), { ...options, maxAttempts })))
+        },
         cleanup: ({ failedTimeToLive, timeToLive }) =>
           run(
             Effect.gen(function* () {

@@ -36,6 +36,8 @@ export class Branches implements Supervisor.Supervisor {
   readonly deferred = new Set<Branch>()
   /** Effect interrupts the losers right after the fiber that has decided has ended. So that end tells their reason. */
   reason: Interruption = "lost"
+  /** Whether an absent branch of the function has come back since the run's last turn. */
+  hasReturned = false
 
   constructor(listener: Listener) {
     this.#listener = listener
@@ -120,7 +122,7 @@ export class Branches implements Supervisor.Supervisor {
     const branch = this.#all.get(fiber)
     if (branch === undefined) return
     branch.blockedOn = undefined
-    this.#absent.delete(branch)
+    if (this.#absent.delete(branch) && branch.step === undefined) this.hasReturned = true
     this.#running.add(branch)
   }
 

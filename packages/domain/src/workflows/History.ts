@@ -3,13 +3,16 @@
  *
  * Each wait ends by one *turn*: the run gives it its outcome, or drops it because its branch was interrupted. A replay takes
  * the same turns in the same order. So the same branches win and lose, and the same compensations are registered.
+ *
+ * Most waits begin as the result of a turn. One that begins after a promise or a timer gets a turn for that, too. Otherwise
+ * a replay could interrupt its branch before that has come as far as the first time.
  */
 import { labelOf, type Path, type Turn } from "./entries.ts"
 
 export interface StoredTurn {
   readonly id: string
   readonly path: Path
-  readonly how: "given" | "dropped"
+  readonly how: "asked" | "given" | "dropped"
   readonly position: number
   /** `passed`: later turns don't wait for this one. `taken`: this run has taken it. */
   state: "pending" | "passed" | "taken"
@@ -32,6 +35,7 @@ const without = (turns: ReadonlyArray<Turn>, labels: ReadonlyArray<string>): Arr
 export class History {
   readonly #turns: Array<StoredTurn> = []
   readonly #byId = new Map<string, StoredTurn>()
+  readonly #asked = new Map<string, StoredTurn>()
   /** By the id of a race or a step. */
   readonly #inside = new Map<string, Array<StoredTurn>>()
   readonly #given = new Set<string>()
@@ -51,10 +55,11 @@ export class History {
     const state = isInsideStep(path) ? "passed" : "pending"
     const turn: StoredTurn = { id: idOf(path), path, how, position: this.#turns.length, state }
     // New code has needed a wait that old code had dropped.
-    const replaced = this.#byId.get(turn.id)
+    const byId = how === "asked" ? this.#asked : this.#byId
+    const replaced = byId.get(turn.id)
     if (replaced !== undefined) replaced.state = "taken"
     this.#turns.push(turn)
-    this.#byId.set(turn.id, turn)
+    byId.set(turn.id, turn)
     if (how === "given") this.#given.add(labelIn(path.at(-1)!))
     for (let depth = 1; depth < path.length; depth++) {
       const outer = idOf(path.slice(0, depth))
@@ -74,6 +79,13 @@ export class History {
   turnOf(id: string): StoredTurn | undefined {
     const turn = this.#byId.get(id)
     return turn?.state === "taken" ? undefined : turn
+  }
+
+  /** Notes that a wait has begun, and returns whether the history knows it. */
+  noteAsked(id: string): boolean {
+    const turn = this.#asked.get(id)
+    if (turn !== undefined) turn.state = "taken"
+    return turn !== undefined || this.#byId.has(id)
   }
 
   /** The first pending turn. The replay is over if there is none. */

@@ -22,6 +22,7 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Workflow from "effect/workflow/Workflow"
@@ -36,11 +37,11 @@ import * as Tx from "../transaction/Tx.ts"
 import { deferredResult, scheduleClock, signalItself } from "./arrivals.ts"
 import { awaitChild, startChild } from "./children.ts"
 import { DataWaits } from "./DataWaits.ts"
-import type { Halt, Ref } from "./entries.ts"
+import { type Halt, prefixes, type Ref } from "./entries.ts"
 import { Executions } from "./Executions.ts"
 import { expire } from "./expiry.ts"
 import { handleJob } from "./handleJob.ts"
-import { decodeExit, defects, encodeExit, forever, jsonCodec } from "./outcomes.ts"
+import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./outcomes.ts"
 import { CurrentRun, type WorkflowRun, type Shared } from "./WorkflowRun.ts"
 import { runStep } from "./steps.ts"
 import { makeRecognizer } from "./effectInternals.ts"
@@ -220,8 +221,13 @@ const make = Effect.fnUntraced(function* (options: Options) {
   )
   const deferredDone: Engine["deferredDone"] = Effect.fnUntraced(function* (deferred, given) {
     const { deferredName: name, executionId, workflowName } = given
-    const outcome = yield* encodeExit(deferred, given.exit)
     const run = yield* runOf(shared)
+    // An outage is no outcome of a race or of a queued item either. The run or the item is tried again.
+    if (Exit.isFailure(given.exit) && stalls(given.exit.cause)) {
+      if (name.startsWith(prefixes.item)) return yield* Effect.die(Cause.squash(given.exit.cause))
+      if (run !== undefined) return yield* run.abandon(given.exit.cause)
+    }
+    const outcome = yield* encodeExit(deferred, given.exit)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
     if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
     yield* guarded(shared, Tx.transact(executions.signal([workflowName, executionId], name, outcome, keepMillis)))

@@ -214,6 +214,8 @@ export class WorkflowRun {
       interruption: undefined
     }
     this.waits.set(wait.id, wait)
+    const isNew = !this.history.noteAsked(wait.id)
+    if (isNew && this.branches.hasReturned && branch.step === undefined) this.journal.addTurn(["asked", path], "later")
     this.debts.asked(wait)
     if (branch.step !== undefined) branch.step.innerWaits++
     // A finalizer is uninterruptible, and handles no failure.
@@ -266,6 +268,7 @@ export class WorkflowRun {
     if (wait.branch.step !== undefined) wait.branch.step.innerWaits--
     this.#lastTurn = { millis: this.nowMillis, headStart }
     this.branches.reason = wait.interruption ?? "lost"
+    this.branches.hasReturned = false
   }
 
   /** Gives a wait its entry. Without `isLogged`, each replay gives it as soon as it is asked for. */

@@ -41,8 +41,8 @@ export type Debt = "open" | "owed" | "paid"
 /** Names one wait within a run: the races and steps around it, and then itself. Each part is `LABEL#NUMBER`. */
 export type Path = ReadonlyArray<string>
 
-/** How a wait has ended (`History.ts`), or the labels whose earlier turns a resume has forgotten. */
-export type Turn = readonly ["given" | "dropped" | "forgotten", Path]
+/** How a wait has begun or ended (`History.ts`), or the labels whose earlier turns a resume has forgotten. */
+export type Turn = readonly ["asked" | "given" | "dropped" | "forgotten", Path]
 
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {

@@ -57,12 +57,14 @@ const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis
 
 const hasAbsent = (run: WorkflowRun, step?: Wait): boolean => run.branches.absent(step).some((it) => it.isAwaited)
 
-/** Whether a step does something now. One that only waits for signals or data does not. */
-const isInFlight = (run: WorkflowRun, wait: Wait): boolean => {
+/** Whether a step does something now. One that only waits for data, or for signals that came after `before`, does not. */
+const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean => {
   const { _tag } = wait.state
   if (_tag !== "running" && _tag !== "aborting") return _tag === "committing"
   if (wait.innerWaits === 0 || hasAbsent(run, wait)) return true
-  const isBusy = (inner: Wait) => isInFlight(run, inner) || canStart(run, inner) || answerTo(run, inner) !== undefined
+  const isAnswered = (inner: Wait) =>
+    (answerTo(run, inner)?.at ?? Infinity) < (inner.kind === "signal" ? before : Infinity)
+  const isBusy = (inner: Wait) => isInFlight(run, inner, before) || canStart(run, inner) || isAnswered(inner)
   return [...run.waits.values()].some((inner) => inner.branch.step === wait && isBusy(inner))
 }
 
@@ -125,20 +127,22 @@ const repeat = (run: WorkflowRun, turn: StoredTurn): Move | undefined => {
   if (turn.id === stopId) {
     // Lone steps have no turns, so the function may not have come as far as it was at the interrupt.
     const fresh = freshWaits(run)
-    return giveStep(run, fresh, false) ?? waitForAbsent(run) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
+    return giveStep(run, fresh, false) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
   }
   const wait = run.waits.get(turn.id)
-  if (wait === undefined) return undefined
+  if (wait === undefined || turn.how === "asked") return undefined
   if (turn.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
   const entry = answerTo(run, wait, Infinity)
   if (entry === undefined) return { _tag: "revive", wait }
   return endOf(wait, entry, true)
 }
 
-/** Waits for an absent branch. If it is on its way to a compensation, the run has much more patience. */
+/** Waits for an absent branch. The run has much more patience if the history or a debt says that it will come back. */
 const waitForAbsent = (run: WorkflowRun): Move | undefined => {
-  if (!hasAbsent(run)) return undefined
-  return waitUntil(run, run.lastTurnMillis + (run.debts.missing.length > 0 ? run.shared.settleMillis : patienceMillis))
+  const isExpected = (run.history.next?.how ?? "given") !== "given"
+  if (isExpected ? run.branches.absent().length === 0 : !hasAbsent(run)) return undefined
+  const isNeeded = isExpected || run.debts.missing.length > 0
+  return waitUntil(run, run.lastTurnMillis + (isNeeded ? run.shared.settleMillis : patienceMillis))
 }
 
 /** An execution that stops runs no step that a deploy has added. But its compensations may lie behind one. */
@@ -176,7 +180,8 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
   const ready =
     settle(run, fresh, later === undefined) ?? giveStep(run, fresh, later === undefined) ?? waitForAbsent(run)
   if (ready !== undefined) return ready
-  if (later === undefined) return hasAbsent(run) ? { _tag: "passHistory", until: Infinity } : undefined
+  if (later === undefined)
+    return run.branches.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
   const isBusy = fresh.some((wait) => isInFlight(run, wait))
   return (
     start(run, fresh) ??
@@ -218,7 +223,7 @@ const settle = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogged: boolean)
 const headStartEnd = (run: WorkflowRun, step: Wait, arrival: Wait, at: number): number => {
   if (step.kind !== "step" || isTimer(step.name) || arrival.branch.step !== undefined) return 0
   const lead = run.resumed.get(step.name) ?? (isTimer(arrival.name) ? step.headStart : undefined)
-  if (lead === undefined || at > lead.givenMillis || !(canStart(run, step) || isInFlight(run, step))) return 0
+  if (lead === undefined || at > lead.givenMillis || !(canStart(run, step) || isInFlight(run, step, at))) return 0
   return lead.givenMillis + Math.min(Math.max(at - lead.cameMillis, patienceMillis), run.shared.settleMillis)
 }
 
@@ -253,11 +258,7 @@ const giveArrival = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undef
   const ahead = waits.filter((step) => headStartEnd(run, step, wait, entry.at) > run.nowMillis)
   if (ahead[0] !== undefined) {
     const inner = waits.filter(({ branch }) => branch.step !== undefined)
-    return (
-      start(run, [...ahead, ...inner]) ??
-      giveArrival(run, inner) ??
-      waitUntil(run, headStartEnd(run, ahead[0], wait, entry.at))
-    )
+    return start(run, [...ahead, ...inner]) ?? waitUntil(run, headStartEnd(run, ahead[0], wait, entry.at))
   }
   const mayBeOvertaken = hasAbsent(run, wait.branch.step) && hasUnasked(run, entry.at)
   return (

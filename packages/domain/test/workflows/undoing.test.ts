@@ -7,8 +7,10 @@ import { WebCrypto } from "effect/crypto/WebCrypto"
 import { PersistedQueue } from "effect/persistence"
 import { Activity, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../src/backend/StoreError.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../src/effect/WeftPersistedQueue.ts"
+import * as Sessions from "../../src/sessions/Sessions.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Workflows from "../../src/workflows/inspect.ts"
@@ -63,6 +65,7 @@ const law = (
     return Effect.flatMap(opened, ({ run }) => run(Effect.scoped(Effect.gen(() => body(tools))))).pipe(
       Effect.timeout("1 hour"),
       Effect.scoped,
+      Effect.provideService(Sessions.Lease, 600_000),
       Effect.provideService(WebCrypto, promptCrypto),
       Effect.provide(Logger.layer([])),
       (self) => new Sim().run(self)
@@ -314,6 +317,16 @@ describe("waiting is no failure", () => {
     yield* Effect.all([it.send("b"), it.send("a"), it.result])
   })
 })
+
+for (const where of ["item", "race"] as const)
+  law(`an outage is no outcome of a queued item or a race: ${where}`, function* () {
+    let outages = where === "item" ? 11 : 1
+    const away = StoreError.make(new StoreError.Unavailable({ message: "away" }))
+    const flaky = Effect.suspend(() => (outages-- > 0 ? Effect.die(away) : Effect.void))
+    const item = yield* queueWith(() => flaky)
+    const it = yield* scenario(() => (where === "item" ? item("a") : race(flaky)))
+    yield* Effect.all([it.work, it.result])
+  })
 
 describe("what can't work is refused", () => {
   const adds = counter.add(1)
