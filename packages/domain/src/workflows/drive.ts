@@ -96,7 +96,6 @@ const interruptFunction = (run: WorkflowRun): void => {
   run.noteTurn("given", stopPath, "beforeWork")
   if (run.state._tag === "finalizing") return
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
-  run.instance.interrupted = true
   run.branches.reason = "failed"
   for (const { fiber, step } of run.branches.roots) if (step === undefined) fiber.interruptUnsafe()
 }

@@ -56,6 +56,8 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
   const halts = waits.flatMap(({ label, state }): Halted | [] =>
     state._tag === "paused" && state.failure ? { _tag: "Halted", ...state.failure, label, isInCompensation } : []
   )
+  // The function's finalizers can see why it stops, as in Effect's engines.
+  if (halts[0] !== undefined) Object.assign(run.instance, { failed: true, cause: Cause.die(halts[0].error) })
   // A semaphore or a queue in memory most likely waits for another branch. If it does not, only a later run can find out.
   const lookAgainMillis = Math.max(minLookAgainMillis, (nowMillis - journal.get("start")!.at) / 2)
   const latest = run.branches.absent().some(({ isAwaited }) => isAwaited) ? nowMillis + lookAgainMillis : Infinity

@@ -415,7 +415,6 @@ law("a parent's cost grows linearly with its children, which end one by one", fu
   })
   yield* Effect.all([it.work, child.work])
   const [few, many] = [yield* callsForEach(50), yield* callsForEach(200)]
-  console.log(few, many)
   assert.isAtMost(many, few * 1.1)
   assert.strictEqual(runs, 2)
 })
