@@ -123,6 +123,11 @@ export class WorkflowRun {
     return `Execution ${this.ref[1]} of workflow ${JSON.stringify(this.ref[0])}`
   }
 
+  /** Whether anything can happen beside one wait. */
+  get hasRivals(): boolean {
+    return this.waits.size > 1 || this.branches.absent().length > 0
+  }
+
   get lastTurnMillis(): number {
     return this.#lastTurn.millis
   }
@@ -277,8 +282,8 @@ export class WorkflowRun {
     const isNewSignal = kind === "signal" && !isTimer(name) && this.history.turnOf(wait.id) === undefined
     const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
     // A lone step can't come in another order. A lone signal can: after an interrupt.
-    const hasRivals = this.waits.size > 1 || this.branches.absent().length > 0
-    this.noteTurn("given", path, !isLogged ? "never" : hasRivals ? "beforeWork" : kind === "signal" ? "later" : "never")
+    const urgency = this.hasRivals ? "beforeWork" : kind === "signal" ? "later" : "never"
+    this.noteTurn("given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.#remove(wait, isTimer(name) ? undefined : headStart)
     if (compensations.length > 0 && !isFailure(entry)) {

@@ -34,8 +34,8 @@ const checkRoom = ({ journal, label, shared, state }: WorkflowRun, added: number
 }
 
 /** Beside other waits, even a new clock is urgent: a crash during a long step would start it again. */
-const mustSave = ({ journal, owned, waits }: WorkflowRun): boolean =>
-  journal.hasUnsaved(waits.size > 1 ? "later" : "beforeWork") || owned.namesIn("released").length > 0
+const mustSave = ({ hasRivals, journal, owned }: WorkflowRun): boolean =>
+  journal.hasUnsaved(hasRivals ? "later" : "beforeWork") || owned.namesIn("released").length > 0
 
 /** Stores what must precede the work, or else starts it. After that commit the run decides again. */
 const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined => {

@@ -83,7 +83,8 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
     if (wait.state._tag !== "aborting") wait.state = state
     run.changed()
   }
-  const isAlone = run.waits.size === 1
+  // A lone step takes the changes of the journal along. Before any other, the run has stored them.
+  const isAlone = !run.hasRivals
   // The step's code comes first. The reads of the engine would hide that a wait has read nothing, and can never end.
   const attempt = Effect.gen(function* () {
     enter({ _tag: "running" })
