@@ -1,10 +1,24 @@
 /** A fiber of a workflow, and what it owns. */
 import * as Effect from "effect/Effect"
-import type { Compensation } from "./Debts.ts"
 import { type AnyFiber, isInterruptible } from "./effectInternals.ts"
 import type { Path } from "./entries.ts"
 import { UnhandledFailures } from "./UnhandledFailures.ts"
-import type { Wait } from "./Wait.ts"
+
+/** One call of `withCompensation`. */
+export interface Compensation {
+  /** The labels of what has succeeded inside it. */
+  readonly labels: Set<string>
+  /** Whether the run has passed a step inside it without running that. */
+  hasSkipped: boolean
+}
+
+/** What a branch knows of the step in whose code it runs. */
+export interface OuterStep {
+  readonly label: string
+  readonly path: Path
+  /** How many waits the step's code has. */
+  innerWaits: number
+}
 
 /** A `DurableDeferred.raceAll` whose branches run. */
 export interface Race {
@@ -20,8 +34,7 @@ export type Interruption = "lost" | "failed"
 export class Branch {
   readonly fiber: AnyFiber
   readonly parent: Branch | undefined
-  /** The step in whose code the fiber runs. */
-  readonly step: Wait | undefined
+  readonly step: OuterStep | undefined
   readonly race: Race | undefined
   /** The calls of `withCompensation` that the outer fibers were in when this one began. */
   readonly outerCompensations: ReadonlyArray<Compensation>
@@ -34,7 +47,12 @@ export class Branch {
   /** An interruption that the fiber gets once its compensation is registered. */
   deferred: { readonly reason: Interruption; readonly interrupt: () => void } | undefined
 
-  constructor(fiber: AnyFiber, parent: Branch | undefined, step: Wait | undefined, outer: ReadonlyArray<Compensation>) {
+  constructor(
+    fiber: AnyFiber,
+    parent: Branch | undefined,
+    step: OuterStep | undefined,
+    outer: ReadonlyArray<Compensation>
+  ) {
     this.fiber = fiber
     this.parent = parent
     this.step = step

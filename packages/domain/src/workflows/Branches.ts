@@ -10,10 +10,8 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
-import { Branch, type Interruption } from "./Branch.ts"
-import type { Compensation } from "./Debts.ts"
+import { Branch, type Compensation, type Interruption, type OuterStep } from "./Branch.ts"
 import type { AnyExit, AnyFiber } from "./effectInternals.ts"
-import type { Wait } from "./Wait.ts"
 
 interface Listener {
   readonly changed: () => void
@@ -31,7 +29,7 @@ export class Branches implements Supervisor.Supervisor {
   readonly #running = new Set<Branch>()
   readonly #absent = new Set<Branch>()
   readonly #roots = new Set<Branch>()
-  #nextRoot: { readonly step: Wait | undefined; branch?: Branch } | undefined
+  #nextRoot: { readonly step: OuterStep | undefined; branch?: Branch } | undefined
   /** The branches whose interruption is deferred. */
   readonly deferred = new Set<Branch>()
   /** Effect interrupts the losers right after the fiber that has decided has ended. So that end tells their reason. */
@@ -44,16 +42,16 @@ export class Branches implements Supervisor.Supervisor {
   }
 
   /** Starts the function, a finalizer, or the code of a step. */
-  fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>, step?: Wait): Branch {
+  fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>, step?: OuterStep): Branch {
     const outer = Context.get(context, Supervisor.Supervisor)
-    const root: { readonly step: Wait | undefined; branch?: Branch } = (this.#nextRoot = { step })
+    const root: { readonly step: OuterStep | undefined; branch?: Branch } = (this.#nextRoot = { step })
     const supervisor = outer === undefined ? this : Supervisor.combine(outer, this)
     Effect.runForkWith(Context.add(context, Supervisor.Supervisor, supervisor))(self)
     return root.branch!
   }
 
   /** A fiber that a callback has started is unknown until it asks for something. */
-  of(fiber: AnyFiber, step: Wait | undefined): Branch {
+  of(fiber: AnyFiber, step: OuterStep | undefined): Branch {
     return this.#all.get(fiber) ?? new Branch(fiber, undefined, step, [])
   }
 
@@ -67,7 +65,7 @@ export class Branches implements Supervisor.Supervisor {
   }
 
   /** Returns the absent branches of a step, or of the function. */
-  absent(step?: Wait): ReadonlyArray<Branch> {
+  absent(step?: OuterStep): ReadonlyArray<Branch> {
     return [...this.#absent].filter((branch) => branch.step === step)
   }
 

@@ -8,23 +8,15 @@
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
-import type { Branch } from "./Branch.ts"
+import type { Branch, Compensation } from "./Branch.ts"
 import { countFinalizers, type Finalizer, finalizersOf, type Frame, framesOf } from "./effectInternals.ts"
 import { unnamedDebts } from "./entries.ts"
 import { unpaid } from "./timeline.ts"
 import type { Wait } from "./Wait.ts"
-import type { WorkflowRun } from "./WorkflowRun.ts"
-
-/** One call of `withCompensation`. */
-export interface Compensation {
-  /** The labels of what has succeeded inside it. */
-  readonly labels: Set<string>
-  /** Whether the run has passed a step inside it without running that. */
-  hasSkipped: boolean
-}
+import type { RunState } from "./RunState.ts"
 
 export class Debts {
-  readonly #run: WorkflowRun
+  readonly #run: RunState
   readonly #byFrame = new WeakMap<Frame, Compensation>()
   readonly #byFinalizer = new Map<Finalizer, Compensation>()
   /** The labels that today's code has asked for inside `withCompensation`. */
@@ -32,7 +24,7 @@ export class Debts {
   /** For each label, how many of its registered compensations have not run. */
   readonly #registered = new Map<string, number>()
 
-  constructor(run: WorkflowRun) {
+  constructor(run: RunState) {
     this.#run = run
   }
 

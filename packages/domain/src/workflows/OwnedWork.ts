@@ -1,20 +1,19 @@
-/** Stops the children and the queued items that no branch of a run needs any more. */
-import * as Effect from "effect/Effect"
+/** Decides which children and queued items to stop, because no branch of a run needs them any more. */
 import type { Branch, Interruption } from "./Branch.ts"
-import { type Entry, type Owned } from "./entries.ts"
+import type { Entry, Owned } from "./entries.ts"
 import { resultOf } from "./timeline.ts"
-import { type Command, isCancelled, type Request } from "./Wait.ts"
-import type { WorkflowRun } from "./WorkflowRun.ts"
+import { isCancelled, type Request } from "./Wait.ts"
+import type { RunState } from "./RunState.ts"
 
 export class OwnedWork {
-  readonly #run: WorkflowRun
+  readonly #run: RunState
   /** For each child, how many living branches have started it without waiting. */
   readonly #holders = new Map<string, number>()
   readonly #releasedByFailure = new Set<string>()
   /** The items that branches have offered, by the names of the signals that they will wait for. */
   readonly offers = new Map<string, Request>()
 
-  constructor(run: WorkflowRun) {
+  constructor(run: RunState) {
     this.#run = run
   }
 
@@ -75,16 +74,5 @@ export class OwnedWork {
   endsStop(name: string, { value }: Entry): boolean {
     if (this.stateOf(name) === "stopping" && resultOf(value).outcome === "interrupted") this.#set(name, "stopped")
     return this.stateOf(name) === "stopped"
-  }
-
-  /** The parts of the next commit that stop what is released. */
-  get stops(): ReadonlyArray<Command> {
-    const { journal, ref, shared, storage } = this.#run
-    return this.namesIn("released").map((name) => {
-      const entry = journal.get("owned", name)!
-      return Effect.flatMap(shared.executions.release(ref, name, entry.value), (state) =>
-        storage.record("owned", name, { ...entry, value: { ...entry.value, state } })
-      )
-    })
   }
 }

@@ -1,4 +1,5 @@
 /** The reads and the commits of a run. Each commit checks that the run still has its job. */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { isOutage } from "../backend/errors.ts"
@@ -7,19 +8,22 @@ import { patiently } from "../transaction/run/patiently.ts"
 import { StepLimit } from "../transaction/StepLimit.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { type Entry, type Kind } from "./entries.ts"
+import type { Debts } from "./Debts.ts"
+import type { Entry, Kind } from "./entries.ts"
 import { now, type Stored, together, WorkflowFailed } from "./Executions.ts"
 import type { Change } from "./Journal.ts"
 import { stalls } from "./outcomes.ts"
+import type { OwnedWork } from "./OwnedWork.ts"
 import type { Command } from "./Wait.ts"
-import type { WorkflowRun } from "./WorkflowRun.ts"
-import * as Cause from "effect/Cause"
+import type { RunState } from "./RunState.ts"
+
+type Run = RunState & { readonly debts: Debts; readonly owned: OwnedWork }
 
 /** Most changes of the journal, and most starts and stops of children, in one commit. */
 const maxChanges = 200
 
 export class RunStorage {
-  readonly #run: WorkflowRun
+  readonly #run: Run
   readonly #limit = new StepLimit(maxChanges)
   #hasAdvanced = false
   /** `read`: the run has not waited since it has read its inbox. `watched`: a fiber will report the next entry. */
@@ -27,7 +31,7 @@ export class RunStorage {
   /** The store's time just before the inbox was read. A clock that is due later might pass an unread signal. */
   knownMillis = 0
 
-  constructor(run: WorkflowRun) {
+  constructor(run: Run) {
     this.#run = run
   }
 
@@ -99,10 +103,21 @@ export class RunStorage {
     return this.#run.journal.unsaved(this.#run.nowMillis)
   }
 
+  /** The parts of the next commit that stop what is released. */
+  get #stops(): ReadonlyArray<Command> {
+    const { journal, owned, ref, shared } = this.#run
+    return owned.namesIn("released").map((name) => {
+      const entry = journal.get("owned", name)!
+      return Effect.flatMap(shared.executions.release(ref, name, entry.value), (state) =>
+        this.record("owned", name, { ...entry, value: { ...entry.value, state } })
+      )
+    })
+  }
+
   /** Whether the changes are few and small enough to join a commit that can't be divided. */
   get fitsAnyCommit(): boolean {
     const { unsaved } = this
-    return unsaved.length <= 16 && JSON.stringify(unsaved).length <= 4_096 && this.#run.owned.stops.length === 0
+    return unsaved.length <= 16 && JSON.stringify(unsaved).length <= 4_096 && this.#stops.length === 0
   }
 
   /** Writes changes in the current transaction. */
@@ -122,7 +137,7 @@ export class RunStorage {
   readonly save = Effect.fnUntraced(
     { self: this },
     function* (starts?: ReadonlyArray<Command>) {
-      const [changes, commands] = [[...this.unsaved], [...this.#run.owned.stops, ...(starts ?? [])]]
+      const [changes, commands] = [[...this.unsaved], [...this.#stops, ...(starts ?? [])]]
       const saveSome = Effect.fnUntraced({ self: this }, function* (this: RunStorage, limit: number) {
         const some = changes.slice(0, limit)
         const next = some.length === changes.length ? commands.slice(0, limit - some.length) : []

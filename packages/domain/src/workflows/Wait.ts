@@ -3,11 +3,10 @@ import type * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Store } from "../transaction/Store.ts"
 import type { Transaction } from "../transaction/Tx.ts"
-import type { Branch, Interruption } from "./Branch.ts"
+import type { Branch, Compensation, Interruption, OuterStep } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
-import type { Compensation } from "./Debts.ts"
 import type { AnyFiber } from "./effectInternals.ts"
-import type { Entry, Path } from "./entries.ts"
+import type { Entry } from "./entries.ts"
 
 /** A part of a run's commit. */
 export type Command = Effect.Effect<void, StoreError, Store | Transaction>
@@ -55,9 +54,7 @@ export interface HeadStart {
   readonly givenMillis: number
 }
 
-export interface Wait extends Request {
-  readonly label: string
-  readonly path: Path
+export interface Wait extends Request, OuterStep {
   readonly id: string
   readonly branch: Branch
   readonly compensations: ReadonlyArray<Compensation>
@@ -65,8 +62,6 @@ export interface Wait extends Request {
   state: StepState
   /** The fiber of the step's code. */
   fiber: AnyFiber | undefined
-  /** How many waits the step's code has. */
-  innerWaits: number
   /** Set once the branch is interrupted. It stays blocked until the run drops the wait. */
   interruption: Interruption | undefined
   resume: (self: Effect.Effect<Entry>) => void

@@ -18,46 +18,17 @@ import type * as DJobs from "../jobs/DJobs.ts"
 import { Store } from "../transaction/Store.ts"
 import { type Branch, onRun } from "./Branch.ts"
 import { Branches } from "./Branches.ts"
-import type { DataWaits } from "./DataWaits.ts"
 import { Debts } from "./Debts.ts"
-import { type AnyExit, type AnyFiber, isInterruptible, type Recognizer } from "./effectInternals.ts"
+import { type AnyExit, type AnyFiber, isInterruptible } from "./effectInternals.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path, prefixes, type Ref } from "./entries.ts"
-import type { Executions } from "./Executions.ts"
 import { History, idOf } from "./History.ts"
 import type { Journal } from "./Journal.ts"
 import { decodeExit, type Schemas } from "./outcomes.ts"
 import { OwnedWork } from "./OwnedWork.ts"
+import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
 import { describe } from "./timeline.ts"
 import type { HeadStart, Request, Wait } from "./Wait.ts"
-
-/** What all runs of an engine share. */
-export interface Shared {
-  readonly store: Store.Shape
-  readonly executions: Executions
-  readonly dataWaits: DataWaits
-  readonly recognizer: Recognizer
-  readonly maxJournalEntries: number
-  readonly maxJournalBytes: number
-  readonly settleMillis: number
-  /** The warnings that this process has logged. */
-  readonly reported: Set<string>
-}
-
-/**
- * | state | when | starts |
- * | --- | --- | --- |
- * | `running` | at first | all work |
- * | `stopping` | an interrupt is known, and the function has not got it yet | only steps that had begun |
- * | `unwinding` | the function is interrupted, or has ended | the work of its handlers |
- * | `collecting` | an earlier run has begun to undo, and the function is replayed for its compensations | nothing |
- * | `finalizing` | a compensation or another finalizer runs. `pays` is its debt | all work |
- * | `closed` | the run suspends or ends. With `broken`, its job fails | nothing |
- */
-export type State =
-  | { readonly _tag: "running" | "stopping" | "unwinding" | "collecting" }
-  | { readonly _tag: "finalizing"; readonly pays: string | undefined }
-  | { readonly _tag: "closed"; readonly broken?: Cause.Cause<unknown> }
 
 export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
@@ -76,7 +47,7 @@ const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
   Workflow.suspend(Context.getUnsafe(fiber.context, WorkflowInstance))
 )
 
-export class WorkflowRun {
+export class WorkflowRun implements RunState {
   readonly shared: Shared
   readonly ref: Ref
   readonly job: DJobs.Run<unknown, Store, number>

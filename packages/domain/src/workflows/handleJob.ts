@@ -17,9 +17,10 @@ import { TakeOverItem } from "./items.ts"
 import { Journal } from "./Journal.ts"
 import { defects, encodeExit, jsonCodec } from "./outcomes.ts"
 import { type Halted, runPhases, type Suspended } from "./phases.ts"
+import type { Shared } from "./RunState.ts"
 import { describe, listOf, resultOf } from "./timeline.ts"
 import type { Command } from "./Wait.ts"
-import { CurrentRun, type Shared, WorkflowRun } from "./WorkflowRun.ts"
+import { CurrentRun, WorkflowRun } from "./WorkflowRun.ts"
 
 /** A workflow that this process runs. */
 export interface Registered {

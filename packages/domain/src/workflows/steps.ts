@@ -47,7 +47,7 @@ interface Step {
 const idle: StepState = { _tag: "idle" }
 
 /** Ends the transaction of a step that must not write any more. */
-const refused = Symbol("refused")
+const refused = Symbol.for("@weft/domain/WeftWorkflow/refused")
 
 const stall = ({ activity, run }: Step, cause: Cause.Cause<unknown>) => {
   const text = `${run.label} has stalled in the step "${activity.name}", and will try it again. ${messageOf(cause)}`
