@@ -134,27 +134,27 @@ export class RunStorage {
   }
 
   /** Stores all changes, stops what the run has released, and then runs `starts`. That is one commit unless it is too large. */
-  readonly save = Effect.fnUntraced(
-    { self: this },
-    function* (starts?: ReadonlyArray<Command>) {
-      const [changes, commands] = [[...this.unsaved], [...this.#stops, ...(starts ?? [])]]
-      const saveSome = Effect.fnUntraced({ self: this }, function* (this: RunStorage, limit: number) {
-        const some = changes.slice(0, limit)
-        const next = some.length === changes.length ? commands.slice(0, limit - some.length) : []
-        const progress = some.some(({ entry, kind }) => kind === "step" && entry) ? this.noteProgress : Effect.void
-        const committed = this.#commit(Effect.all([this.write(some), Effect.all(next, together), progress]))
-        const lost = yield* Effect.catchTag(Effect.as(committed, undefined), "JobLost", Effect.succeed)
-        changes.splice(0, some.length)
-        commands.splice(0, next.length)
-        return lost
-      })
-      while (changes.length + commands.length > 0) {
-        const lost = yield* this.#limit.run(saveSome)
-        if (lost !== undefined) return yield* lost
-      }
-    },
-    Effect.mapError((error) => this.explain(error))
-  )
+  save(starts: ReadonlyArray<Command> = []) {
+    return Effect.mapError(this.#save(starts), (error) => this.explain(error))
+  }
+
+  readonly #save = Effect.fnUntraced({ self: this }, function* (starts: ReadonlyArray<Command>) {
+    const [changes, commands] = [[...this.unsaved], [...this.#stops, ...starts]]
+    const saveSome = Effect.fnUntraced({ self: this }, function* (this: RunStorage, limit: number) {
+      const some = changes.slice(0, limit)
+      const next = some.length === changes.length ? commands.slice(0, limit - some.length) : []
+      const progress = some.some(({ entry, kind }) => kind === "step" && entry) ? this.noteProgress : Effect.void
+      const committed = this.#commit(Effect.all([this.write(some), Effect.all(next, together), progress]))
+      const lost = yield* Effect.catchTag(Effect.as(committed, undefined), "JobLost", Effect.succeed)
+      changes.splice(0, some.length)
+      commands.splice(0, next.length)
+      return lost
+    })
+    while (changes.length + commands.length > 0) {
+      const lost = yield* this.#limit.run(saveSome)
+      if (lost !== undefined) return yield* lost
+    }
+  })
 
   /** Makes the last commit of the run, after all its changes or together with them. */
   readonly finish = Effect.fnUntraced({ self: this }, function* <

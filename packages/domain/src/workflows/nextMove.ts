@@ -5,7 +5,7 @@
  * execution is interrupted, start work, and else wait or suspend.
  */
 import * as Latch from "effect/Latch"
-import type { Branch } from "./Branch.ts"
+import type { Branch, OuterStep } from "./Branch.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path } from "./entries.ts"
 import { idOf, type StoredTurn } from "./History.ts"
 import { isCancelled, type Wait } from "./Wait.ts"
@@ -55,7 +55,7 @@ const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis
   return run.journal.get(wait.kind, wait.name) ?? rung
 }
 
-const hasAbsent = (run: WorkflowRun, step?: Wait): boolean => run.branches.absent(step).some((it) => it.isAwaited)
+const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean => run.branches.absent(step).some((it) => it.isAwaited)
 
 /** Whether a step does something now. One that only waits for data, or for signals that came after `before`, does not. */
 const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boolean => {

@@ -155,9 +155,9 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   context: Context.Context<R>
 ): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
   const { debts, instance, journal, owned } = run
-  let finalizers: Array<Finalizer> | undefined
+  const finalizers: Array<Finalizer> = []
   const releaseResources = Effect.suspend(() => {
-    const left = (finalizers ?? takeFinalizers(instance.scope, Exit.void)).filter((each) => !debts.isDurable(each))
+    const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter((each) => !debts.isDurable(each))
     return Effect.forEach(left.reverse(), (release) => Effect.ignoreCause(release(Exit.void), { log: true }))
   })
   yield* Effect.addFinalizer(() => Effect.all([Effect.sync(() => debts.countUnnamed()), run.close, releaseResources]))
@@ -183,6 +183,6 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   }
 
   debts.countUnnamed()
-  finalizers = takeFinalizers(instance.scope, ending)
+  finalizers.push(...takeFinalizers(instance.scope, ending))
   return (yield* finalize(run, finalizers, ending, context)) ?? { _tag: "Ended", exit: ending }
 }, Effect.scoped)
