@@ -110,6 +110,8 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return run.skip(move.wait)
     case "abort":
       move.wait.state = { _tag: "aborting" }
+      // With its mark, the step would count as cut off by a crash, and start again.
+      run.journal.remove("begun", move.wait.name, "later")
       run.branches.reason = "lost"
       return move.wait.fiber!.interruptUnsafe()
     case "release":
