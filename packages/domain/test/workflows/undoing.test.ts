@@ -1,76 +1,20 @@
 /**
  * One small program for each part of the guide's laws, in simulated time on a distant store. `programs/` has random ones.
  */
-import { assert, describe, it as test } from "@effect/vitest"
-import { Effect, Exit, Layer, Logger, Schedule, Schema, type Scope, Semaphore } from "effect"
-import { WebCrypto } from "effect/crypto/WebCrypto"
+import { assert, describe } from "@effect/vitest"
+import { Effect, Exit, Layer, Schedule, Schema, Semaphore } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { Activity, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../src/effect/WeftPersistedQueue.ts"
-import * as Sessions from "../../src/sessions/Sessions.ts"
-import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Workflows from "../../src/workflows/inspect.ts"
-import { openProcess, remote } from "../../testing/FarStore.ts"
-import { Sim } from "../../testing/Sim.ts"
-import {
-  executions,
-  logged,
-  promptCrypto,
-  race,
-  scenario,
-  signal,
-  sleep,
-  step,
-  transactional
-} from "../../testing/workflows/support.ts"
-
-type Part = Effect.Effect<unknown, unknown, any>
+import { executions, race, scenario, signal, sleep, step, transactional } from "../../testing/workflows/support.ts"
+import { all, asChild, aWhile, beside, fails, law, type Part } from "./laws.ts"
 
 const counter = DCounter.make("counter")
 const found: Workflows.Found = { name: "Law", tag: "Law", queue: "", executions }
-const all = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { discard: true })
-const beside = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
-const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
-
-const asChild = ({ workflow }: Effect.Success<ReturnType<typeof scenario>>) => workflow.execute({ key: "a" })
-
-const toolsOf = (log: Array<string>) => {
-  const note = (text: string) => Effect.sync(() => void log.push(text))
-  return {
-    log,
-    note,
-    does: (name: string) => logged(log, name),
-    slow: (name: string) => step(name, all(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
-    undone: (self: Part, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
-    counts: { calls: 0 }
-  }
-}
-
-const law = (
-  name: string,
-  body: (tools: ReturnType<typeof toolsOf>) => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>
-) =>
-  test(name, () => {
-    const [server, tools] = [remote(MemoryBackend.make()), toolsOf([])]
-    const count = Effect.sync(() => tools.counts.calls++)
-    const opened = openProcess({
-      ...server,
-      read: (request) => Effect.andThen(count, server.read(request)),
-      commit: (requests) => Effect.andThen(count, server.commit(requests))
-    })
-    return Effect.flatMap(opened, ({ run }) => run(Effect.scoped(Effect.gen(() => body(tools))))).pipe(
-      Effect.timeout("1 hour"),
-      Effect.scoped,
-      Effect.provideService(Sessions.Lease, 600_000),
-      Effect.provideService(WebCrypto, promptCrypto),
-      Effect.provide(Logger.layer([])),
-      (self) => new Sim().run(self)
-    )
-  })
 
 const queueWith = Effect.fnUntraced(function* (handle: (name: string) => Effect.Effect<unknown, string>) {
   const queue = DurableQueue.make({

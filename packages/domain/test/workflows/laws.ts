@@ -1,0 +1,53 @@
+/** Runs a small program in simulated time on a distant store. */
+import { it as test } from "@effect/vitest"
+import { Effect, Logger, type Scope } from "effect"
+import { WebCrypto } from "effect/crypto/WebCrypto"
+import { Workflow } from "effect/workflow"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as Sessions from "../../src/sessions/Sessions.ts"
+import type { Store } from "../../src/transaction/Store.ts"
+import { openProcess, remote } from "../../testing/FarStore.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { logged, promptCrypto, type scenario, step } from "../../testing/workflows/support.ts"
+
+export type Part = Effect.Effect<unknown, unknown, any>
+
+export const all = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { discard: true })
+export const beside = (...parts: ReadonlyArray<Part>) => Effect.all(parts, { concurrency: "unbounded", discard: true })
+export const [fails, aWhile] = [step("fails", Effect.fail("no")), Effect.sleep("3 seconds")]
+
+export const asChild = ({ workflow }: Effect.Success<ReturnType<typeof scenario>>) => workflow.execute({ key: "a" })
+
+const toolsOf = (log: Array<string>) => {
+  const note = (text: string) => Effect.sync(() => void log.push(text))
+  return {
+    log,
+    note,
+    does: (name: string) => logged(log, name),
+    slow: (name: string) => step(name, all(note(`${name} begins`), Effect.sleep("5 seconds"), note(name))),
+    undone: (self: Part, name: string) => Workflow.withCompensation(self, () => logged(log, name)),
+    counts: { calls: 0 }
+  }
+}
+
+export const law = (
+  name: string,
+  body: (tools: ReturnType<typeof toolsOf>) => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>
+) =>
+  test(name, () => {
+    const [server, tools] = [remote(MemoryBackend.make()), toolsOf([])]
+    const count = Effect.sync(() => tools.counts.calls++)
+    const opened = openProcess({
+      ...server,
+      read: (request) => Effect.andThen(count, server.read(request)),
+      commit: (requests) => Effect.andThen(count, server.commit(requests))
+    })
+    return Effect.flatMap(opened, ({ run }) => run(Effect.scoped(Effect.gen(() => body(tools))))).pipe(
+      Effect.timeout("1 hour"),
+      Effect.scoped,
+      Effect.provideService(Sessions.Lease, 600_000),
+      Effect.provideService(WebCrypto, promptCrypto),
+      Effect.provide(Logger.layer([])),
+      (self) => new Sim().run(self)
+    )
+  })
