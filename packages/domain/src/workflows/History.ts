@@ -2,7 +2,8 @@
  * The order in which the waits of an execution have ended. Pure.
  *
  * Each wait ends by one *turn*: the run gives it its outcome, or drops it because its branch was interrupted. A replay takes
- * the same turns in the same order. So the same branches win and lose, and the same compensations are registered.
+ * the same turns in the same order. So the same branches win and lose, and the same compensations are registered. An outcome
+ * is *late* if an interrupted branch gets it only for its compensation.
  *
  * Most waits begin as the result of a turn. One that begins after a promise or a timer gets a turn for that, too. Otherwise
  * a replay could interrupt its branch before that has come as far as the first time.
@@ -12,7 +13,7 @@ import { labelOf, type Path, type Turn } from "./entries.ts"
 export interface StoredTurn {
   readonly id: string
   readonly path: Path
-  readonly how: "asked" | "given" | "dropped"
+  readonly how: "asked" | "given" | "late" | "dropped"
   readonly position: number
   /** `passed`: later turns don't wait for this one. `taken`: this run has taken it. */
   state: "pending" | "passed" | "taken"
@@ -25,11 +26,15 @@ const labelIn = (part: string): string => part.slice(0, part.lastIndexOf("#"))
 /** A replay does not enter a step that has an outcome. */
 const isInsideStep = (path: Path): boolean => path.slice(0, -1).some((part) => part.startsWith(labelOf("step", "")))
 
+const gives = (how: Turn[0]): boolean => how === "given" || how === "late"
+
 /** A forgotten failure no longer interrupts other branches. So the drops after it are forgotten, too. */
 const without = (turns: ReadonlyArray<Turn>, labels: ReadonlyArray<string>): Array<Turn> => {
   const isForgotten = ([, path]: Turn) => labels.includes(labelIn(path.at(-1)!))
   const first = turns.findIndex(isForgotten)
-  return turns.filter((turn, i) => first < 0 || i < first || (turn[0] === "given" && !isForgotten(turn)))
+  if (first < 0) return [...turns]
+  const kept = turns.slice(first).filter((turn) => gives(turn[0]) && !isForgotten(turn))
+  return [...turns.slice(0, first), ...kept.map(([, path]): Turn => ["given", path])]
 }
 
 export class History {
@@ -60,7 +65,7 @@ export class History {
     if (replaced !== undefined) replaced.state = "taken"
     this.#turns.push(turn)
     byId.set(turn.id, turn)
-    if (how === "given") this.#given.add(labelIn(path.at(-1)!))
+    if (gives(how)) this.#given.add(labelIn(path.at(-1)!))
     for (let depth = 1; depth < path.length; depth++) {
       const outer = idOf(path.slice(0, depth))
       if (this.#inside.get(outer)?.push(turn) === undefined) this.#inside.set(outer, [turn])

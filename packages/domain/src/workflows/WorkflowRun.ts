@@ -28,7 +28,7 @@ import { OwnedWork } from "./OwnedWork.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
 import { describe } from "./timeline.ts"
-import type { HeadStart, Request, Wait } from "./Wait.ts"
+import { type HeadStart, isCancelled, type Request, type Wait } from "./Wait.ts"
 
 export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
@@ -233,7 +233,7 @@ export class WorkflowRun implements RunState {
   }
 
   /** Marks the stored turn of a path as taken, or adds a new one to the history. */
-  noteTurn(how: "given" | "dropped", path: Path, urgency: "beforeWork" | "later" | "never"): void {
+  noteTurn(how: "given" | "late" | "dropped", path: Path, urgency: "beforeWork" | "later" | "never"): void {
     const stored = this.history.turnOf(idOf(path))
     if (stored !== undefined) stored.state = "taken"
     else if (urgency !== "never") this.journal.addTurn([how, path], urgency)
@@ -252,9 +252,10 @@ export class WorkflowRun implements RunState {
     const { branch, compensations, kind, label, name, path } = wait
     const isNewSignal = kind === "signal" && !isTimer(name) && this.history.turnOf(wait.id) === undefined
     const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
+    const isLate = isCancelled(wait)
     // A lone step can't come in another order. A lone signal can: after an interrupt.
-    const urgency = this.hasRivals ? "beforeWork" : kind === "signal" ? "later" : "never"
-    this.noteTurn("given", path, isLogged ? urgency : "never")
+    const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" ? "later" : "never"
+    this.noteTurn(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.#remove(wait, isTimer(name) ? undefined : headStart)
     if (compensations.length > 0 && !isFailure(entry)) {

@@ -42,7 +42,7 @@ export type Debt = "open" | "owed" | "paid"
 export type Path = ReadonlyArray<string>
 
 /** How a wait has begun or ended (`History.ts`), or the labels whose earlier turns a resume has forgotten. */
-export type Turn = readonly ["asked" | "given" | "dropped" | "forgotten", Path]
+export type Turn = readonly ["asked" | "given" | "late" | "dropped" | "forgotten", Path]
 
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {

@@ -134,7 +134,10 @@ const repeat = (run: WorkflowRun, turn: StoredTurn): Move | undefined => {
   if (turn.how === "dropped") return isCancelled(wait) ? { _tag: "drop", wait, isLogged: true } : undefined
   const entry = answerTo(run, wait, Infinity)
   if (entry === undefined) return { _tag: "revive", wait }
-  return endOf(wait, entry, true)
+  // A timer may have interrupted the branch while its step ran. The stored outcome must not overtake that timer.
+  const isEarly = turn.how === "late" && !isCancelled(wait) && run.branches.absent().length > 0
+  const latestMillis = run.lastTurnMillis + (entry.took ?? 0) + run.shared.settleMillis
+  return (isEarly ? waitUntil(run, latestMillis) : undefined) ?? endOf(wait, entry, true)
 }
 
 /** Waits for an absent branch. The run has much more patience if the history or a debt says that it will come back. */

@@ -1,0 +1,16 @@
+/** The laws of the guide, for legal but unusual uses of Effect that the random programs lack. */
+import { assert } from "@effect/vitest"
+import { Effect } from "effect"
+import { scenario, sleep } from "../../testing/workflows/support.ts"
+import { all, fails, law } from "./laws.ts"
+
+law(
+  "a step that has ended after its Effect.timeout is too late in each replay",
+  function* ({ does, log, slow, undone }) {
+    const limited = Effect.timeout(undone(slow("charge"), "refund"), "1 second")
+    const decide = Effect.matchEffect(limited, { onSuccess: () => does("ship"), onFailure: () => does("apologize") })
+    const it = yield* scenario(() => all(decide, sleep("nap", 10_000), fails))
+    yield* Effect.all([it.work, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["charge begins", "charge", "apologize", "refund"])
+  }
+)
