@@ -284,12 +284,11 @@ const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =>
 }
 
 /** A timer or a promise ends by itself. A semaphore or a queue may wait for a branch that waits for days. */
-const comesBack = ({ blockedOn, isAwaited }: Branch): boolean =>
-  isAwaited && (blockedOn === undefined || Latch.isLatch(blockedOn))
+const comesBack = ({ blockedOn }: Branch): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
 
 const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): Move => {
   const absent = run.branches.absent()
-  const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(comesBack)
+  const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some((it) => it.isAwaited && comesBack(it))
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && hasAbsent(run)))
     return { _tag: "wait", untilMillis: dueMillis }
   // Nothing will interrupt a wait that an earlier run has dropped, so the code has changed.
@@ -300,7 +299,9 @@ const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): 
   const lingers = children > linger.minChildren && run.owned.namesIn("running", "released", "stopping").length > 0
   const stayMillis = Math.max(
     lingers ? Math.min(children * linger.millisEach, linger.maxMillis) : 0,
-    absent.length > 0 ? patienceMillis : 0
+    absent.length > 0 ? patienceMillis : 0,
+    // The function may wait for a fork through a queue, as a stream does. Each replay would start its timer again.
+    hasAbsent(run) && absent.some(comesBack) ? run.shared.settleMillis : 0
   )
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastTurnMillis + stayMillis)) : undefined
   return stay ?? { _tag: "suspend" }

@@ -1,8 +1,8 @@
 /** The laws of the guide, for legal but unusual uses of Effect that the random programs lack. */
 import { assert } from "@effect/vitest"
-import { Effect } from "effect"
-import { scenario, sleep } from "../../testing/workflows/support.ts"
-import { all, fails, law } from "./laws.ts"
+import { Effect, Stream } from "effect"
+import { scenario, signal, sleep } from "../../testing/workflows/support.ts"
+import { all, aWhile, fails, law } from "./laws.ts"
 
 law(
   "a step that has ended after its Effect.timeout is too late in each replay",
@@ -14,3 +14,13 @@ law(
     assert.deepStrictEqual(log, ["charge begins", "charge", "apologize", "refund"])
   }
 )
+
+law("a run stays for a slow part of a stream, beside a signal", function* () {
+  const first = Stream.make(Effect.asVoid(signal("never")), aWhile).pipe(
+    Stream.mapEffect((part) => part, { concurrency: 2, unordered: true }),
+    Stream.take(1)
+  )
+  const it = yield* scenario(() => Stream.runDrain(first))
+  yield* Effect.all([it.work, it.start, aWhile, aWhile])
+  assert.strictEqual(yield* it.state, "ended")
+})
