@@ -3,6 +3,7 @@ import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Workflow from "effect/workflow/Workflow"
 import { messageOf } from "../collections/queue/leases/describeCause.ts"
 import type { Branch } from "./Branch.ts"
@@ -158,7 +159,16 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   const finalizers: Array<Finalizer> = []
   const releaseResources = Effect.suspend(() => {
     const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter((each) => !debts.isDurable(each))
-    return Effect.forEach(left.reverse(), (release) => Effect.ignoreCause(release(Exit.void), { log: true }))
+    // A release that asks for a step interrupts its fiber, which must not be that of the job.
+    return Effect.forEach(left.reverse(), (release) =>
+      Effect.suspend(() => release(Exit.void)).pipe(
+        Effect.catchCauseIf(Cause.hasDies, (cause) =>
+          Effect.logWarning(`${run.label} can't release a resource`, cause)
+        ),
+        Effect.forkChild({ uninterruptible: true }),
+        Effect.flatMap(Fiber.await)
+      )
+    )
   })
   yield* Effect.addFinalizer(() => Effect.all([Effect.sync(() => debts.countUnnamed()), run.close, releaseResources]))
 

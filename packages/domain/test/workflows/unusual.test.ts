@@ -1,6 +1,7 @@
 /** The laws of the guide, for legal but unusual uses of Effect that the random programs lack. */
 import { assert } from "@effect/vitest"
 import { Effect, Stream } from "effect"
+import { Workflow } from "effect/workflow"
 import { scenario, signal, sleep } from "../../testing/workflows/support.ts"
 import { all, aWhile, fails, law } from "./laws.ts"
 
@@ -23,4 +24,13 @@ law("a run stays for a slow part of a stream, beside a signal", function* () {
   const it = yield* scenario(() => Stream.runDrain(first))
   yield* Effect.all([it.work, it.start, aWhile, aWhile])
   assert.strictEqual(yield* it.state, "ended")
+})
+
+law("a step that releases a resource of the workflow's scope runs at the end", function* ({ does, log }) {
+  const rented = Workflow.provideScope(Effect.acquireRelease(does("rent"), () => does("return")))
+  const it = yield* scenario(() => all(rented, signal("go")))
+  yield* Effect.all([it.work, it.start, aWhile])
+  assert.deepStrictEqual([yield* it.state, log], ["suspended", ["rent"]])
+  yield* Effect.all([it.send("go"), it.result])
+  assert.deepStrictEqual(log, ["rent", "return"])
 })
