@@ -41,7 +41,12 @@ export class Debts {
 
   #adopt(frame: Frame, branch: Branch): Compensation | undefined {
     const run = this.#run
-    if (!run.shared.recognizer.isCompensation(frame) || run.state._tag === "finalizing") return undefined
+    if (!run.shared.recognizer.isCompensation(frame)) return undefined
+    if (run.state._tag === "finalizing") {
+      // The workflow's scope has closed with the failure. So Effect would undo this part of a compensation at once.
+      if (branch.step === undefined) frame.payload = () => Effect.void
+      return undefined
+    }
     const compensation: Compensation = { labels: new Set(), hasSkipped: false }
     this.#byFrame.set(frame, compensation)
     if (branch.step !== undefined) return compensation

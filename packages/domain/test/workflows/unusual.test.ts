@@ -34,3 +34,15 @@ law("a step that releases a resource of the workflow's scope runs at the end", f
   yield* Effect.all([it.send("go"), it.result])
   assert.deepStrictEqual(log, ["rent", "return"])
 })
+
+law("a compensation that has a compensation stays done", function* ({ does, log }) {
+  const transfer = Workflow.withCompensation(does("refund"), () => does("take back"))
+  const it = yield* scenario(() =>
+    all(
+      Workflow.withCompensation(does("charge"), () => transfer),
+      fails
+    )
+  )
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["charge", "refund"])
+})
