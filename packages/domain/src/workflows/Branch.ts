@@ -34,6 +34,8 @@ export type Interruption = "lost" | "failed"
 export class Branch {
   readonly fiber: AnyFiber
   readonly parent: Branch | undefined
+  /** The fiber of the function, the finalizer or the step to which the branch belongs. */
+  readonly #root: AnyFiber
   readonly step: OuterStep | undefined
   readonly race: Race | undefined
   /** The calls of `withCompensation` that the outer fibers were in when this one began. */
@@ -55,6 +57,7 @@ export class Branch {
   ) {
     this.fiber = fiber
     this.parent = parent
+    this.#root = parent === undefined ? fiber : parent.#root
     this.step = step
     this.outerCompensations = outer
     this.race = parent?.nextRace ?? parent?.race
@@ -73,10 +76,11 @@ export class Branch {
     return all
   }
 
-  /** Whether the branch would be interrupted by now, had no compensation deferred that. */
+  /** Whether the branch would be interrupted by now, had no compensation deferred that, and were it not detached. */
   get isDoomed(): boolean {
     if (!isInterruptible(this.fiber)) return false
-    return this.deferred !== undefined || (this.#isJoined && this.parent!.isDoomed)
+    if (this.deferred !== undefined) return true
+    return this.#isJoined ? this.parent!.isDoomed : this.#root.pollUnsafe() !== undefined
   }
 
   get #isJoined(): boolean {

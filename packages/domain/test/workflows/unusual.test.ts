@@ -46,3 +46,10 @@ law("a compensation that has a compensation stays done", function* ({ does, log 
   yield* Effect.all([it.work, Effect.flip(it.result)])
   assert.deepStrictEqual(log, ["charge", "refund"])
 })
+
+law("a detached fork starts no step during the undoing", function* ({ does, log, slow }) {
+  const charge = Workflow.withCompensation(does("charge"), () => Effect.orDie(slow("refund")))
+  const it = yield* scenario(() => all(charge, Effect.forkDetach(all(aWhile, does("ship"))), fails))
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
+})
