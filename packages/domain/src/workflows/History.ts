@@ -21,7 +21,7 @@ export interface StoredTurn {
 
 export const idOf = (path: Path): string => JSON.stringify(path)
 
-const labelIn = (part: string): string => part.slice(0, part.lastIndexOf("#"))
+export const labelIn = (part: string): string => part.slice(0, part.lastIndexOf("#"))
 
 /** A replay does not enter a step that has an outcome. */
 const isInsideStep = (path: Path): boolean => path.slice(0, -1).some((part) => part.startsWith(labelOf("step", "")))

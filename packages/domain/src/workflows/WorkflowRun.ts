@@ -21,7 +21,7 @@ import { Branches } from "./Branches.ts"
 import { Debts } from "./Debts.ts"
 import { type AnyExit, type AnyFiber, isInterruptible } from "./effectInternals.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path, prefixes, type Ref } from "./entries.ts"
-import { History, idOf } from "./History.ts"
+import { History, idOf, labelIn } from "./History.ts"
 import type { Journal } from "./Journal.ts"
 import { decodeExit, type Schemas } from "./outcomes.ts"
 import { OwnedWork } from "./OwnedWork.ts"
@@ -74,6 +74,8 @@ export class WorkflowRun implements RunState {
   nowMillis: number
   #lastTurn: { readonly millis: number; readonly headStart?: HeadStart | undefined }
   readonly #names = new Set<string>()
+  /** How often branches have asked for each label. */
+  readonly #requests = new Map<string, number>()
   #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(shared: Shared, workflow: Workflow.Any, job: WorkflowRun["job"], journal: Journal, nowMillis: number) {
@@ -157,10 +159,8 @@ export class WorkflowRun implements RunState {
     return Effect.withFiber((fiber) => {
       const branch = this.branchOf(fiber)
       const compensations = isTimer(request.name) ? [] : this.debts.around(branch)
-      if (branch.step !== undefined && compensations.length > 0) {
-        const text = `${this.label} has a compensation inside ${describe(branch.step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step`
-        return Effect.die(new Error(text))
-      }
+      const refusal = this.#refusal(labelOf(request.kind, request.name), branch, compensations.length > 0)
+      if (refusal !== undefined) return Effect.die(new Error(`${this.label} ${refusal}`))
       return Effect.callback<Entry>((resume) => {
         if (this.state._tag === "closed") return resume(suspendFiber)
         const wait = this.#add({ ...request, branch, compensations, resume }, path)
@@ -172,6 +172,18 @@ export class WorkflowRun implements RunState {
         }, onRun)
       }, onRun)
     })
+  }
+
+  /** Counts a request, and says why it can't work, if so. */
+  #refusal(label: string, { path, step }: Branch, hasCompensation: boolean): string | undefined {
+    if (step !== undefined && hasCompensation)
+      return `has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step`
+    if (step !== undefined && path.some((part) => labelIn(part) === label))
+      return `has ${describe(label)} inside itself, so each would wait for the other. Give the inner one another name`
+    const count = (this.#requests.get(label) ?? 0) + 1
+    this.#requests.set(label, count)
+    if (count <= this.shared.maxJournalEntries) return undefined
+    return `has asked for ${describe(label)} more than ${this.shared.maxJournalEntries} times (maxJournalEntries), and always gets its first outcome. In a loop, add the index to the name. To retry a step, use Activity.retry`
   }
 
   #add(asked: Request & Pick<Wait, "branch" | "compensations" | "resume">, given: Path | undefined): Wait {

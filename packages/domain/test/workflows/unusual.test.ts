@@ -2,7 +2,7 @@
 import { assert } from "@effect/vitest"
 import { Effect, Stream } from "effect"
 import { Workflow } from "effect/workflow"
-import { scenario, signal, sleep } from "../../testing/workflows/support.ts"
+import { scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
 import { all, aWhile, fails, law } from "./laws.ts"
 
 law(
@@ -53,3 +53,13 @@ law("a detached fork starts no step during the undoing", function* ({ does, log,
   yield* Effect.all([it.work, Effect.flip(it.result)])
   assert.deepStrictEqual(log, ["charge", "refund begins", "refund"])
 })
+
+for (const [what, program, cure] of [
+  ["a step inside its namesake", step("pay", step("pay", Effect.void)), /another name/],
+  ["a long Effect.retry of a step", Effect.retry(fails, { times: 1_000 }), /use Activity.retry/]
+] as const)
+  law(`${what} is refused`, function* () {
+    const it = yield* scenario(() => program, { maxJournalEntries: 20 })
+    yield* it.work
+    assert.match(String(yield* Effect.exit(it.result)), cure)
+  })
