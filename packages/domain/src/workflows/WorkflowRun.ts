@@ -265,8 +265,8 @@ export class WorkflowRun implements RunState {
     const isNewSignal = kind === "signal" && !isTimer(name) && this.history.turnOf(wait.id) === undefined
     const headStart = isNewSignal ? { cameMillis: entry.at, givenMillis: this.nowMillis } : wait.headStart
     const isLate = isCancelled(wait)
-    // A lone step can't come in another order. A lone signal can: after an interrupt.
-    const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" ? "later" : "never"
+    // A lone step can't come in another order. A lone signal can: after an interrupt. A child may start twice.
+    const urgency = isLate || this.hasRivals ? "beforeWork" : kind === "signal" || kind === "owned" ? "later" : "never"
     this.noteTurn(isLate ? "late" : "given", path, isLogged ? urgency : "never")
     this.history.noteGiven(label)
     this.#remove(wait, isTimer(name) ? undefined : headStart)

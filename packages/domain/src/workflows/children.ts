@@ -29,7 +29,10 @@ const startOwned = Effect.fnUntraced(function* (
   if (value !== undefined) yield* storage.record("signal", name, { at, value })
 })
 
-const startDetached = Effect.fnUntraced(function* ({ shared, storage }: WorkflowRun, child: Ref, payload: Schema.Json) {
+const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref, payload: Schema.Json) {
+  const { owned, ref, shared, storage } = run
+  // Only its owner can start a child anew.
+  if (owned.stateOf(childSignal(child)) === "stopped") yield* shared.executions.startChild(child, payload, ref)
   if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
@@ -44,7 +47,7 @@ export const startChild = Effect.fnUntraced(function* (
   const [kind, name] = [isDetached ? "detached" : "owned", childSignal(child)] as const
   const start = (isDetached ? startDetached : startOwned)(run, child, payload)
   if (isInTransaction(yield* Effect.context())) {
-    if (!run.journal.has(kind, name))
+    if (!run.journal.has(kind, name) || (!isDetached && run.owned.stateOf(name) === "stopped"))
       yield* Effect.orDie(Effect.provideService(Tx.transact(start), Store, run.shared.store))
     return
   }

@@ -47,12 +47,19 @@ const waitUntil = (run: WorkflowRun, untilMillis: number): Move | undefined =>
 export const dueOf = ({ journal }: WorkflowRun, { kind, name }: Wait): number | undefined =>
   kind === "signal" ? journal.get("clock", name)?.value : undefined
 
+/** Returns the entry of a wait. The start of a child that was stopped since does not answer a new start. */
+const entryOf = (run: WorkflowRun, wait: Wait): Entry | undefined => {
+  const isStopped = wait.kind === "owned" && (run.owned.stateOf(wait.name) ?? "running") !== "running"
+  const startsAnew = isStopped && run.history.turnOf(wait.id) === undefined && allowsWork(run, wait)
+  return startsAnew ? undefined : run.journal.get(wait.kind, wait.name)
+}
+
 /** Returns the entry that answers a wait, or the end of its sleep if that is due by `millis`. */
 const answerTo = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis): Entry | undefined => {
   if (wait.state._tag !== "idle") return undefined
   const due = dueOf(run, wait)
   const rung = due !== undefined && due <= millis ? { at: due, value: { value: null } } : undefined
-  return run.journal.get(wait.kind, wait.name) ?? rung
+  return entryOf(run, wait) ?? rung
 }
 
 const hasAbsent = (run: WorkflowRun, step?: OuterStep): boolean => run.branches.absent(step).some((it) => it.isAwaited)
@@ -81,12 +88,18 @@ const mustSettle = ({ journal }: WorkflowRun, { interruption, kind, name }: Wait
   interruption !== "lost" &&
   !journal.has("interrupt", "unsafe")
 
+/** Whether an earlier start of a child or an item is in the way. A child that runs can still be detached. */
+const isTaken = ({ owned }: WorkflowRun, { kind, name }: Wait): boolean => {
+  const state = owned.stateOf(name) ?? "stopped"
+  return state === "running" ? kind !== "detached" : state !== "stopped"
+}
+
 const isUnstarted = (run: WorkflowRun, wait: Wait): boolean =>
   wait.work !== undefined &&
   wait.state._tag === "idle" &&
-  !run.journal.has(wait.kind, wait.name) &&
+  entryOf(run, wait) === undefined &&
   run.history.turnOf(wait.id)?.how !== "dropped" &&
-  (wait.kind !== "signal" || (run.owned.stateOf(wait.name) ?? "stopped") === "stopped")
+  !isTaken(run, wait)
 
 const canStart = (run: WorkflowRun, wait: Wait): boolean =>
   isUnstarted(run, wait) && (allowsWork(run, wait) || mustSettle(run, wait))

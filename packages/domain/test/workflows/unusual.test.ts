@@ -2,7 +2,7 @@
 import { assert } from "@effect/vitest"
 import { Effect, Stream } from "effect"
 import { Workflow } from "effect/workflow"
-import { scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
+import { race, scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
 import { all, aWhile, fails, law } from "./laws.ts"
 
 law(
@@ -62,4 +62,16 @@ for (const [what, program, cure] of [
     const it = yield* scenario(() => program, { maxJournalEntries: 20 })
     yield* it.work
     assert.match(String(yield* Effect.exit(it.result)), cure)
+  })
+
+for (const detached of [false, true])
+  law(`a stopped child starts anew with { discard: true, detached: ${detached} }`, function* ({ does, log, undone }) {
+    const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+      workflow: "Child"
+    })
+    const start = (options = {}) => child.workflow.execute({ key: "a" }, { ...options, discard: true })
+    const loses = race(all(start(), signal("never")), sleep("limit", 3_000))
+    const it = yield* scenario(() => all(loses, start({ detached }), sleep("nap", 3_000), sleep("rest", 30_000)))
+    yield* Effect.all([it.work, child.work, it.result])
+    assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
   })
