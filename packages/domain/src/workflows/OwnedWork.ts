@@ -40,6 +40,12 @@ export class OwnedWork {
     branch.replayRaces()
   }
 
+  /** Takes its children from the branch of a step that has ended, and returns their names. They go on. */
+  takeFrom(branch: Branch): ReadonlyArray<string> {
+    for (const name of branch.children) this.#holders.set(name, this.#holders.get(name)! - 1)
+    return branch.children.splice(0)
+  }
+
   orphan(names: ReadonlyArray<string>): void {
     const { branches, history, state } = this.#run
     for (const name of names) {

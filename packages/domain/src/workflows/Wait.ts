@@ -60,6 +60,8 @@ export interface Wait extends Request, OuterStep {
   readonly compensations: ReadonlyArray<Compensation>
   readonly headStart: HeadStart | undefined
   state: StepState
+  /** The names of the children that the step leaves to its branch. */
+  readonly children: Set<string>
   /** The fiber of the step's code. */
   fiber: AnyFiber | undefined
   /** Set once the branch is interrupted. It stays blocked until the run drops the wait. */

@@ -197,6 +197,7 @@ export class WorkflowRun implements RunState {
       id: idOf(path),
       headStart: this.#lastTurn.headStart,
       state: { _tag: "idle" },
+      children: new Set(),
       fiber: undefined,
       innerWaits: 0,
       interruption: undefined
@@ -274,6 +275,7 @@ export class WorkflowRun implements RunState {
       for (const { labels } of compensations) labels.add(label)
       for (const { failures } of branch.lineage) failures.keepWayHere()
     }
+    for (const child of entry.children ?? []) this.owned.hold(branch, child)
     wait.resume(Effect.succeed(entry))
   }
 
@@ -292,6 +294,8 @@ export class WorkflowRun implements RunState {
     this.#remove(wait, this.#lastTurn.headStart)
     if (isNew && wait.kind === "step") this.journal.remove("begun", wait.name, "later")
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
+    for (const child of this.journal.get(wait.kind, wait.name)?.children ?? [])
+      if (isNew) this.owned.release(child, wait.interruption)
     if (wait.interruption === undefined) this.branches.interrupt(wait.branch)
     else wait.resume(Effect.interrupt)
   }

@@ -16,7 +16,7 @@ import { childSignal, prefixes, type Ref } from "./entries.ts"
 import { now } from "./Executions.ts"
 import type { Item } from "./items.ts"
 import type { Schemas } from "./outcomes.ts"
-import type { WorkflowRun } from "./WorkflowRun.ts"
+import { CurrentStep, type WorkflowRun } from "./WorkflowRun.ts"
 
 const startOwned = Effect.fnUntraced(function* (
   { ref, shared, storage }: WorkflowRun,
@@ -47,6 +47,7 @@ export const startChild = Effect.fnUntraced(function* (
   const [kind, name] = [isDetached ? "detached" : "owned", childSignal(child)] as const
   const start = (isDetached ? startDetached : startOwned)(run, child, payload)
   if (isInTransaction(yield* Effect.context())) {
+    if (!isDetached) (yield* CurrentStep)?.children.add(name)
     if (!run.journal.has(kind, name) || (!isDetached && run.owned.stateOf(name) === "stopped"))
       yield* Effect.orDie(Effect.provideService(Tx.transact(start), Store, run.shared.store))
     return

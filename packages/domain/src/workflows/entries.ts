@@ -101,6 +101,8 @@ export const Entry = Schema.Struct({
   took: Schema.optionalKey(Schema.Finite),
   /** The labels of the failures inside a step or a race that have made it fail. */
   causes: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** The names of the children that a step has started without waiting. The branch around the step owns them. */
+  children: Schema.optionalKey(Schema.Array(Schema.String)),
   /** The debt whose compensation has run this step. */
   pays: Schema.optionalKey(Schema.String),
   /** Set for a race whose branches each replay must run again, because they add compensations or keep children. */

@@ -113,8 +113,10 @@ const unusable = ({ activity }: Step, defect: unknown): StepState => {
 const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor | false) {
   const { activity, entryOf, run, wait } = step
   const { journal } = run
-  const { failures } = run.branchOf(yield* Effect.fiber)
+  const branch = run.branchOf(yield* Effect.fiber)
+  const { failures } = branch
   const store = Effect.fnUntraced(function* (exit: Exit.Exit<unknown, unknown>) {
+    for (const child of run.owned.takeFrom(branch)) wait.children.add(child)
     const entry = yield* entryOf(yield* encodeExit(activity, exit))
     const causes = Exit.isFailure(exit) ? failures.labelsBehind(Cause.squash(exit.cause)) : []
     journal.put("step", wait.name, causes.length === 0 ? entry : { ...entry, causes }, "now")
@@ -154,7 +156,13 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
     const { instance, nowMillis: began, shared, state } = run
     const pays = state._tag === "finalizing" && state.pays !== undefined ? { pays: state.pays } : {}
     const entryOf = (value: Outcome) =>
-      Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({ at, value, took: at - began, ...pays }))
+      Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({
+        at,
+        value,
+        took: at - began,
+        ...pays,
+        ...(wait.children.size > 0 && { children: [...wait.children] })
+      }))
     const running = Effect.onExit(runToEnd({ run, activity, wait, entryOf }, transactor), (exit) => {
       const isAborted = wait.state._tag === "aborting"
       wait.state = Exit.isSuccess(exit) ? exit.value : idle

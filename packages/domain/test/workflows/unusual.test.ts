@@ -2,7 +2,7 @@
 import { assert } from "@effect/vitest"
 import { Effect, Stream } from "effect"
 import { Workflow } from "effect/workflow"
-import { race, scenario, signal, sleep, step } from "../../testing/workflows/support.ts"
+import { race, scenario, signal, sleep, step, transactional } from "../../testing/workflows/support.ts"
 import { all, aWhile, fails, law } from "./laws.ts"
 
 law(
@@ -75,3 +75,19 @@ for (const detached of [false, true])
     yield* Effect.all([it.work, child.work, it.result])
     assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
   })
+
+for (const [kind, make] of Object.entries({ plain: step, transactional }))
+  for (const millis of [500, 5_000])
+    law(
+      `the child of a ${kind} step stops when its branch loses after ${millis} ms`,
+      function* ({ does, log, undone }) {
+        const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+          workflow: "Child"
+        })
+        const start = make("start", child.workflow.execute({ key: "a" }, { discard: true }))
+        const loses = race(all(start, signal("never")), sleep("limit", millis))
+        const it = yield* scenario(() => all(loses, sleep("rest", 30_000)))
+        yield* Effect.all([it.work, child.work, it.result])
+        assert.deepStrictEqual(log, ["pack", "unpack"])
+      }
+    )
