@@ -1,0 +1,89 @@
+/** What the ledger says about one execution. */
+import type { Start } from "./interpret.ts"
+import type { Event, What } from "./Ledger.ts"
+import { is, isWork, type Node, ownNodes } from "./Program.ts"
+
+/** A node in one attempt of the retry around it. Outside of retries, it has no attempt. */
+export interface Visit {
+  readonly node: Node
+  readonly attempt?: number | undefined
+}
+
+export const partOf = ({ attempt, node }: Visit, index: number): Visit => ({ node: node.parts[index]!, attempt })
+
+const visitsOf = (node: Node, attempt?: number): ReadonlyArray<Visit> => {
+  const parts = ownNodes(node).length > 1 ? node.parts : []
+  const attempts = is(node, "retry") ? [1, 2, 3] : [attempt]
+  return [{ node, attempt }, ...attempts.flatMap((each) => parts.flatMap((part) => visitsOf(part, each)))]
+}
+
+export class Life {
+  readonly start: Start
+  readonly events: ReadonlyArray<Event>
+  readonly visits: ReadonlyArray<Visit>
+  readonly #all: ReadonlyArray<Life>
+
+  /** Returns the executions that have run, in the order of their first runs. */
+  static allOf(events: ReadonlyArray<Event>): ReadonlyArray<Life> {
+    const all: Array<Life> = []
+    for (const json of new Set(events.filter(({ what }) => what === "runs").map(({ value }) => value!)))
+      all.push(new Life(JSON.parse(json), events, all))
+    return all
+  }
+
+  private constructor(start: Start, events: ReadonlyArray<Event>, all: ReadonlyArray<Life>) {
+    this.start = start
+    this.events = events.filter(({ life }) => life === start.life)
+    this.visits = visitsOf(start.program)
+    this.#all = all
+  }
+
+  /** The events of a kind: all, or those of a node. */
+  all(what: What, visit?: Visit): ReadonlyArray<Event> {
+    const isOfVisit = ({ attempt, node }: Event) =>
+      visit === undefined || (node === visit.node.id && attempt === (visit.attempt ?? attempt))
+    return this.events.filter((event) => event.what === what && isOfVisit(event))
+  }
+
+  /** The time of the first such event, or `Infinity`. */
+  first(what: What, visit?: Visit): number {
+    return this.all(what, visit)[0]?.at ?? Infinity
+  }
+
+  has(what: What, visit?: Visit): boolean {
+    return this.first(what, visit) < Infinity
+  }
+
+  /** The work in a node, without that of children and compensations. */
+  workIn(visit: Visit): ReadonlyArray<Visit> {
+    const nodes = ownNodes(visit.node)
+    const undoing = nodes.flatMap((node) => (is(node, "compensate") ? ownNodes(node.parts[1]!) : []))
+    return nodes.filter((node) => isWork(node) && !undoing.includes(node)).map((node) => ({ ...visit, node }))
+  }
+
+  /** When the first work in a node has begun, or `Infinity`. */
+  beginOf(visit: Visit): number {
+    return Math.min(...this.workIn(visit).map((work) => this.first("begins", work)))
+  }
+
+  isInFinalizer(node: Node): boolean {
+    return this.visits.some((it) => is(it.node, "onError", "ensuring") && ownNodes(it.node.parts[1]!).includes(node))
+  }
+
+  childrenAt(node: Node): ReadonlyArray<Life> {
+    return this.#all.filter(({ start }) => start.node === node.id && start.life.startsWith(`${this.start.life}/`))
+  }
+
+  /** The children that are not detached, and theirs. */
+  get owned(): ReadonlyArray<Life> {
+    return ownNodes(this.start.program)
+      .flatMap((node) => (is(node, "child", "discarded") ? this.childrenAt(node) : []))
+      .flatMap((child) => [child, ...child.owned])
+  }
+
+  /** A child that the operator has never seen at its end was started anew, so it has failed. */
+  get outcome(): "success" | "failure" | "open" {
+    if (this.has("stalled") || this.has("hangs")) return "open"
+    return this.all("ended")[0]?.value === "success" ? "success" : "failure"
+  }
+}

@@ -1,0 +1,94 @@
+/** Workflow programs, and what happens to them, as data. Times are milliseconds. */
+
+/** How a step goes wrong. Without `until` and `attempts`, it always does. */
+export interface Flaw {
+  /** `outage`: a store is away. `interrupt`: the step joins a fiber that was interrupted. */
+  readonly kind: "error" | "defect" | "outage" | "interrupt"
+  /** The flaw ends so long after the start of the program. */
+  readonly until?: number
+  /** Only the first so many attempts have the flaw. */
+  readonly attempts?: number
+}
+
+/** These do something in the world. `data` is a transaction that waits for data, and `asking` a step that awaits a signal. */
+const workKinds = ["step", "transaction", "data", "asking", "item"] as const
+
+export type Kind =
+  | (typeof workKinds)[number]
+  | ("signal" | "sleep" | "fail")
+  // These have any number of parts.
+  | ("sequence" | "all" | "durableRace" | "race" | "raceFirst")
+  // These have a body.
+  | ("limit" | "retry" | "child" | "discarded" | "detached")
+  // These have a body and a handler.
+  | ("compensate" | "catch" | "catchCause" | "onError" | "ensuring")
+
+export interface Node {
+  readonly kind: Kind
+  readonly id: number
+  readonly parts: ReadonlyArray<Node>
+  /** The length of a step, a sleep, a limit or a backoff. */
+  readonly millis?: number
+  /** When the signal or the data comes, after the start of its execution. Default: at once. */
+  readonly comes?: number | "never"
+  readonly flaw?: Flaw
+  readonly concurrency?: number
+  /** A sleep stays in its worker. */
+  readonly inMemory?: true
+  /** A retry has a name, even if its body is a bare activity. */
+  readonly named?: true
+  /** A child has `SuspendOnFailure`. */
+  readonly halts?: true
+}
+
+/** New code has a step before a node, lacks the node, throws before it, or can't read its result. */
+export interface Change {
+  readonly kind: "add" | "remove" | "throw" | "retype"
+  readonly node: number
+}
+
+/** Happens `delay` after the workers have made so many `commits`. */
+export interface Incident {
+  readonly kind: "kill" | "outage" | "interrupt" | "resume" | "deploy"
+  readonly commits: number
+  readonly delay?: number
+  /** How long an outage lasts, or how long it takes until the next worker starts. */
+  readonly millis?: number
+  readonly change?: Change
+}
+
+export interface Scenario {
+  /** Decides the order of the fibers and the delays of the store. */
+  readonly seed: number
+  readonly program: Node
+  readonly incidents: ReadonlyArray<Incident>
+  readonly halts?: true
+  readonly twoWorkers?: true
+  /** The longest way to the store, or back. Default: 1. */
+  readonly latency?: number
+  /** The program starts a second time with the same key, after its executions have expired. */
+  readonly expires?: true
+}
+
+export const is = (node: Node, ...kinds: ReadonlyArray<Kind>): boolean => kinds.includes(node.kind)
+export const isWork = (node: Node): boolean => is(node, ...workKinds)
+export const isChild = (node: Node): boolean => is(node, "child", "discarded", "detached")
+export const isRace = (node: Node): boolean => is(node, "durableRace", "race", "raceFirst", "limit")
+
+export const allNodes = (node: Node): ReadonlyArray<Node> => [node, ...node.parts.flatMap(allNodes)]
+
+/** Leaves out the programs of children. */
+export const ownNodes = (node: Node): ReadonlyArray<Node> =>
+  isChild(node) ? [node] : [node, ...node.parts.flatMap(ownNodes)]
+
+export const nameOf = ({ id, kind }: Node): string => `${kind}#${id}`
+
+const printOptions = (options: object): string => JSON.stringify(options).slice(1, -1).replaceAll('"', "")
+
+const linesOf = ({ id, kind, parts, ...options }: Node): ReadonlyArray<string> => [
+  `${kind}#${id} ${printOptions(options)}`,
+  ...parts.flatMap(linesOf).map((line) => `  ${line}`)
+]
+
+export const print = ({ incidents, program, ...options }: Scenario): string =>
+  [printOptions(options), ...linesOf(program), ...incidents.map(printOptions)].join("\n")

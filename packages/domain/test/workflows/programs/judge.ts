@@ -1,0 +1,17 @@
+/** Finds the faults of a scenario, and describes the smallest scenario that has the same. */
+import { type Fault, faultsOf } from "./laws.ts"
+import { printEvents } from "./Ledger.ts"
+import { print, type Scenario } from "./Program.ts"
+import { shrink } from "./shrink.ts"
+import { simulate } from "./simulate.ts"
+
+export const judge = async (scenario: Scenario): Promise<ReadonlyArray<Fault>> => {
+  const isCalm = scenario.incidents.every(({ kind }) => kind === "interrupt" || kind === "resume")
+  return faultsOf(await simulate(scenario), isCalm ? 600 : Infinity)
+}
+
+export const describeFault = async (scenario: Scenario, { law }: Fault): Promise<string> => {
+  const small = await shrink(scenario, async (it) => (await judge(it)).some((fault) => fault.law === law))
+  const faults = (await judge(small)).map((it) => `Broken: ${it.law} (${it.detail})`)
+  return [...faults, print(small), "", printEvents(await simulate(small))].join("\n")
+}

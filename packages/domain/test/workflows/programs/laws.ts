@@ -1,0 +1,254 @@
+/** Checks the laws of workflows (docs/guide/workflows.md) in a ledger. Each law yields what has broken it. */
+import type { Event } from "./Ledger.ts"
+import { Life, partOf, type Visit } from "./Life.ts"
+import { allNodes, is, isRace, isWork, type Kind, nameOf, ownNodes } from "./Program.ts"
+
+/** `noticeMillis` is the time within which a worker hears of any commit. With kills or outages it is `Infinity`. */
+type Law = (life: Life, noticeMillis: number) => Iterable<string>
+
+const named = ({ attempt, node }: Visit) => `${nameOf(node)}${attempt === undefined ? "" : ` in attempt ${attempt}`}`
+const each = (life: Life, ...kinds: ReadonlyArray<Kind>) => life.visits.filter(({ node }) => is(node, ...kinds))
+const whole = (life: Life): Visit => ({ node: life.start.program })
+const wordsIn = (text = ""): ReadonlyArray<string> => text.match(/<[\w.]+>/g) ?? []
+const isActivity = ({ what }: Event) => what === "begins" || what === "does"
+const undoingOf = (life: Life) => Math.min(...each(life, "compensate").map((it) => life.beginOf(partOf(it, 1))))
+
+/** Whether a node has taken its whole effect, even if no run has seen that. */
+const hasSucceeded = (life: Life, visit: Visit): boolean => {
+  const { attempt = 1, node } = visit
+  if (isWork(node)) return life.has("does", visit)
+  if (is(node, "child"))
+    return life.childrenAt(node).some((it) => it.outcome === "success" && it.start.attempt === attempt)
+  if (is(node, "sequence", "all")) return node.parts.every((_, i) => hasSucceeded(life, partOf(visit, i)))
+  if (is(node, "retry")) return [1, 2, 3].some((it) => hasSucceeded(life, { node: node.parts[0]!, attempt: it }))
+  if (is(node, "compensate")) return hasSucceeded(life, partOf(visit, 0))
+  return false
+}
+
+/** A run may see an outcome and die. The outcome counts once that run has gone on to work that has taken effect. */
+const hasCounted = (life: Life, { at, run }: Event): boolean =>
+  life
+    .all("enters")
+    .some(
+      (next) =>
+        next.run === run &&
+        next.at > at &&
+        life.all("does").some((it) => it.run === run && it.node === next.node && it.attempt === next.attempt)
+    )
+
+const compensations: Record<string, Law> = {
+  *"what has succeeded is undone"(life) {
+    if (life.outcome !== "failure") return
+    for (const visit of each(life, "compensate")) {
+      const isOwed = hasSucceeded(life, visit) || life.all("returns", visit).some((it) => hasCounted(life, it))
+      if (isOwed && !life.workIn(partOf(visit, 1)).every((work) => life.has("does", work))) yield named(visit)
+    }
+  },
+  *"nothing else is undone"(life) {
+    for (const visit of each(life, "compensate")) {
+      const mayBeOwed =
+        hasSucceeded(life, visit) || life.has("returns", partOf(visit, 0)) || life.has("differs", partOf(visit, 0))
+      if (life.beginOf(partOf(visit, 1)) < Infinity && (life.outcome === "success" || !mayBeOwed)) yield named(visit)
+    }
+  },
+  *"a sequence is undone backwards"(life) {
+    for (const { attempt, node } of each(life, "sequence")) {
+      const times = node.parts.map((part) =>
+        ownNodes(part)
+          .flatMap((it) => (is(it, "compensate") ? [life.beginOf({ node: it.parts[1]!, attempt })] : []))
+          .filter(Number.isFinite)
+      )
+      if (times.some((own, i) => Math.min(...own) < Math.max(...times.slice(i + 1).flat()))) yield nameOf(node)
+    }
+  },
+  *"steps settle before the undoing"(life) {
+    const undoing = undoingOf(life)
+    for (const work of life.workIn(whole(life)))
+      if (life.all("does", work).some(({ at }) => at > undoing)) yield named(work)
+  }
+}
+
+const replays: Record<string, Law> = {
+  *"a transaction counts once, or not at all if it fails"(life) {
+    for (const visit of each(life, "transaction", "data"))
+      if (life.all("does", visit).length > 1 || life.has("leaks", visit)) yield named(visit)
+  },
+  *"a step returns what it has done, and then never runs again"(life) {
+    for (const visit of life.visits.filter(({ node }) => isWork(node))) {
+      const [result] = life.all("returns", visit)
+      if (result === undefined) continue
+      const done = life.all("does", visit)
+      if (!done.some(({ value }) => result.value!.startsWith(value!))) yield `${named(visit)} has not done it`
+      // The worker of a queue may die between its result and its acknowledgement.
+      if (!is(visit.node, "item") && done.some(({ at }) => at > result.at)) yield `${named(visit)} runs again`
+    }
+  },
+  *"a replay takes the same path"(life) {
+    if (life.all("differs").some(({ value }) => value !== "add")) return
+    for (const visit of life.visits) {
+      const exits = [...life.all("returns", visit), ...life.all("throws", visit)].sort((a, b) => a.at - b.at)
+      const first = exits.find((it) => (it.what === "returns" || !life.has("resuming")) && hasCounted(life, it))
+      const other = first && exits.find(({ at, value }) => at > first.at && value !== first.value)
+      if (other) yield `${named(visit)} gave ${first.value}, and then ${other.value}`
+    }
+  },
+  *"resume repeats what has failed"(life) {
+    const interrupts = life.first("interrupting")
+    const errors = life.all("halted").flatMap(({ at, value }) => (at < interrupts ? wordsIn(value).slice(0, 1) : []))
+    if (new Set(errors).size < errors.length) yield `it has halted with ${errors.join(", ")}`
+  },
+  *"a child that has succeeded never starts again"(life) {
+    for (const { node } of each(life, "child", "discarded", "detached"))
+      if (
+        life
+          .childrenAt(node)
+          .slice(0, -1)
+          .some(({ outcome }) => outcome === "success")
+      )
+        yield nameOf(node)
+  }
+}
+
+const owners: Record<string, Law> = {
+  *"children end before the undoing"(life) {
+    const undoing = undoingOf(life)
+    for (const child of life.owned)
+      if (child.events.some((it) => it.what === "does" && it.at > undoing)) yield child.start.life
+  },
+  *"nothing outlives its execution"(life) {
+    const end = life.first("ended")
+    for (const { events, start } of [life, ...life.owned])
+      if (events.some((it) => isActivity(it) && it.at > end)) yield start.life
+  },
+  *"a branch that has lost starts nothing"(life, noticeMillis) {
+    for (const race of life.visits.filter(({ node }) => isRace(node) && !life.has("differs"))) {
+      const end =
+        life.all("returns", race).find((it) => is(race.node, "durableRace", "limit") || hasCounted(life, it))?.at ??
+        Infinity
+      for (const work of life.workIn(race)) {
+        const isLate = is(work.node, "item")
+          ? beginsAfter(life, work, end + noticeMillis)
+          : life.all("does", work).some(({ at }) => at > end)
+        if (isLate) yield `${named(work)} in ${nameOf(race.node)}`
+      }
+      const children = ownNodes(race.node).flatMap((node) => (is(node, "child") ? life.childrenAt(node) : []))
+      for (const child of race.attempt === undefined ? children : []) yield* workAfter(child, end + noticeMillis)
+    }
+  },
+  "an interrupted execution starts nothing": (life, noticeMillis) =>
+    workAfter(life, life.first("interrupted") + noticeMillis),
+  *"a detached child goes on"(life) {
+    for (const visit of each(life, "detached"))
+      for (const child of life.childrenAt(visit.node))
+        if (child.all("ended")[0]?.value === "interrupted" && !child.has("interrupting")) yield named(visit)
+  }
+}
+
+const beginsAfter = (life: Life, work: Visit, millis: number) =>
+  life.has("begins", work) && life.first("begins", work) > millis
+
+/** A step that asks has begun before its signal. */
+const workAfter = (life: Life, millis: number) =>
+  life
+    .workIn(whole(life))
+    .filter((work) => !life.isInFinalizer(work.node) && !is(work.node, "asking") && beginsAfter(life, work, millis))
+    .map(named)
+
+const waits: Record<string, Law> = {
+  *"no handler runs because of a wait"(life) {
+    if (life.has("differs")) return
+    for (const visit of each(life, "catch", "catchCause", "onError", "ensuring")) {
+      const [body, handled] = [partOf(visit, 0), life.beginOf(partOf(visit, 1))]
+      const isResumed = life.start.halts && life.has("resuming")
+      if (life.has("returns", body) && life.first("returns", body) > handled && !isResumed) yield named(visit)
+    }
+  },
+  *"a finalizer runs"(life) {
+    if (life.outcome === "open" || life.has("differs")) return
+    for (const visit of each(life, "onError", "ensuring")) {
+      const body = partOf(visit, 0)
+      const hasBegun = life.workIn(body).some((work) => life.has("returns", work))
+      const isDue = hasBegun && (is(visit.node, "ensuring") || !life.has("returns", body))
+      if (isDue && !life.workIn(partOf(visit, 1)).every((work) => life.has("does", work))) yield named(visit)
+    }
+  },
+  *"a signal wins if it is in time, and only then"(life, noticeMillis) {
+    for (const visit of each(life, "limit")) {
+      const [body, [result]] = [visit.node.parts[0]!, life.all("returns", visit)]
+      if (!is(body, "signal", "asking") || result === undefined || life.has("differs")) continue
+      const early = life.first("enters", visit) + visit.node.millis! - life.first("sent", { node: body })
+      // A child that starts anew may get a signal that was sent to its earlier life.
+      const isWrong =
+        result.value === nameOf(visit.node)
+          ? early > clockErrorMillis && visit.node.millis! > 1_000
+          : early < -noticeMillis && life.start.node === undefined
+      if (isWrong) yield named(visit)
+    }
+  },
+  *"no sleep and no backoff ends early"(life) {
+    for (const visit of each(life, "sleep"))
+      if (life.first("returns", visit) < life.first("enters", visit) + visit.node.millis! - clockErrorMillis)
+        yield named(visit)
+    for (const { node } of each(life, "retry")) {
+      const body = { node: node.parts[0]! }
+      for (const { at, attempt } of life.all("fails", body)) {
+        const next = life.all("begins", body).find((it) => it.at > at && it.attempt === attempt! + 1)
+        if (next && next.at < at + (node.millis ?? 0) - clockErrorMillis) yield nameOf(node)
+      }
+    }
+  }
+}
+
+/** A process knows the store's time only so well. */
+const clockErrorMillis = 100
+
+const ends: Record<string, Law> = {
+  *"each failure is the program's own"(life) {
+    // A child that the operator interrupts is a defect in its parent.
+    const mayBeInterrupted =
+      life.owned.some((it) => it.has("interrupting")) ||
+      allNodes(life.start.program).some(({ flaw }) => flaw?.kind === "interrupt")
+    for (const { value } of life.all("throws"))
+      if (!value!.includes("planned") && !(mayBeInterrupted && /interrupt/i.test(value!))) yield value!
+  },
+  *"an execution ends as its function does"(life) {
+    const outcome = life.all("ended")[0]?.value
+    if (outcome === undefined || life.has("differs")) return
+    const hasReason =
+      outcome === "interrupted"
+        ? life.has("interrupting") || life.start.node !== undefined
+        : life.has(outcome === "success" ? "returns" : "throws", whole(life))
+    if (!hasReason) yield outcome
+  }
+}
+
+/** New code may do work to which the old code never comes. After the rollback, the execution must then stall. */
+const mayStall = (life: Life) =>
+  life.has("stalled") &&
+  life.all("differs").some((it) => it.value !== "add" && life.all("begins").some(({ at }) => at > it.at))
+
+export interface Fault {
+  readonly law: string
+  readonly detail: string
+}
+
+export const faultsOf = (events: ReadonlyArray<Event>, noticeMillis: number): ReadonlyArray<Fault> => {
+  const lives = Life.allOf(events)
+  const excused = lives.filter(mayStall).map(({ start }) => `${start.life}/`)
+  const open = events.filter(
+    ({ life, what }) =>
+      (what === "hangs" || what === "stalled") &&
+      !excused.some((it) => it.startsWith(`${life}/`) || life.startsWith(it))
+  )
+  return [
+    ...Object.entries({ ...compensations, ...replays, ...owners, ...waits, ...ends }).flatMap(([law, check]) =>
+      lives.flatMap((life) =>
+        [...new Set(check(life, noticeMillis))].map((it) => ({ law, detail: `${life.start.life}: ${it}` }))
+      )
+    ),
+    ...open.map(({ life, value, what }) => ({
+      law: what === "hangs" ? "each execution ends" : "no stall lasts",
+      detail: `${life}: ${value}`
+    }))
+  ]
+}

@@ -1,0 +1,26 @@
+/**
+ * Random workflow programs keep the laws under kills, outages, interrupts, resumes, expiry and deploys. The short form
+ * plays 150, `WEFT_SCALE=full` 20,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ */
+import { assert, it } from "vitest"
+import { chooseSeed } from "../../../testing/Prng.ts"
+import { isFullScale } from "../../../testing/scale.ts"
+import { generate } from "./generate.ts"
+import { describeFault, judge } from "./judge.ts"
+import { simulate } from "./simulate.ts"
+
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 150))
+const first = chooseSeed()
+
+it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
+  for (let seed = first; seed < first + count; seed++) {
+    const [fault] = await judge(generate(seed))
+    const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run programs.simulation`
+    if (fault !== undefined) assert.fail(`${replay}\n${await describeFault(generate(seed), fault)}`)
+  }
+})
+
+it("a seed gives the same ledger each time", async () => {
+  for (let seed = first; seed < first + Math.min(count, 5); seed++)
+    assert.deepStrictEqual(await simulate(generate(seed)), await simulate(generate(seed)), `WEFT_SEED=${seed}`)
+})
