@@ -1,6 +1,6 @@
 /** Plays a scenario in simulated time, with workers that are some milliseconds away from their store. */
 import { hash } from "node:crypto"
-import { Clock, Deferred, Effect, Fiber, Layer, Logger, Stream } from "effect"
+import { Clock, Deferred, Effect, type Fiber, Layer, Logger, Stream } from "effect"
 import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
