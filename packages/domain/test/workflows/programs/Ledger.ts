@@ -12,7 +12,7 @@ export type What =
   // The operator has done something.
   | ("sent" | "interrupting" | "interrupted" | "resuming")
   // The operator has seen an execution in a state.
-  | ("halted" | "ended" | "stalled" | "hangs")
+  | ("halted" | "ended" | "stalled" | "hangs" | "spins")
 
 export interface Fact {
   readonly what: What

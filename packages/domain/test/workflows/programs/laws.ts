@@ -233,6 +233,7 @@ export interface Fault {
 }
 
 export const faultsOf = (events: ReadonlyArray<Event>, noticeMillis: number): ReadonlyArray<Fault> => {
+  if (events.at(-1)?.what === "spins") return [{ law: "no worker is in a busy loop", detail: "" }]
   const lives = Life.allOf(events)
   const excused = lives.filter(mayStall).map(({ start }) => `${start.life}/`)
   const open = events.filter(

@@ -2,6 +2,7 @@
 import { hash } from "node:crypto"
 import { Clock, Deferred, Effect, type Fiber, Layer, Logger, Stream } from "effect"
 import { WebCrypto } from "effect/crypto/WebCrypto"
+import type { SchedulerDispatcher } from "effect/Scheduler"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../../src/backend/StoreError.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
@@ -33,6 +34,28 @@ const noReply = StoreError.make(
   new StoreError.CommitUnknown({ message: "The reply was lost", client: "", sequence: 0 })
 )
 
+/** Far more operations of fibers than any scenario needs. */
+const maxOperations = 3_000_000
+
+/** A busy loop lets almost no simulated time pass. So this simulation stops all fibers after too many operations. */
+class LimitedSim extends Sim {
+  onLimit = () => {}
+  #operations = 0
+
+  override shouldYield(fiber: Fiber.Fiber<unknown, unknown>): boolean {
+    return ++this.#operations > maxOperations || super.shouldYield(fiber)
+  }
+
+  override makeDispatcher(): SchedulerDispatcher {
+    const { flush, scheduleTask } = super.makeDispatcher()
+    return {
+      flush,
+      scheduleTask: (task, priority) =>
+        this.#operations > maxOperations ? this.onLimit() : scheduleTask(task, priority)
+    }
+  }
+}
+
 interface Worker {
   isDead: boolean
   fiber?: Fiber.Fiber<unknown, unknown>
@@ -43,7 +66,7 @@ class World {
   readonly #sim: Sim
   readonly #random: Prng
   readonly #server = MemoryBackend.make()
-  readonly #events: Array<Event> = []
+  readonly events: Array<Event> = []
   readonly #workers = new Set<Worker>()
   /** For each incident, the worker whose commit has set it off. */
   readonly #triggers: ReadonlyMap<Incident, Deferred.Deferred<Worker>>
@@ -57,7 +80,7 @@ class World {
   readonly #ledger: Writer = {
     now: () => (this.#lastMillis = Math.max(this.#lastMillis + 1e-6, this.#sim.elapsedMillis)),
     unique: () => `${++this.#words}`,
-    note: (fact) => void this.#events.push({ ...fact, at: this.#ledger.now() })
+    note: (fact) => void this.events.push({ ...fact, at: this.#ledger.now() })
   }
 
   constructor(scenario: Scenario, sim: Sim) {
@@ -78,7 +101,7 @@ class World {
         if (yield* this.#until(haveExpired)) yield* this.#round(new Operator(this.#ledger, this.#scenario, "second"))
         else this.#ledger.note({ what: "hangs", life: "first", value: "never expires" })
       }
-      return merge(this.#events, yield* committed.values())
+      return merge(this.events, yield* committed.values())
     })
     return Effect.flatMap(openProcess(this.#server), ({ run }) =>
       run(Effect.provide(Effect.scoped(rounds), this.#engine()))
@@ -180,10 +203,13 @@ class World {
 }
 
 /** Returns the ledger. The same scenario always gives the same one. */
-export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> => {
-  const sim = new Sim({ seed: scenario.seed, idleTurns: 1 })
-  return sim.run(
-    new World(scenario, sim)
+export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> =>
+  new Promise((resolve, reject) => {
+    const sim = new LimitedSim({ seed: scenario.seed, idleTurns: 1 })
+    const world = new World(scenario, sim)
+    sim.onLimit = () =>
+      resolve([...world.events.slice(0, 200), { what: "spins", life: "first", at: sim.elapsedMillis }])
+    const played = world
       .play()
       .pipe(
         withoutReports,
@@ -191,5 +217,5 @@ export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> => {
         Effect.provideService(WebCrypto, promptCrypto),
         Effect.provide(Logger.layer([]))
       )
-  )
-}
+    sim.run(played).then(resolve, reject)
+  })
