@@ -24,10 +24,14 @@ const maxMillis = 150_000
 /** After the last end, what has outlived its execution gets this time to show. */
 const afterMillis = 2_600
 
-/** Effect hashes keys with WebCrypto, whose threads would answer at any simulated time. */
-const promptCrypto = {
-  subtle: { digest: async (_: unknown, bytes: Uint8Array) => Uint8Array.from(hash("sha256", bytes, "buffer")).buffer }
-} as unknown as typeof WebCrypto.Service
+/** Effect hashes keys with WebCrypto, whose threads would answer at any simulated time. Here the seed decides when. */
+const simulatedCrypto = (sim: Sim, random: Prng) => {
+  const digest = (_: unknown, bytes: Uint8Array) =>
+    new Promise((resolve) =>
+      sim.after(random.pick([0, 0, 1, 8]), () => resolve(Uint8Array.from(hash("sha256", bytes, "buffer")).buffer))
+    )
+  return { subtle: { digest } } as unknown as typeof WebCrypto.Service
+}
 
 const away = StoreError.make(new StoreError.Unavailable({ message: "The store is away" }))
 const noReply = StoreError.make(
@@ -35,7 +39,7 @@ const noReply = StoreError.make(
 )
 
 /** Far more operations of fibers than any scenario needs. */
-const maxOperations = 3_000_000
+const maxOperations = 2_000_000
 
 /** A busy loop lets almost no simulated time pass. So this simulation stops all fibers after too many operations. */
 class LimitedSim extends Sim {
@@ -214,7 +218,7 @@ export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> =>
       .pipe(
         withoutReports,
         Effect.provideService(Sessions.Lease, leaseMillis),
-        Effect.provideService(WebCrypto, promptCrypto),
+        Effect.provideService(WebCrypto, simulatedCrypto(sim, new Prng(scenario.seed))),
         Effect.provide(Logger.layer([]))
       )
     sim.run(played).then(resolve, reject)
