@@ -33,8 +33,8 @@ const without = (turns: ReadonlyArray<Turn>, labels: ReadonlyArray<string>): Arr
   const isForgotten = ([, path]: Turn) => labels.includes(labelIn(path.at(-1)!))
   const first = turns.findIndex(isForgotten)
   if (first < 0) return [...turns]
-  const kept = turns.slice(first).filter((turn) => gives(turn[0]) && !isForgotten(turn))
-  return [...turns.slice(0, first), ...kept.map(([, path]): Turn => ["given", path])]
+  const kept = turns.slice(first).filter((turn) => turn[0] !== "dropped" && !isForgotten(turn))
+  return [...turns.slice(0, first), ...kept.map(([how, path]): Turn => [how === "late" ? "given" : how, path])]
 }
 
 export class History {

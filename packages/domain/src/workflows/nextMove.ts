@@ -193,8 +193,12 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
   const later = earliest(stored, (turn) => repeat(run, turn) && turn.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return repeat(run, later)
   if (history.next === undefined) return undefined
+  // A step without a turn has ended after the absent branch came back, or else it would have a turn.
   const ready =
-    settle(run, fresh, later === undefined) ?? giveStep(run, fresh, later === undefined) ?? waitForAbsent(run)
+    (history.next.how === "asked" ? waitForAbsent(run) : undefined) ??
+    settle(run, fresh, later === undefined) ??
+    giveStep(run, fresh, later === undefined) ??
+    waitForAbsent(run)
   if (ready !== undefined) return ready
   if (later === undefined)
     return run.branches.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
