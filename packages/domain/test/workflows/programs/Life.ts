@@ -74,11 +74,11 @@ export class Life {
     return this.#all.filter(({ start }) => start.node === node.id && start.life.startsWith(`${this.start.life}/`))
   }
 
-  /** The children that are not detached, and theirs. */
+  /** The children that are not detached, and those that these wait for at their own end. */
   get owned(): ReadonlyArray<Life> {
     return ownNodes(this.start.program)
       .flatMap((node) => (is(node, "child", "discarded") ? this.childrenAt(node) : []))
-      .flatMap((child) => [child, ...child.owned])
+      .flatMap((child) => [child, ...(child.outcome === "success" ? [] : child.owned)])
   }
 
   /** A child that the operator has never seen at its end was started anew, so it has failed. */

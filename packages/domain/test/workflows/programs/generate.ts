@@ -51,7 +51,7 @@ class Programs {
   #flaw(kind: Kind, { inRetry }: Place): Flaw {
     const random = this.#random
     const until = random.pick([300, 1_500, maxFlawMillis])
-    if (kind !== "item" && random.chance(0.2)) return { kind: random.pick(["outage", "interrupt"]), until }
+    if (random.chance(0.2)) return { kind: random.chance(0.5) || kind === "item" ? "outage" : "interrupt", until }
     const end = random.pick([{}, { until }, inRetry ? { attempts: random.between(1, 2) } : { until }])
     return { kind: random.chance(0.8) ? "error" : "defect", ...end }
   }

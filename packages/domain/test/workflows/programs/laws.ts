@@ -115,8 +115,13 @@ const owners: Record<string, Law> = {
     for (const child of life.owned)
       if (child.events.some((it) => it.what === "does" && it.at > undoing)) yield child.start.life
   },
-  *"nothing outlives its execution"(life) {
+  *"nothing outlives its execution"(life, noticeMillis) {
     const end = life.first("ended")
+    if (life.outcome === "success") {
+      // A success stops its children and items, but does not wait for them.
+      const children = each(life, "child", "discarded").flatMap(({ node }) => life.childrenAt(node))
+      return yield* [life, ...children].flatMap((it) => workAfter(it, end + noticeMillis))
+    }
     for (const { events, start } of [life, ...life.owned])
       if (events.some((it) => isActivity(it) && it.at > end)) yield start.life
   },

@@ -13,7 +13,7 @@ import { withoutReports } from "../../../testing/withoutReports.ts"
 import { workers } from "./interpret.ts"
 import { committed, type Event, merge, type Writer } from "./Ledger.ts"
 import { engine, Operator } from "./Operator.ts"
-import type { Change, Incident, Scenario } from "./Program.ts"
+import { allNodes, type Change, type Incident, is, type Scenario } from "./Program.ts"
 
 const leaseMillis = 5_000
 const keepMillis = 12_000
@@ -21,7 +21,7 @@ const keepMillis = 12_000
 const deployMillis = 6_000
 /** An execution that has not ended after this time never will. */
 const maxMillis = 150_000
-/** After the last end, what has outlived its execution gets this time to show. */
+/** After the last end, an item or a wait for data that has outlived its execution gets this time to show. */
 const afterMillis = 2_600
 
 /** Effect hashes keys with WebCrypto, whose threads would answer at any simulated time. Here the seed decides when. */
@@ -133,7 +133,9 @@ class World {
       const hasEnded = yield* this.#until(operator.tend())
       // Later incidents would only cost time.
       this.#commits = Infinity
-      yield* hasEnded ? Effect.sleep(afterMillis) : operator.giveUp()
+      if (!hasEnded) yield* operator.giveUp()
+      else if (allNodes(this.#scenario.program).some((node) => is(node, "data", "item")))
+        yield* Effect.sleep(afterMillis)
       return hasEnded
     })
   }
@@ -217,6 +219,7 @@ export const simulate = (scenario: Scenario): Promise<ReadonlyArray<Event>> =>
       .play()
       .pipe(
         withoutReports,
+        Effect.withTracerEnabled(false),
         Effect.provideService(Sessions.Lease, leaseMillis),
         Effect.provideService(WebCrypto, simulatedCrypto(sim, new Prng(scenario.seed))),
         Effect.provide(Logger.layer([]))
