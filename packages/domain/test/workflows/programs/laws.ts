@@ -127,9 +127,8 @@ const owners: Record<string, Law> = {
   },
   *"a branch that has lost starts nothing"(life, noticeMillis) {
     for (const race of life.visits.filter(({ node }) => isRace(node) && !life.has("differs"))) {
-      const end =
-        life.all("returns", race).find((it) => is(race.node, "durableRace", "limit") || hasCounted(life, it))?.at ??
-        Infinity
+      const ends = life.all("returns", race)
+      const end = ends.find((it) => noticeMillis < Infinity || hasCounted(life, it))?.at ?? Infinity
       for (const work of life.workIn(race)) {
         const isLate = is(work.node, "item")
           ? beginsAfter(life, work, end + noticeMillis)
