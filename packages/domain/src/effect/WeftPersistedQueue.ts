@@ -29,7 +29,7 @@ import { StoreError } from "../backend/StoreError.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { prefixes } from "../workflows/entries.ts"
-import { itemQueue, TakeOverItem } from "../workflows/items.ts"
+import { itemQueue, takenItems, TakeOverItem } from "../workflows/items.ts"
 
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */
@@ -130,13 +130,14 @@ const offer = (queue: Queue, { deduplicate, delay, element, id, isCustomId }: Pa
  */
 const take = (
   queue: Queue,
-  { maxAttempts, retryDelay }: TakeOptions
+  { maxAttempts, name, retryDelay }: TakeOptions
 ): Effect.Effect<Taken, StoreError, Store | Scope.Scope> =>
   Effect.uninterruptibleMask((restore) =>
     Effect.gen(function* () {
       const taken = yield* Deferred.make<Taken, StoreError>()
       const ended = yield* Deferred.make<void, Failed>()
-      let isTaken = false
+      const [store, taker] = [yield* Store, yield* Effect.fiber]
+      let [isTaken, isCompleted] = [false, false]
       const handler = (element: unknown, { attempts, complete, id }: DJobs.Run) => {
         // The element was lost in the end, and the queue goes on with the next one, which nobody has asked for.
         if (isTaken)
@@ -146,12 +147,15 @@ const take = (
           )
         if (attempts > maxAttempts) return Effect.fail(new Failed("its process has ended at the last attempt"))
         isTaken = true
+        const noteCompleted = Tx.onCommit(Effect.sync(() => void (isCompleted = true)))
+        if (name.startsWith(prefixes.item))
+          takenItems.set(taker, { store, complete: Effect.andThen(complete(), noteCompleted) })
         Deferred.doneUnsafe(taken, Effect.succeed({ id, attempts, element }))
         // If the element was removed, or went to another process, the queue would wait for the next one, and the caller
         // with it. So this fails (`JobLost`), or stops the queue when the session ends. If the store does not answer, the
         // queue completes the element later.
         const completed = Effect.catchIf(
-          Effect.andThen(Deferred.await(ended), complete()),
+          Effect.flatMap(Deferred.await(ended), () => (isCompleted ? Effect.void : complete())),
           (error) => StoreError.is(error),
           () => Effect.void
         )

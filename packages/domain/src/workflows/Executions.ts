@@ -14,18 +14,7 @@ import * as DMap from "../collections/map/DMap.ts"
 import * as DJobs from "../jobs/DJobs.ts"
 import { withoutInbox } from "../jobs/inbox/handles.ts"
 import { Store } from "../transaction/Store.ts"
-import {
-  childSignal,
-  Ending,
-  Entry,
-  isSameRef,
-  Kind,
-  type Outcome,
-  type Owned,
-  type Parents,
-  prefixes,
-  Ref
-} from "./entries.ts"
+import { childSignal, Ending, Entry, isSameRef, Kind, type Outcome, type Owned, type Parents, Ref } from "./entries.ts"
 import { itemQueue } from "./items.ts"
 import type { Change } from "./Journal.ts"
 
@@ -229,13 +218,6 @@ export class Executions {
     return "stopped"
   })
 
-  /** If the worker of an item died before its acknowledgement, the item would run again, perhaps after its compensation. */
-  readonly #removeItem = Effect.fnUntraced({ self: this }, function* (ref: Ref, name: string) {
-    // The cast is right, because the kind of an entry says what it has.
-    const owned = Option.getOrUndefined(yield* this.journal.get([...ref, "owned", name]))?.value as Owned | undefined
-    if (owned !== undefined && "item" in owned) yield* this.#itemQueue(owned.item[0]).remove(owned.item[1])
-  })
-
   /** Whether the journal or the inbox has an entry. */
   #has(key: Key) {
     return Effect.map(Effect.all([this.journal.has(key), this.inbox.has(key)], together), (both) => both.includes(true))
@@ -254,7 +236,6 @@ export class Executions {
       const queue = this.queue(ref[0])
       const [job, isKnown] = yield* Effect.all([queue.get(ref[1]), this.#has(key)], together)
       if (isKnown) return
-      if (name.startsWith(prefixes.item)) yield* this.#removeItem(ref, name)
       const entry = { at: yield* now, value }
       if (Option.isSome(job)) {
         yield* this.inbox.set(key, entry)
@@ -316,6 +297,11 @@ export class Executions {
     )
     // Another process was faster, and the journal may be that of a new execution.
     if (!exists) return false
+    for (const entry of yield* journal.getMany(keys.filter(([, , kind]) => kind === "owned"))) {
+      // The cast is right, because the kind of an entry says what it has.
+      const owned = Option.getOrThrow(entry).value as Owned
+      if ("item" in owned) yield* this.#itemQueue(owned.item[0]).remove(owned.item[1])
+    }
     const isMore = keys.length === maxDeleted || unread.length === maxDeleted
     // Its owner must recognize a child until that is gone.
     yield* journal.removeMany(isMore ? keys.filter(([, , kind]) => kind !== "parents") : keys)

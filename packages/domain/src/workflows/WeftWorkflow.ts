@@ -41,6 +41,7 @@ import { type Halt, prefixes, type Ref } from "./entries.ts"
 import { Executions } from "./Executions.ts"
 import { expire } from "./expiry.ts"
 import { handleJob } from "./handleJob.ts"
+import { takenItems } from "./items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./outcomes.ts"
 import { CurrentRun, type WorkflowRun } from "./WorkflowRun.ts"
 import type { Shared } from "./RunState.ts"
@@ -231,7 +232,10 @@ const make = Effect.fnUntraced(function* (options: Options) {
     const outcome = yield* encodeExit(deferred, given.exit)
     const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
     if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
-    yield* guarded(shared, Tx.transact(executions.signal([workflowName, executionId], name, outcome, keepMillis)))
+    const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
+    const complete = item?.store.engine === store.engine ? item.complete : Effect.void
+    const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
+    yield* guarded(shared, Tx.transact(Effect.andThen(complete, signal)))
   })
   // Effect would decode each outcome itself, and turn one that it can't read into a defect. So these three methods replace
   // those of `makeUnsafe`, which never calls its own.

@@ -4,10 +4,12 @@ import * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
+import { sharedByCopies } from "../backend/copies.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as DJobs from "../jobs/DJobs.ts"
 import { withoutInbox } from "../jobs/inbox/handles.ts"
 import type { Store } from "../transaction/Store.ts"
+import type { Transaction } from "../transaction/Tx.ts"
 
 const value = Schema.fromJsonString(Schema.Unknown)
 
@@ -31,3 +33,15 @@ export const TakeOverItem = Context.Reference<((item: Item) => Effect.Effect<boo
   "@weft/domain/WeftWorkflow/TakeOverItem",
   { defaultValue: () => undefined }
 )
+
+export interface TakenItem {
+  readonly store: Store.Shape
+  /** Acknowledges the item in the current transaction. */
+  readonly complete: Effect.Effect<void, DJobs.JobLost | StoreError, Store | Transaction>
+}
+
+/**
+ * The item on which each fiber works. Effect sends its outcome first, and acknowledges it later. After a crash in between,
+ * it would run again, perhaps after its compensation. So the engine does both in one commit.
+ */
+export const takenItems: WeakMap<object, TakenItem> = sharedByCopies("takenItems", () => new WeakMap())
