@@ -6,6 +6,7 @@
  */
 import * as Latch from "effect/Latch"
 import type { Branch, OuterStep } from "./Branch.ts"
+import { isInterruptible } from "./effectInternals.ts"
 import { type Entry, isFailure, isTimer, labelOf, type Path } from "./entries.ts"
 import { idOf, type StoredTurn } from "./History.ts"
 import { isCancelled, type Wait } from "./Wait.ts"
@@ -303,9 +304,12 @@ const stop = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Move | undefined =>
 /** A timer or a promise ends by itself. A semaphore or a queue may wait for a branch that waits for days. */
 const comesBack = ({ blockedOn }: Branch): boolean => blockedOn === undefined || Latch.isLatch(blockedOn)
 
+/** A suspension would wait for an uninterruptible branch, after it has ended the branch that could wake that one. */
+const keepsRun = (branch: Branch): boolean => branch.isAwaited && (comesBack(branch) || !isInterruptible(branch.fiber))
+
 const rest = (run: WorkflowRun, waits: ReadonlyArray<Wait>, dueMillis: number): Move => {
   const absent = run.branches.absent()
-  const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some((it) => it.isAwaited && comesBack(it))
+  const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(keepsRun)
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && hasAbsent(run)))
     return { _tag: "wait", untilMillis: dueMillis }
   // Nothing will interrupt a wait that an earlier run has dropped, so the code has changed.

@@ -1,9 +1,9 @@
 /** The laws of the guide, for legal but unusual uses of Effect that the random programs lack. */
 import { assert } from "@effect/vitest"
-import { Effect, Stream } from "effect"
+import { Deferred, Effect, Stream } from "effect"
 import { Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step, transactional } from "../../testing/workflows/support.ts"
-import { all, aWhile, fails, law } from "./laws.ts"
+import { all, aWhile, beside, fails, law } from "./laws.ts"
 
 law(
   "a step that has ended after its Effect.timeout is too late in each replay",
@@ -91,3 +91,11 @@ for (const [kind, make] of Object.entries({ plain: step, transactional }))
         assert.deepStrictEqual(log, ["pack", "unpack"])
       }
     )
+
+law("an uninterruptible branch can wait for one that waits for a signal", function* () {
+  const isReady = yield* Deferred.make<void>()
+  const open = Deferred.succeed(isReady, undefined)
+  const it = yield* scenario(() => beside(all(signal("go"), open), Effect.uninterruptible(Deferred.await(isReady))))
+  yield* Effect.all([it.work, it.start, aWhile, it.send("go"), aWhile])
+  assert.strictEqual(yield* Effect.ensuring(it.state, open), "ended")
+})
