@@ -18,10 +18,16 @@ import type { WorkflowRun } from "./WorkflowRun.ts"
 
 type Signal = Schemas & { readonly name: string }
 
+/** Two compensations may have races with the same name. Each must run, so they are named after their debts. */
+const keyOf = ({ state }: WorkflowRun, name: string): string =>
+  name.startsWith(prefixes.race) && state._tag === "finalizing" && state.pays !== undefined
+    ? `${name} (for ${state.pays})`
+    : name
+
 /** Returns the stored winner of a race, or `None` to let Effect run its branches. */
 const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   const { history, journal } = run
-  const { name } = race
+  const name = keyOf(run, race.name)
   const branch = run.branchOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
   const path = history.newPath(branch.path, label)
@@ -29,6 +35,10 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
   // A race may be interrupted, and be decided only when a loop or a retry comes to it again.
   const wasInterrupted = history.hasTurnsInside(id) && history.turnOf(id) === undefined
   if (winner !== undefined && (run.decidedRaces.has(name) || (winner.mustReplay !== true && !wasInterrupted))) {
+    if (run.decidedRaces.has(name))
+      yield* run.warnOnce(
+        `comes to ${describe(label)} twice. The second race gets the result of the first, and does not run. Give each its own name, such as one with the index of the loop`
+      )
     history.passInside(id)
     return Option.some(yield* run.outcome({ kind: "signal", name }, race, path))
   }
@@ -66,11 +76,11 @@ export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, sig
 /** Notes a signal that a run sends to its own execution, such as the winner of a race. */
 export const signalItself = Effect.fnUntraced(function* (
   run: WorkflowRun,
-  name: string,
+  given: string,
   exit: AnyExit,
   value: Outcome
 ) {
-  const at = yield* run.guard(now)
+  const [name, at] = [keyOf(run, given), yield* run.guard(now)]
   const { failures, race: around } = run.branchOf(yield* Effect.fiber)
   const label = labelOf("signal", name)
   const race = name.startsWith(prefixes.race) ? around : undefined

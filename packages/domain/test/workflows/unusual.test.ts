@@ -99,3 +99,11 @@ law("an uninterruptible branch can wait for one that waits for a signal", functi
   yield* Effect.all([it.work, it.start, aWhile, it.send("go"), aWhile])
   assert.strictEqual(yield* Effect.ensuring(it.state, open), "ended")
 })
+
+law("two compensations whose races have one name both run", function* ({ does, log }) {
+  const book = (name: string) =>
+    Workflow.withCompensation(does(name), () => Effect.orDie(race(does(`cancel ${name}`), signal("by hand"))))
+  const it = yield* scenario(() => all(book("car"), book("room"), fails))
+  yield* Effect.all([it.work, Effect.flip(it.result)])
+  assert.deepStrictEqual(log, ["car", "room", "cancel room", "cancel car"])
+})
