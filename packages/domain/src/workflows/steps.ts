@@ -104,7 +104,9 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
 })
 
 /** The step has taken effect. A stored failure would hide that from its compensation, so the execution waits for a person. */
-const unusable = ({ activity }: Step, defect: unknown): StepState => {
+const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
+  // Without a compensation, an interrupt needs no result, and must not run the step again.
+  if (wait.compensations.length === 0) run.journal.remove("begun", wait.name, "later")
   const text = `The step "${activity.name}" has run, but its result can't be stored. Mend it, and resume. ${String(defect)}`
   return { _tag: "paused", failure: { error: new Error(text), forget: [] } }
 }

@@ -107,3 +107,13 @@ law("two compensations whose races have one name both run", function* ({ does, l
   yield* Effect.all([it.work, Effect.flip(it.result)])
   assert.deepStrictEqual(log, ["car", "room", "cancel room", "cancel car"])
 })
+
+law("an interrupt undoes the steps before one whose result can't be stored", function* ({ does, log, undone }) {
+  const mail = step(
+    "mail",
+    Effect.sync(() => Promise.resolve(log.push("mail")))
+  )
+  const it = yield* scenario(() => all(undone(does("charge"), "refund"), mail))
+  yield* Effect.all([it.work, it.start, aWhile, it.interrupt, aWhile])
+  assert.deepStrictEqual([yield* it.state, log], ["ended", ["charge", "mail", "refund"]])
+})
