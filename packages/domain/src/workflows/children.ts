@@ -12,10 +12,11 @@ import * as DurableDeferred from "effect/workflow/DurableDeferred"
 import { isInTransaction } from "../transaction/run/runTransaction.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { childSignal, prefixes, type Ref } from "./entries.ts"
+import { childSignal, labelOf, prefixes, type Ref } from "./entries.ts"
 import { now } from "./Executions.ts"
 import type { Item } from "./items.ts"
 import type { Schemas } from "./outcomes.ts"
+import { describe } from "./timeline.ts"
 import { CurrentStep, type WorkflowRun } from "./WorkflowRun.ts"
 
 const startOwned = Effect.fnUntraced(function* (
@@ -47,8 +48,13 @@ export const startChild = Effect.fnUntraced(function* (
   const [kind, name] = [isDetached ? "detached" : "owned", childSignal(child)] as const
   const start = (isDetached ? startDetached : startOwned)(run, child, payload)
   if (isInTransaction(yield* Effect.context())) {
+    const state = run.owned.stateOf(name)
+    if (state === "released" || state === "stopping") {
+      const text = `${run.label} has stalled, because a transaction starts ${describe(labelOf("signal", name))}, which is still stopping. It goes on by itself after that`
+      return yield* run.abandon(Cause.fail(new Error(text)))
+    }
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
-    if (!run.journal.has(kind, name) || (!isDetached && run.owned.stateOf(name) === "stopped"))
+    if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
       yield* Effect.orDie(Effect.provideService(Tx.transact(start), Store, run.shared.store))
     return
   }

@@ -3,7 +3,7 @@ import { assert } from "@effect/vitest"
 import { Deferred, Effect, Stream } from "effect"
 import { Workflow } from "effect/workflow"
 import { race, scenario, signal, sleep, step, transactional } from "../../testing/workflows/support.ts"
-import { all, aWhile, beside, fails, law } from "./laws.ts"
+import { all, asChild, aWhile, beside, fails, law } from "./laws.ts"
 
 law(
   "a step that has ended after its Effect.timeout is too late in each replay",
@@ -116,4 +116,14 @@ law("an interrupt undoes the steps before one whose result can't be stored", fun
   const it = yield* scenario(() => all(undone(does("charge"), "refund"), mail))
   yield* Effect.all([it.work, it.start, aWhile, it.interrupt, aWhile])
   assert.deepStrictEqual([yield* it.state, log], ["ended", ["charge", "mail", "refund"]])
+})
+
+law("a transactional step starts a child anew that is still stopping", function* ({ does, log, undone }) {
+  const child = yield* scenario(() => all(undone(does("pack"), "unpack"), sleep("way", 10_000), does("ship")), {
+    workflow: "Child"
+  })
+  const again = transactional("again", child.workflow.execute({ key: "a" }, { discard: true }))
+  const it = yield* scenario(() => all(race(asChild(child), sleep("limit", 3_000)), again, sleep("rest", 30_000)))
+  yield* Effect.all([it.work, child.work, it.result])
+  assert.deepStrictEqual(log, ["pack", "unpack", "pack", "ship"])
 })
