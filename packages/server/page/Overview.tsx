@@ -14,6 +14,7 @@ const workflowOf = ({ collection }: Problem, { workflows }: Status) =>
 const executionStates: Partial<Record<Problem["kind"], ExecutionState>> = {
   failedExecutions: "failed",
   stalledExecutions: "stalled",
+  neverUndone: "ended",
   workflowDefects: "ended",
   lostWorker: "running",
   longJob: "running"

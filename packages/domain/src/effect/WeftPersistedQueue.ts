@@ -98,7 +98,7 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
           yield* run(add(id, element))
         }),
         take: (options) => {
-          // The item of a workflow fails only by an outage, and its execution would wait for ever if it were given up.
+          // The item of a workflow fails only by an outage or a deploy, and its execution would wait for ever if it were given up.
           const maxAttempts = options.name.startsWith(prefixes.item) ? Infinity : options.maxAttempts
           return run(independently(take(queueOf(options.name), { ...options, maxAttempts })))
         },
@@ -172,7 +172,7 @@ const take = (
         Effect.gen(function* () {
           if (Exit.isSuccess(exit)) yield* Deferred.succeed(ended, undefined)
           else if (Cause.hasInterruptsOnly(exit.cause)) yield* Fiber.interrupt(running)
-          else if (PersistedQueue.isDeadLetterCause(exit.cause)) {
+          else if (PersistedQueue.isDeadLetterCause(exit.cause) && !name.startsWith(prefixes.item)) {
             yield* Deferred.fail(ended, new Failed("it does not fit the Schema of the queue"))
           } else {
             const backoff = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined

@@ -66,6 +66,8 @@ export class Executions {
   readonly inbox: DMap.DMap<Key, Entry>
   /** A copy of each entry of this kind, so that `weft problems` need not read journals. */
   readonly unsettled: DMap.DMap<Ref, Entry>
+  /** For a while, what an execution could not undo before its end, in words. */
+  readonly neverUndone: DMap.DMap<Ref, string>
   /** Callers wait for these. In the journal, each step of each execution would be reported to their processes. */
   readonly results: DMap.DMap<Ref, Entry>
   /** The executions that have a result, in the order in which they expire. */
@@ -81,6 +83,7 @@ export class Executions {
     this.journal = DMap.make(`${name}/journal`, entries)
     this.inbox = DMap.make(`${name}/inbox`, entries)
     this.unsettled = DMap.make(`${name}/unsettled`, { key: Ref, value: Entry })
+    this.neverUndone = DMap.make(`${name}/never-undone`, { key: Ref, value: String, timeToLive: "1 day" })
     this.results = DMap.make(`${name}/results`, { key: Ref, value: Entry })
     this.ended = DMap.make(`${name}/ended`, { key: Tuple([String, Finite, String]), value: Ending })
     this.#limits = limits
@@ -169,7 +172,7 @@ export class Executions {
     if (result !== undefined) {
       // The cast is right, because each result is an outcome.
       if (!isSameRef(before.owner, parent)) return result.value as Outcome
-      while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
+      yield* this.#clearForRestart(ref, result, parent)
     }
     if (yield* this.start(ref, payload)) return yield* Effect.as(this.#setParents(ref, [parent], parent), undefined)
     if (yield* this.#isAbove(ref, parent)) {
@@ -178,6 +181,20 @@ export class Executions {
     }
     yield* this.#setParents(ref, [...before.all.filter((each) => !isSameRef(each, parent)), parent], before.owner)
     return undefined
+  })
+
+  /** Deletes a child that has ended, and counts a new round if it was undone: by itself, or by an earlier round of its parent. */
+  readonly #clearForRestart = Effect.fnUntraced({ self: this }, function* (ref: Ref, result: Entry, parent: Ref) {
+    const keys = [
+      [...ref, "undo", ""],
+      [...ref, "round", ""],
+      [...parent, "round", ""]
+    ] as const
+    const [undo, own, ofParent] = (yield* this.journal.getMany(keys)).map(Option.getOrUndefined)
+    const wasUndone = undo !== undefined || (ofParent !== undefined && ofParent.at >= result.at)
+    const round = wasUndone ? { at: yield* now, value: Number(own?.value ?? 0) + 1 } : own
+    while (yield* this.deleteSome([ref[0], result.at, ref[1]]));
+    if (round !== undefined) yield* this.journal.set(keys[1], round)
   })
 
   /** Whether `ref` is `other`, or one of its ancestors. */

@@ -38,7 +38,7 @@ export class RunStorage {
   /** The store would refuse a write again, and each retry would repeat the step before it. So that waits for a person. */
   explain<E>(error: E): E | WorkflowFailed {
     if (!StoreError.is(error) || stalls(Cause.fail(error))) return error
-    const message = `${this.#run.label} can't store what it has done. Resume or interrupt it. ${error.message}`
+    const message = `${this.#run.label} can't store what it has done. Mend that step, and resume it. ${error.message}`
     return new WorkflowFailed({ message })
   }
 

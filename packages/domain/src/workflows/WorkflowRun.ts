@@ -287,12 +287,23 @@ export class WorkflowRun implements RunState {
     wait.resume(Effect.succeed({ at: this.nowMillis, value: { value: null } }))
   }
 
+  /**
+   * Notes that a step will not run again. One that has lost a race inside its `withCompensation` may have taken effect, so
+   * it stays a debt.
+   */
+  giveUp({ compensations, interruption, name }: Wait): void {
+    const begun = this.journal.get("begun", name)
+    if (begun === undefined || compensations.length === 0 || interruption !== "lost")
+      this.journal.remove("begun", name, "later")
+    else this.journal.put("begun", name, { ...begun, value: "lost" }, "later")
+  }
+
   /** Ends a cancelled wait whose work has settled, and lets its branch unwind. */
   drop(wait: Wait, isLogged: boolean): void {
     const isNew = this.history.turnOf(wait.id) === undefined
     this.noteTurn("dropped", wait.path, isLogged ? "beforeWork" : "never")
     this.#remove(wait, this.#lastTurn.headStart)
-    if (isNew && wait.kind === "step") this.journal.remove("begun", wait.name, "later")
+    if (isNew && wait.kind === "step") this.giveUp(wait)
     if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
     for (const child of this.journal.get(wait.kind, wait.name)?.children ?? [])
       if (isNew) this.owned.release(child, wait.interruption)

@@ -18,7 +18,7 @@ const listenAfterMillis = 1_000
 /** The error of a run whose code lacks compensations. Its job is retried, so a rollback mends it. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
   new Error(
-    `${run.label} has stalled, because it must undo ${listOf(run.debts.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution`,
+    `${run.label} has stalled, because it must undo ${listOf(run.debts.missing)}, and this code does not come to that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
     cause === undefined ? undefined : { cause }
   )
 
@@ -110,8 +110,7 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
       return run.skip(move.wait)
     case "abort":
       move.wait.state = { _tag: "aborting" }
-      // With its mark, the step would count as cut off by a crash, and start again.
-      run.journal.remove("begun", move.wait.name, "later")
+      run.giveUp(move.wait)
       run.branches.reason = "lost"
       return move.wait.fiber!.interruptUnsafe()
     case "release":

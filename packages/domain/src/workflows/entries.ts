@@ -49,9 +49,11 @@ export interface Values {
   /** The payload. */
   readonly start: Schema.Json
   readonly parents: Parents
+  /** How often a child was undone, and has started anew. */
+  readonly round: number
   readonly step: Outcome
-  /** A plain step that has no outcome yet, but must run again after a crash or a suspension. */
-  readonly begun: "running" | "waiting"
+  /** A plain step that has no outcome yet, and must run again after a crash or a suspension, unless it has `lost` a race. */
+  readonly begun: "running" | "waiting" | "lost"
   /** When a durable sleep ends. */
   readonly clock: number
   /** The outcome of a `DurableDeferred`, of a race, or of something owned. */
@@ -78,6 +80,7 @@ export type Kind = keyof Values
 export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "start",
   "parents",
+  "round",
   "step",
   "begun",
   "clock",

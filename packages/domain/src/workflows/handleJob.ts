@@ -1,5 +1,6 @@
 /** Handles the job of an execution: reads the journal, runs the workflow, and stores how that run has ended. */
 import * as Context from "effect/Context"
+import { WebCrypto } from "effect/crypto/WebCrypto"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Metric from "effect/Metric"
@@ -13,6 +14,7 @@ import { takeOverItem } from "./children.ts"
 import type { Watcher } from "./DataWaits.ts"
 import { labelOf, type Ref } from "./entries.ts"
 import { now, type Suspension, together, WorkflowFailed } from "./Executions.ts"
+import { withRound } from "./idempotencyKeys.ts"
 import { TakeOverItem } from "./items.ts"
 import { Journal } from "./Journal.ts"
 import { defects, encodeExit, jsonCodec } from "./outcomes.ts"
@@ -90,9 +92,15 @@ const end = Effect.fnUntraced(function* (
   run.owned.releaseAll()
   run.journal.remove("unsettled", "", "later")
   run.journal.remove("finalizers", "", "later")
+  const neverUndone = Exit.isFailure(exit) ? listOf(run.debts.incomplete) : ""
+  const report = neverUndone === "" ? Effect.void : run.shared.executions.neverUndone.set(run.ref, neverUndone)
   yield* run.storage.finish((changes) =>
-    Tx.transact(Effect.all([changes, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
+    Tx.transact(Effect.all([changes, report, run.job.complete(), run.shared.executions.end(run.ref, outcome, ending)]))
   )
+  if (neverUndone !== "")
+    yield* Effect.logWarning(
+      `${run.label} has not undone ${neverUndone}, because the effect inside its withCompensation has not succeeded with it. Undo that by hand, and put withCompensation directly around each step`
+    )
   // Often no caller waits for the result. A bug could then undo one order after the other, and nobody would know.
   if (Exit.isFailure(exit) && ending === "defect")
     yield* Effect.logError(`${run.label} has ended with a defect`, exit.cause)
@@ -154,11 +162,14 @@ export const handleJob = Effect.fnUntraced(function* (
     const text = `${run.label} has stalled, because this code can't read its payload. Nothing is lost. Deploy code whose Schema reads it. ${message}`
     return Effect.die(new Error(text))
   })
+  const round = run.journal.get("round")?.value
   // The workflow gets the store of its own layer, which may be another than that of the engine.
   const context = Context.omit(Store)(yield* Effect.context()).pipe(
     Context.add(WorkflowInstance, run.instance),
     Context.add(WorkflowEngine, engine),
     Context.add(CurrentRun, run),
+    (self) =>
+      round === undefined ? self : Context.add(self, WebCrypto, withRound(Context.get(self, WebCrypto), job.id, round)),
     Context.add(TakeOverItem, (item) => takeOverItem(run, item))
   )
   const result = yield* runPhases(run, body(payload, job.id), context)

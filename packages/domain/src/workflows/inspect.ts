@@ -117,6 +117,13 @@ export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) 
   return late[0] && { count: late.length, id: late[0][0][1], what: describe(late[0][1].value as string) }
 })
 
+/** Counts the executions of the last day that have left something done, up to `maxStalled`, and describes one. */
+export const neverUndone = ({ executions, tag }: Found) =>
+  Effect.map(
+    executions.neverUndone.entries({ prefix: [tag], limit: maxStalled }),
+    (all) => all[0] && { count: all.length, id: all[0][0][1], what: all[0][1] }
+  )
+
 const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
   job?.state === "delayed" && job.failure === undefined ? (Option.getOrUndefined(job.value)?.waitsFor ?? []) : []
 

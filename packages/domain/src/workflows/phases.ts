@@ -13,7 +13,6 @@ import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "./ef
 import { labelOf } from "./entries.ts"
 import { dueOf } from "./nextMove.ts"
 import { decodeExit, encodeExit, stalls } from "./outcomes.ts"
-import { listOf } from "./timeline.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 /** A failure that waits for a resume. `label` names the work that has failed, if it was not the code around that. */
@@ -109,16 +108,12 @@ const endingOf = Effect.fnUntraced(function* (run: WorkflowRun, root: Branch, ex
  * went on, the order would be shipped after its refund.
  */
 const beginUndo = Effect.fnUntraced(function* (run: WorkflowRun, ending: AnyExit) {
-  const { debts, instance, journal, owned } = run
+  const { instance, journal, owned } = run
   if (journal.has("undo")) return
   owned.releaseAll()
   const hasWork = finalizersOf(instance.scope).length > 0 || owned.namesIn("released", "stopping").length > 0
   if (hasWork)
     journal.put("undo", "", { at: run.nowMillis, value: yield* encodeExit(instance.workflow, ending) }, "now")
-  if (debts.incomplete.length > 0)
-    yield* Effect.logWarning(
-      `${run.label} can't undo ${listOf(debts.incomplete)}, because the effect inside its withCompensation has not succeeded as a whole. Undo that by hand, and give each step a compensation of its own`
-    )
 })
 
 /** Runs the finalizers, the last one first, and takes each from the list. If one fails, the others still run. */

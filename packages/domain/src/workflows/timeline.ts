@@ -119,6 +119,16 @@ export const timelineOf = (
   const eventOf = ([kind, name, entry]: Entries[number]): Event | undefined => {
     const { at, value } = entry
     if (kind === "step") return ofStep(name, entry)
+    if (kind === "begun") {
+      const [step, attempt] = splitLast(name)
+      return {
+        kind: "step",
+        name: step,
+        attempt: Number(attempt),
+        outcome: value === "lost" ? "interrupted" : "waiting",
+        startMillis: at
+      }
+    }
     if (kind === "clock")
       return {
         kind: "sleep",

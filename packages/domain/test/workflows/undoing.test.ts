@@ -73,6 +73,14 @@ describe("the journal knows what is owed", () => {
     assert.deepStrictEqual(log, ["late begins", "early", "late", "undo late", "undo early"])
   })
 
+  for (const what of ["an earlier step", "a step that a time limit has cut off"] as const)
+    law(`${what} inside a withCompensation that fails is a problem`, function* ({ slow, undone }) {
+      const part = what === "an earlier step" ? all(slow("book"), fails) : Effect.timeout(slow("book"), 100)
+      const it = yield* scenario(() => undone(Effect.orDie(part), "cancel"))
+      yield* Effect.all([it.work, Effect.exit(it.result)])
+      assert.strictEqual((yield* Workflows.neverUndone(found))?.what, 'the step "book"')
+    })
+
   law("two compensations with one name both run", function* ({ does, log, undone }) {
     const it = yield* scenario(() => all(undone(does("a"), "release"), undone(does("b"), "release"), fails))
     yield* Effect.all([it.work, Effect.flip(it.result)])
@@ -167,6 +175,39 @@ describe("nothing outlives its owner", () => {
       yield* Effect.all([aWhile, it.interrupt, Effect.exit(it.result), child.send("go")])
       assert.strictEqual(yield* child.result, "go")
     })
+
+  for (const isUndone of [true, false])
+    law(`a child that starts anew has new idempotency keys only if it was undone: ${isUndone}`, function* ({ undone }) {
+      const keys = new Set<string>()
+      const book = step(
+        "book",
+        Effect.map(Activity.idempotencyKey("book"), (key) => keys.add(key).size)
+      )
+      const grandchild = yield* scenario(() => book, { workflow: "Grandchild" })
+      const both = all(book, asChild(grandchild))
+      const child = yield* scenario(() => all(isUndone ? undone(both, "cancel") : both, fails), { workflow: "Child" })
+      const it = yield* scenario(() => asChild(child), { halts: true })
+      yield* Effect.all([it.work, child.work, grandchild.work, it.start, aWhile, it.resume, aWhile, it.resume, aWhile])
+      assert.strictEqual(keys.size, isUndone ? 6 : 2)
+    })
+
+  law("an item that a worker can't read waits for one that can", function* () {
+    let isKnown = false
+    const named = (name: Schema.String) =>
+      DurableQueue.make({ name: "work", payload: { name }, idempotencyKey: () => "" })
+    const queues = yield* Layer.build(Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore()))
+    const it = yield* scenario(() =>
+      Effect.provideContext(DurableQueue.process(named(Schema.String), { name: "a" }), queues)
+    )
+    const worker = DurableQueue.makeWorker(
+      named(Schema.String.check(Schema.makeFilter(() => isKnown))),
+      () => Effect.void
+    )
+    yield* Effect.all([it.work, Effect.forkScoped(it.call(Effect.provideContext(worker, queues))), it.start, aWhile])
+    assert.strictEqual(yield* it.state, "suspended")
+    isKnown = true
+    yield* it.result
+  })
 
   law("a step that has lost its race while it waited takes nothing later", function* () {
     const takes = transactional(

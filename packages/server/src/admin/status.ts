@@ -141,6 +141,12 @@ const checkWorkflow = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryO
     const detail = `Execution ${overdue.id} has waited for ${overdue.what} for longer than settleTime. Nothing is undone until that ends`
     problems.push({ kind: "unsettledExecutions", level: "error", collection, message, detail })
   }
+  const left = yield* Workflows.neverUndone(found)
+  if (left !== undefined) {
+    const message = `${some(left.count, "execution")} of the last day could not undo everything`
+    const detail = `Execution ${left.id} has left ${left.what}. Undo that by hand, and put withCompensation directly around each step`
+    problems.push({ kind: "neverUndone", level: "warning", collection, message, detail })
+  }
   const defects = yield* Workflows.recentDefects(found)
   if (defects !== undefined) {
     const message = `${some(defects.count, "execution")} of the last ${defects.among} ended with a defect`

@@ -26,6 +26,7 @@ export const Problem = Struct({
     "pausedQueue",
     "stalledExecutions",
     "unsettledExecutions",
+    "neverUndone",
     "workflowDefects",
     "failedExecutions",
     "deadLetters",
