@@ -75,6 +75,12 @@ export class Engine extends StoreClient {
     }
   }
 
+  /** For a store in memory: whether a transaction of any engine has priority. */
+  isAnyPrioritized(): boolean {
+    this.sharedPriority.refreshSync()
+    return this.localPriority.isInUse
+  }
+
   /** Asks the store for the outcome of a commit. */
   outcome(id: CommitId): Effect.Effect<Outcome, StoreError> {
     return Effect.map(this.backend.outcome(id), (outcome) => {

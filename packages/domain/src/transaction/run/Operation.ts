@@ -7,22 +7,22 @@
  */
 import * as Effect from "effect/Effect"
 import * as Effectable from "effect/Effectable"
-import * as Exit from "effect/Exit"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { labelOf, type Opening, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
 import { outsideTransactions } from "./outsideTransactions.ts"
-import { attemptOf, engineOf, inOtherEngine, runAlone } from "./runTransaction.ts"
+import { attemptOf, engineOf, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
+import { runAlone } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { TxView } from "./TxView.ts"
-import { otherVersion, weftVersion } from "../../backend/copies.ts"
 
 const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
   label: "WeftOperation",
   evaluate(fiber) {
     const engine = engineOf(fiber, this.store)
-    if (engine.weftVersion !== weftVersion) return Exit.fail(otherVersion("the store", engine.weftVersion))
+    const refused = refuseOtherVersion(engine)
+    if (refused !== undefined) return refused
     const { opening } = this
     if (opening !== undefined && opening.openedIn !== engine.opened && !engine.opened.has(opening))
       return openThenRun(this, opening, engine)

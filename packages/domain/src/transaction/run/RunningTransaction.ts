@@ -18,7 +18,7 @@ import type { Journal } from "../../core/commits/Journal.ts"
 import type { AttemptState, CommitHook, TransactionState } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { PrioritizedTransaction } from "../engine/LocalPriority.ts"
-import { labelOf, type OperationEffect } from "./OperationSpec.ts"
+import { labelOf, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
 import type { NestedLimits, PolicyState } from "./NestedLimits.ts"
 import { noteStoreUser } from "../sharing/sharedWork.ts"
 import type { Progress } from "./timeLimit.ts"
@@ -26,6 +26,7 @@ import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
 import type { Tally } from "../reports/Tally.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
+import { IsPatient } from "../../backend/Outages.ts"
 import { asRange } from "../../core/keyNames.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import type { InterruptedCommit } from "./eventually.ts"
@@ -70,6 +71,10 @@ export interface ExternalOptions {
 }
 
 const noOptions: TransactOptions = {}
+
+/** Returns what counts a named transaction for the reports. */
+export const tallyOf = (engine: Engine, { isOwn, label }: TransactOptions): Tally | undefined =>
+  label === undefined || isOwn === true ? undefined : engine.reporter?.transaction(label)
 
 /** The changed keys of one conflict that reports count. */
 const maxCountedKeys = 8
@@ -162,6 +167,38 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     this.options = options
     this.startNumber = engine.transactionCount++
     noteStoreUser(fiber)
+  }
+
+  /** Called before the run loop starts. */
+  begin(progress: Progress | undefined): void {
+    const { engine, options } = this
+    this.progress = progress
+    if (engine.sync === undefined && this.fiber.getRef(IsPatient)) this.patience = "wanted"
+    // An external transaction does not queue for keys. It would keep its SQL transaction open while it waits.
+    if (options.external !== undefined) this.hasQueued = true
+    this.tally = tallyOf(engine, options)
+    if (this.tally === undefined) return
+    this.timeWeight = this.tally.begin()
+    this.startTime()
+  }
+
+  /** Releases all that the transaction holds. */
+  end(exit: Exit.Exit<unknown, unknown>): void {
+    this.restoreContext()
+    this.endAttempt()
+    this.releaseAll()
+    this.leaveLine()
+    if (this.tally !== undefined) this.endTally(this.tally, exit)
+  }
+
+  /** Takes the fiber out of the attempt, so that what follows is outside the transaction. */
+  restoreContext(): void {
+    if (this.fiber.context !== this.context) this.fiber.setContext(this.context)
+  }
+
+  /** Whether a body is the transaction's only operation, without even the check of a lock. */
+  consistsOf<A, E, R>(body: Effect.Effect<A, E, R>): body is typeof body & OperationSpec<A> {
+    return this.operationOrLabel === (body as object)
   }
 
   /** Name for messages: the given label, or that of the only operation. */
@@ -262,13 +299,6 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     if (this.progress !== undefined) this.progress.result = undefined
   }
 
-  /** Begins to count a named transaction for the reports. */
-  beginTally(tally: Tally): void {
-    this.tally = tally
-    this.timeWeight = tally.begin()
-    this.startTime()
-  }
-
   /** Also called after a wait, because a transaction that waits for a change is not slow. */
   startTime(): void {
     if (this.timeWeight > 0) this.beganMillis = monotonicMillis(this.engine.clock)
@@ -288,7 +318,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   }
 
   /** A transaction that was interrupted has neither a result nor a time. */
-  endTally(tally: Tally, exit: Exit.Exit<unknown, unknown>): void {
+  private endTally(tally: Tally, exit: Exit.Exit<unknown, unknown>): void {
     if (exit._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)) return
     tally.call(exit._tag === "Failure" ? exit.cause : undefined, this.roundTrips)
     if (this.timeWeight > 0) tally.time(monotonicMillis(this.engine.clock) - this.beganMillis, this.timeWeight)
@@ -297,6 +327,15 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   /** Leaves the transaction's wait queue, so that the next transaction there runs. */
   leaveLine(): void {
     if (this.waitsFor !== undefined) this.engine.waitQueues.leave(this)
+  }
+
+  beginAttempt(attempt: AttemptState): void {
+    if (this.attempt !== undefined) {
+      this.engine.reader.prepareRetry(attempt, this.attempt)
+      this.nested?.beginAttempt()
+    }
+    this.attempt = attempt
+    this.engine.stats.attempts++
   }
 
   /** Ends the current attempt. Its view can't be used any more, and its snapshot is closed. */

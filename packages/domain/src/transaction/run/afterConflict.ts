@@ -69,7 +69,7 @@ const manyKeys = 64
 const manyConflicts = 12
 
 /** Prepares the next attempt: records the conflict, then waits as the policy and the queues require. */
-export const afterConflict = (transaction: RunningTransaction, attempt: Attempt): Effect.Effect<void, any> =>
+export const afterConflict = (transaction: RunningTransaction, attempt: Attempt): Effect.Effect<void, unknown> =>
   Effect.suspend(() => {
     const stale: Stale = attempt.stale ?? { keys: [], ranges: [], local: true }
     const { engine } = transaction

@@ -4,7 +4,7 @@ import { otherVersion, weftVersion } from "../../backend/copies.ts"
 import { asPatient, type Retries } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import { attemptOf, engineOf } from "./runTransaction.ts"
+import { attemptOf, engineOf } from "./currentAttempt.ts"
 
 /** Runs `self` again after each transient error. Inside a transaction it runs once, because the whole attempt has failed. */
 export const despiteOutages = <A, E, R, Id>(

@@ -1,0 +1,53 @@
+/** Runs a single operation on a store in memory without the run loop, and so without a new context. */
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
+import { StoreError } from "../../backend/StoreError.ts"
+import { Attempt } from "./Attempt.ts"
+import type { Engine } from "../engine/Engine.ts"
+import { fencesOf } from "./LockFences.ts"
+import type { OperationEffect } from "./OperationSpec.ts"
+import { commitSync } from "../engine/commitSync.ts"
+import { restart } from "../engine/signals.ts"
+import { RunningTransaction } from "./RunningTransaction.ts"
+import { retry } from "./TxView.ts"
+import { isPauseNear } from "./withoutYield.ts"
+import { isInEffectTx } from "../sharing/effectTx.ts"
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+/**
+ * Runs and commits an operation on a store in memory, in one synchronous call. Returns `undefined` and commits nothing
+ * if the general path is needed: the caller holds a lock, a transaction has priority, or the operation must wait, has a
+ * conflict, has hooks to run after the commit, or writes inside `Effect.tx`.
+ */
+export const runInOneStep = <A>(
+  spec: OperationEffect<A>,
+  engine: Engine,
+  fiber: AnyFiber
+): Exit.Exit<A, StoreError> | undefined => {
+  if (engine.isClosed) return Exit.fail(engine.closedError())
+  if (engine.isAnyPrioritized() || fencesOf(fiber.context, engine).length > 0) return undefined
+  const transaction = new RunningTransaction(engine, fiber, spec)
+  transaction.hasQueued = true
+  const attempt = new Attempt(engine, transaction)
+  transaction.attempt = attempt
+  try {
+    const value = spec.run(attempt)
+    if (attempt.hooks !== undefined || (attempt.journal.hasWrites && isInEffectTx(fiber.context))) return undefined
+    if (spec.opening !== undefined && attempt.journal.hasWrites) attempt.noteWriteTo(spec.opening)
+    // The operation takes items, and the scheduler is about to pause this fiber. An interruption during that pause
+    // would lose the committed items. The general path yields before the commit instead.
+    if (isPauseNear(fiber) && itemsTakenBy(attempt) !== undefined) return undefined
+    const failure = commitSync(engine, attempt)
+    if (attempt.stale !== undefined) return undefined
+    engine.stats.attempts++
+    return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
+  } catch (thrown) {
+    if (thrown === retry || thrown === restart) return undefined
+    if (StoreError.is(thrown)) return Exit.fail(thrown)
+    throw thrown
+  } finally {
+    transaction.endAttempt()
+  }
+}
