@@ -47,7 +47,7 @@ const untilSent = (network: Network, sign: string, times: number) => {
 const commitsOnce = Effect.fnUntraced(function* ({ before, client }: Opened, trouble: Effect.Effect<unknown>) {
   const commit = yield* Effect.forkChild(client.commit({ _tag: "Add", key: "counter", delta: 1 }))
   yield* trouble
-  assert.deepStrictEqual(yield* Fiber.join(commit), { _tag: "Committed", version: before + 1 })
+  assert.deepInclude(yield* Fiber.join(commit), { _tag: "Committed", version: before + 1 })
   assert.strictEqual(yield* client.version, before + 1)
 })
 

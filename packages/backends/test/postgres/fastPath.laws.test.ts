@@ -347,9 +347,10 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     Effect.gen(function* () {
       const client = yield* open(url(), { schema: fresh().schema })
       const unresolved = batchOf(client, [increment])
-      const replies = yield* client.store.commit(unresolved)
+      yield* client.store.commit(unresolved)
+      const version = yield* client.version
       yield* client.store.commit(batchOf(client, [{ ...increment, resolvedBelow: unresolved[0]!.id!.sequence }]))
-      assert.deepStrictEqual(yield* client.store.commit(unresolved), replies)
+      assert.deepStrictEqual(yield* client.store.commit(unresolved), [{ _tag: "Committed", version }])
     })
   )
 

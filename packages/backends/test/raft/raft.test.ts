@@ -189,7 +189,7 @@ describe("the store on Raft", () => {
       network.isolated.clear()
       const again = Effect.retry(a!.commit([setting(1, "second")]), { times: 100 })
       const [reply] = yield* again
-      assert.deepStrictEqual(yield* again, [reply!])
+      assert.deepInclude(reply!, (yield* again)[0]!)
       const { cells } = yield* Effect.retry(backends[1]!.read({ keys: ["k", "n"], ranges: [] }), { times: 100 })
       assert.strictEqual(textOf(cells[0]?.value), "second")
       assert.strictEqual(cells[1]?.version, 2)

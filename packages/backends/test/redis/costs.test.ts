@@ -135,8 +135,9 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
       for (const key of "abc") yield* client.commit(set(key))
       const beside = yield* countSteps(options.namespace, [], { since, channels: [] })
       assert.strictEqual(beside.steps, alone.steps)
-      // The version watermark, and the empty list of replies.
+      // The version watermark, and the list of replies, which has only the empty list of sums.
       beside.rest.number()
+      beside.rest.array()
       beside.rest.array()
       assert.deepStrictEqual(readCacheUpdate(beside).recent, { from: since, missedUpTo: since + 3, commits: [] })
     })

@@ -237,7 +237,7 @@ export const dependentLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* contents(store, "x", "y", "z"), ["1", undefined, "1"])
     })
   ),
-  law("dependent requests that are sent again get the same replies and change nothing", ({ store }) =>
+  law("dependent requests that are sent again get the same versions and change nothing", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       const base = yield* versionOf(store)
@@ -248,7 +248,7 @@ export const dependentLaws: ReadonlyArray<Law> = [
       ]
       const first = yield* store.commit(chain)
       const again = yield* store.commit(chain)
-      assert.deepEqual(again, first)
+      assert.deepEqual(again.map(expectCommitted), first.map(expectCommitted))
       assert.deepEqual(yield* contents(store, "a", "n"), [undefined, 3])
       assert.equal(yield* versionOf(store), expectCommitted(first[2]))
     })

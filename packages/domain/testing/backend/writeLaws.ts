@@ -3,6 +3,7 @@
  * creates a key that contains the version of its commit, so concurrent appends never conflict.
  */
 import * as Effect from "effect/Effect"
+import type { Reply } from "../../src/core/commits/Commit.ts"
 import { stampBytes } from "../../src/core/keys/KeyCodec.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
 import { contentOf } from "./values.ts"
@@ -22,8 +23,11 @@ import {
   expectExceeded,
   expectRefused,
   set,
+  take,
   versionOf
 } from "./Law.ts"
+
+const sumsOf = (reply: Reply) => (reply._tag === "Committed" ? reply.sums : reply._tag)
 
 export const counterLaws: ReadonlyArray<Law> = [
   law("an addition to an absent cell starts at 0, and additions of one request add up", ({ store }) =>
@@ -48,6 +52,69 @@ export const counterLaws: ReadonlyArray<Law> = [
         { concurrency: "unbounded", discard: true }
       )
       assert.deepEqual(yield* contents(store, "n"), [950])
+    })
+  ),
+  law("a reply has the sum after each addition of its request, and none for a count", ({ store }) =>
+    Effect.gen(function* () {
+      const [max, min] = [Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER]
+      const client = new Client(store, "one")
+      for (const [writes, sums] of [
+        [[add("n", 5)], [5]],
+        [
+          [add("n", -7), add("m", 0)],
+          [-2, 0]
+        ],
+        [
+          [add("max", max), add("min", min)],
+          [max, min]
+        ],
+        [[count("size", 0, 1), set("q1", "a")], undefined],
+        [[count("size", 0, 1), set("q2", "b"), add("n", 3), take("q", 1)], [1]],
+        [
+          [add("n", 1), add("n", 1), set("n", fromCounter(10)), add("n", 1)],
+          [2, 3, 11]
+        ],
+        [[add("gone", 4), deleteKey("gone")], [4]]
+      ] as const)
+        assert.deepEqual(sumsOf(yield* client.commitOne({ writes })), sums)
+    })
+  ),
+  law("each request of a batch gets its own sums, whatever happens to the others", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      yield* client.write(set("a", "text"))
+      const increment = { writes: [add("n", 1)] }
+      const accepted = yield* client.commit(increment, { writes: [set("b", "text")] }, increment)
+      assert.deepEqual(accepted.map(sumsOf), [[1], undefined, [2]])
+      const mixed = yield* client.commit(
+        { writes: [add("n", 0.5)] },
+        { writes: [add("n", 10), add("a", 1)] },
+        { ...increment, reads: [{ key: "a", version: 0 }] },
+        increment
+      )
+      assert.deepEqual(mixed.map(sumsOf), ["Refused", "Refused", "Conflict", [3]])
+    })
+  ),
+  law("concurrent additions of 1 each get another sum", ({ store }) =>
+    Effect.gen(function* () {
+      const clients = Array.from({ length: 8 }, (_, i) => new Client(store, `c${i}`))
+      const replies = yield* Effect.forEach(clients, (client) => client.commitOne({ writes: [add("n", 1)] }), {
+        concurrency: "unbounded"
+      })
+      assert.deepEqual(
+        replies.toSorted((a, b) => expectCommitted(a) - expectCommitted(b)).map(sumsOf),
+        clients.map((_, i) => [i + 1])
+      )
+    })
+  ),
+  law("a request that is sent again gets no sums", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      const base = yield* versionOf(store)
+      const increment = () => client.request(base, { writes: [add("n", 1)] })
+      const [first, second] = [increment(), increment()]
+      assert.deepEqual((yield* store.commit([first])).map(sumsOf), [[1]])
+      assert.deepEqual((yield* store.commit([first, second])).map(sumsOf), [undefined, [2]])
     })
   ),
   law("an addition to a cell that is no counter is refused, with its whole request", ({ store }) =>

@@ -112,7 +112,11 @@ const CommitRequestWire = wire<OnWire<CommitRequest>>(
 
 const CommitReply = wire<OnWire<Reply>>(
   Schema.Union([
-    Schema.TaggedStruct("Committed", { version: Version, taken: Schema.optional(EntryLists) }),
+    Schema.TaggedStruct("Committed", {
+      version: Version,
+      taken: Schema.optional(EntryLists),
+      sums: Schema.optional(Schema.Array(Schema.Number))
+    }),
     Schema.TaggedStruct("Conflict", {
       keys: Schema.Array(Schema.Struct({ key: Key, expected: Version, actual: Version })),
       ranges: Schema.Array(Schema.Struct({ ...Bounds, expected: Version })),

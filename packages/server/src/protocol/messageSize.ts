@@ -34,12 +34,16 @@ export const bytesOfCommit = ({ ranges, reads, writes }: CommitRequest): number 
   return writes.reduce((sum, write) => sum + bytesOfWrite(write), bytes)
 }
 
-/** Leaves out what takes have moved, where it would make the replies too long for a message. The client reads it then. */
+/** The most bytes that a sum takes in a message. */
+const sumBytes = 18
+
+/** Leaves out sums and taken cells, where they would make the replies too long for a message. The client reads them then. */
 export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArray<Reply> => {
   let bytes = 0
   return replies.map((reply) => {
-    if (reply._tag !== "Committed" || reply.taken === undefined) return reply
-    for (const moved of reply.taken) for (const { cell, key } of moved) bytes += sizeOf(key, cell)
+    if (reply._tag !== "Committed") return reply
+    bytes += sumBytes * (reply.sums?.length ?? 0)
+    for (const moved of reply.taken ?? []) for (const { cell, key } of moved) bytes += sizeOf(key, cell)
     return bytes <= maxFrameBytes / 2 ? reply : { _tag: "Committed", version: reply.version }
   })
 }

@@ -20,6 +20,7 @@ import * as Writes from "@weft/domain/core/commits/Writes"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { existsAfter } from "../shared/existsAfter.ts"
+import { addSums } from "../shared/sums.ts"
 import { arrayText, bytesOf, keyOf, valueOf } from "./columns.ts"
 import type { Front } from "./Fronts.ts"
 import type { LargeValues } from "./largeValues.ts"
@@ -50,6 +51,7 @@ export const commitResults: Columns = Object.entries({
   store_version: "float8",
   lowest_base: "float8",
   replies: "float8[]",
+  sums: "float8[]",
   missed_keys: "bytea[]",
   missed_versions: "float8[]",
   change_keys: "bytea[]",
@@ -254,6 +256,8 @@ export interface RepliesRow {
   readonly lowest_base: number
   /** Null if each request was committed at a version of its own. */
   readonly replies: ReadonlyArray<number> | null
+  /** As `addSums` takes them. */
+  readonly sums: ReadonlyArray<number> | null
   readonly taken_requests: ReadonlyArray<number> | null
   readonly taken_writes: ReadonlyArray<number> | null
   readonly taken_keys: ReadonlyArray<Uint8Array> | null
@@ -270,10 +274,10 @@ export const decodeReplies = (
   const { replies, store_version: version } = row
   const taken = takenOf(row)
   const committed = (i: number, at: number) => readCommitted(row, batch[i]!, taken.get(i + 1), at)
-  if (replies === null) return batch.map((_, i) => committed(i, version - batch.length + 1 + i))
   let at = 0
-  const next = (): number => replies[at++]!
-  return batch.map((request, i): Reply => {
+  const next = (): number => replies![at++]!
+  const decoded = batch.map((request, i): Reply => {
+    if (replies === null) return committed(i, version - batch.length + 1 + i)
     if (refused[i] !== undefined) return refused[i]
     const kind = next()
     if (kind === replyKinds.repeated) return { _tag: "Committed", version: next() }
@@ -282,6 +286,7 @@ export const decodeReplies = (
     if (kind === replyKinds.tooOld) return tooOld(row.lowest_base, next())
     return readRefusal(kind, request.writes[next() - 1]!, next, row, limits)
   })
+  return addSums(decoded, row.sums ?? [])
 }
 
 /** By the number of a request: where the `taken` arrays have its cells. */

@@ -128,6 +128,11 @@ export const readCounter = (value: string): string => `
               (((counter & ${2 ** 52 - 1}) | ${2 ** 52}) >> (1075 - ((counter >> 52) & 2047))::int) * (case when counter < 0 then -1 else 1 end)
               else 0 end;`
 
+/** Adds to the result `sums`. Unlike `||`, `array_append` does not copy the array. */
+export const reportSum = (request: string, sum: string): string => `
+              sums := array_append(sums, ${request}::float8);
+              sums := array_append(sums, (${sum})::float8);`
+
 const add = `
           slot := ${write.key};
           delta := ${write.amount};${countAbsent}
@@ -138,6 +143,8 @@ const add = `
             if abs(counter + delta) > ${Number.MAX_SAFE_INTEGER} then
               ${refuse(replyKinds.unsafeSum, "counter, delta")}
             end if;${put("slot", counterValue("counter + delta"))}
+            if ${write.kind} = ${writeKinds.Add} then${reportSum("request", "counter + delta")}
+            end if;
           end if;`
 
 /** An appended key is always new to the store, but the batch may have named it. */

@@ -15,6 +15,7 @@ import * as Writes from "@weft/domain/core/commits/Writes"
 import { sharedLength } from "../shared/bytes.ts"
 import { existsAfter } from "../shared/existsAfter.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
+import { addSums } from "../shared/sums.ts"
 import {
   invalidRequest,
   noRequest,
@@ -176,7 +177,7 @@ export const readReplies = (
   context: ReplyContext
 ): ReadonlyArray<Commit.Reply> => {
   from.array()
-  return batch.map((request, i): Commit.Reply => {
+  const replies = batch.map((request, i): Commit.Reply => {
     if (from.isNumber) return { _tag: "Committed", version: from.number() }
     if (from.takeFalse()) return refused[i]!
     from.array()
@@ -191,6 +192,9 @@ export const readReplies = (
         return readRefusal(from, context.limits)
     }
   })
+  const sums: Array<number> = []
+  for (let left = from.array(); left > 0; left--) sums.push(from.number())
+  return addSums(replies, sums)
 }
 
 const readTaken = (from: Reader): Commit.Committed => {

@@ -16,6 +16,8 @@
  * - { `refused`, reason, key, ... }: refused after a look at the stored cells, for example because a cell is no counter
  * - { `taken`, version, { { key, cell, ... }, ... } }: committed, with what each take has moved
  *
+ * The list of replies ends with the sums of all additions, as `addSums` takes them.
+ *
  * The script first applies the whole batch to local tables, and writes only at the end. So an error during the checks
  * changes nothing. Strings are compared byte by byte, because Lua's own `<` depends on the server's locale.
  *
@@ -96,7 +98,7 @@ local record, length
 local slots, slotsBefore = {}, 0
 -- The commits of this batch as records and as { version, changed key, ... }, and the index of the request of each.
 local records, commits, commitRequests = { nil }, { nil }, { nil }
-local replies, clients = { nil }, {}
+local replies, sums, clients = { nil, nil }, { nil, nil }, {}
 
 local function load(keys)
   local found = fetch(keys)
@@ -177,6 +179,7 @@ if kind == ${writeKinds.Add} or delta ~= 0 then
     local sum = number + delta
     if sum > ${Number.MAX_SAFE_INTEGER} or sum < -${Number.MAX_SAFE_INTEGER} then reply = { ${replyKinds.refused}, ${refusals.overflow}, k, number, delta }
     else put(k, spack('>dc0d', version + 1, '${counterHeader}', sum)) end
+    if kind == ${writeKinds.Add} then sums[#sums + 1], sums[#sums + 2] = i, sum end
   end
 end
 `
@@ -299,7 +302,9 @@ local usesBefore, versionWatermarkBefore = ${meta.uses}, ${meta.versionWatermark
 load(NAMED)
 ${decideLua}
 if takenBy then for i, moved in pairs(takenBy) do replies[i] = { ${replyKinds.taken}, replies[i], moved } end end
-${refuseWhenFullLua}${writeLua}`
+${refuseWhenFullLua}
+replies[i + 1] = sums
+${writeLua}`
 
 /** What is the same in all calls of a store. It is a part of the script's text, so that no call has to send it. */
 interface CommitSettings {

@@ -80,7 +80,7 @@ withPostgres("cut connections to PostgreSQL", () => {
       }
       assert.strictEqual(yield* reader.version, before)
       yield* holder("commit")
-      assert.deepStrictEqual(yield* Fiber.join(commit), { _tag: "Committed", version: before + 1 })
+      assert.deepInclude(yield* Fiber.join(commit), { _tag: "Committed", version: before + 1 })
       yield* untilRow(server, "select where not exists (select from pg_locks where locktype = 'advisory')")
       assert.strictEqual(yield* reader.version, before + 1)
     })

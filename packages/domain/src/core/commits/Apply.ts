@@ -48,7 +48,7 @@ import { CellsInBatch } from "./CellsInBatch.ts"
 import { type Known, Client, type ClientView } from "./ClientInBatch.ts"
 import type { Value } from "../values/Value.ts"
 import * as Version from "./Version.ts"
-import { plan, Takes } from "./Plan.ts"
+import { plan, Results } from "./Plan.ts"
 import { makeCell, makeChange } from "./shortLived.ts"
 import * as Writes from "./Writes.ts"
 
@@ -242,20 +242,29 @@ const applyRequest = (state: BatchState, batch: ReadonlyArray<CommitRequest>, re
     state.recordOutcome(request, false, false)
     return conflict
   }
-  const takes = new Takes()
-  const changes = changesOf(state, request.writes, takes)
+  const results = new Results()
+  const changes = changesOf(state, request.writes, results)
   if (!Array.isArray(changes)) {
     state.recordOutcome(request, false, false)
     return changes
   }
-  const reply = applyChanges(state, request, index, changes)
-  if (takes.taken.length === 0) return reply
+  applyChanges(state, request, index, changes)
+  const { version } = state
   // `plan` has given the taken cells the next version. But a request that takes only cells that it has set itself may
   // change nothing, and then gets no version of its own. Its taken cells get the version of the reply.
-  return {
-    ...reply,
-    taken: changes.length > 0 ? takes.taken : takes.taken.map((moved) => atVersion(moved, reply.version))
-  }
+  const taken = changes.length > 0 ? results.taken : results.taken?.map((moved) => atVersion(moved, version))
+  return committedReply(version, taken, results.sums)
+}
+
+/** The reply to a request that has taken effect. It has no field for what is `undefined`. */
+export const committedReply = (
+  version: Version.Version,
+  taken: Committed["taken"],
+  sums: Committed["sums"]
+): Committed => {
+  if (sums === undefined)
+    return taken === undefined ? { _tag: "Committed", version } : { _tag: "Committed", version, taken }
+  return taken === undefined ? { _tag: "Committed", version, sums } : { _tag: "Committed", version, taken, sums }
 }
 
 const atVersion = (entries: ReadonlyArray<Entry>, version: Version.Version): ReadonlyArray<Entry> =>
@@ -357,7 +366,7 @@ const isUnchangedAfter = (
 }
 
 /** Returns the changes of a request in key order, or why it is refused. */
-const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, takes: Takes): Array<KeyChange> | Refused => {
+const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, results: Results): Array<KeyChange> | Refused => {
   const changes: Array<KeyChange> = []
   const [single] = writes
   if (writes.length === 1 && (single!._tag === "Set" || single!._tag === "Delete")) {
@@ -365,7 +374,7 @@ const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, takes: Takes
     addChange(state, changes, single!.key, single!._tag === "Set" ? single!.value : undefined)
     return changes
   }
-  const planned = plan(state, state.view.limits, writes, takes)
+  const planned = plan(state, state.view.limits, writes, results)
   if (!(planned instanceof Map)) return planned
   for (const [key, value] of planned) addChange(state, changes, key, value)
   return changes.sort((a, b) => (a.key < b.key ? -1 : 1))
@@ -383,10 +392,10 @@ const applyChanges = (
   request: CommitRequest,
   index: number,
   changes: ReadonlyArray<KeyChange>
-): Committed => {
+): void => {
   if (changes.length === 0) {
     state.recordOutcome(request, true, false)
-    return { _tag: "Committed", version: state.version }
+    return
   }
   const version = Version.next(state.version)
   for (const { after, key } of changes) state.cells.set(key, after)
@@ -394,5 +403,4 @@ const applyChanges = (
   state.commits.push({ _tag: "Commit", version, id: request.id!, atMillis: request.atMillis, changes })
   state.requestIndexes.push(index)
   state.recordOutcome(request, true, true)
-  return { _tag: "Committed", version }
 }

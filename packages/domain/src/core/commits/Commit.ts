@@ -121,7 +121,7 @@ export interface DeleteRange {
 
 /**
  * Adds a safe integer to a counter cell (absent: 0) without reading it. So additions don't conflict. Refused if the
- * cell is not a counter or the sum is not a safe integer.
+ * cell is not a counter or the sum is not a safe integer. The reply has the sum (`Committed.sums`).
  */
 export interface Add {
   readonly _tag: "Add"
@@ -226,6 +226,11 @@ export interface Committed {
    * reply too large. The caller then reads the cells at their new keys.
    */
   readonly taken?: Taken | undefined
+  /**
+   * For each `Add` of the request, in order, the counter right after that addition. Missing if the request has none, if
+   * it was sent before, or if a server finds the reply too large.
+   */
+  readonly sums?: ReadonlyArray<number> | undefined
 }
 
 /** Something that the transaction read has changed. Nothing was written. */

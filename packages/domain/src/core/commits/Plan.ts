@@ -13,19 +13,20 @@ interface State {
   readonly entries: (start: Key, end: Key, limit: number) => ReadonlyArray<Entry>
 }
 
-/** What the takes of one request have moved so far. */
-export class Takes {
-  readonly taken: Array<ReadonlyArray<Entry>> = []
-  keys = 0
-  bytes = 0
+/** What the reply to one request will tell of its writes so far. */
+export class Results {
+  sums: Array<number> | undefined = undefined
+  taken: Array<ReadonlyArray<Entry>> | undefined = undefined
+  takenKeys = 0
+  takenBytes = 0
 }
 
-/** Returns the new value of each key, or why the request is refused. Adds what it moves to `takes`. */
+/** Returns the new value of each key, or why the request is refused. Fills in `results`. */
 export const plan = (
   state: State,
   limits: Limits.Limits,
   writes: ReadonlyArray<Write>,
-  takes: Takes
+  results: Results
 ): Map<Key, Value | undefined> | Refused => {
   const planned = new Map<Key, Value | undefined>()
   let appended: Set<Key> | undefined
@@ -51,10 +52,11 @@ export const plan = (
         const sum = Writes.add(valueOf(write.key), delta, write.key)
         if (typeof sum !== "number") return sum
         planned.set(write.key, fromCounter(sum))
+        if (write._tag === "Add") (results.sums ??= []).push(sum)
         break
       }
       case "Take": {
-        const refused = planTake(state, limits, planned, write, takes)
+        const refused = planTake(state, limits, planned, write, results)
         if (refused !== undefined) return refused
         break
       }
@@ -112,23 +114,24 @@ const planTake = (
   limits: Limits.Limits,
   planned: Map<Key, Value | undefined>,
   take: Take,
-  takes: Takes
+  results: Results
 ): Refused | undefined => {
-  const limit = Math.max(1, Math.min(take.limit, Limits.maxTakenKeys - takes.keys))
+  const limit = Math.max(1, Math.min(take.limit, Limits.maxTakenKeys - results.takenKeys))
   const version = Version.next(state.version)
   const moved: Array<Entry> = []
   for (const [source, value] of firstCells(state, planned, take.from, limit)) {
     const key = Writes.targetOf(take, source)
     const bytes = key.length + value.size
-    if (moved.length > 0 && takes.bytes + bytes > Limits.maxTakenBytes) break
+    if (moved.length > 0 && results.takenBytes + bytes > Limits.maxTakenBytes) break
     if (key.length > limits.keyBytes) return Limits.exceeded("keyBytes", limits, key.length, source)
     planned.set(source, undefined)
     if (take.to !== undefined) planned.set(key, value)
     moved.push({ key, cell: { value, version } })
-    takes.keys++
-    takes.bytes += bytes
+    results.takenKeys++
+    results.takenBytes += bytes
   }
-  takes.taken.push(moved)
+  results.taken ??= []
+  results.taken.push(moved)
   return undefined
 }
 

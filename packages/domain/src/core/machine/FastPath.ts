@@ -15,7 +15,7 @@ import { stampLength } from "../keys/KeyCodec.ts"
 import * as Limits from "../commits/Limits.ts"
 import { forgotten, type Outcomes } from "./Outcomes.ts"
 import { type Changes, changeWidth, type RecentCommits } from "./RecentCommits.ts"
-import { fromCounter, type Value } from "../values/Value.ts"
+import { fromCounter, toCounter, type Value } from "../values/Value.ts"
 import * as Version from "../commits/Version.ts"
 import * as Writes from "../commits/Writes.ts"
 
@@ -158,6 +158,7 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
   // Allocated at their final lengths. An array that grows by itself would allocate room for 17.
   const changes: Array<Changes[number]> = new Array(writes.length * changeWidth)
   const slots: Array<Slot | undefined> = new Array(writes.length)
+  let sums: Array<number> | undefined
   let count = 0
   for (let i = 0; i < writes.length; i++) {
     const write = writes[i]!._tag === "Count" ? additionOf(machine, writes, i) : writes[i]!
@@ -171,6 +172,7 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
     const value = newValueOf(write, before, key)
     if (value !== undefined && "_tag" in value) return reject(machine, request, value)
     if (value === undefined && before === undefined) continue
+    if (writes[i]!._tag === "Add") (sums ??= []).push(toCounter(value!)!)
     const at = count * changeWidth
     changes[at] = key
     changes[at + 1] = before
@@ -186,7 +188,7 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
     machine.cells.setValue(changes[at] as Key, slots[i], changes[at + 3] as Value | undefined, version)
   }
   machine.recent.pushChanges(request.id!, request.atMillis, sorted(changes))
-  return committed(machine, request, version)
+  return committed(machine, request, version, sums)
 }
 
 /** Returns the addition that a `Count` makes, if any. */
@@ -230,12 +232,17 @@ const writeOne = (machine: Machine, request: CommitRequest, write: Write): Reply
   machine.version = version
   machine.cells.setValue(key, slot, value, version)
   machine.recent.pushOne(request.id!, request.atMillis, key, before, beforeVersion, value)
-  return committed(machine, request, version)
+  return committed(machine, request, version, write._tag === "Add" ? [toCounter(value!)!] : undefined)
 }
 
-const committed = (machine: Machine, { id, resolvedBelow }: CommitRequest, version: Version.Version): Reply => {
+const committed = (
+  machine: Machine,
+  { id, resolvedBelow }: CommitRequest,
+  version: Version.Version,
+  sums: ReadonlyArray<number> | undefined
+): Reply => {
   machine.outcomes.record(id!.client, id!.sequence, resolvedBelow, true, version, true)
-  return { _tag: "Committed", version }
+  return Apply.committedReply(version, undefined, sums)
 }
 
 const committedWithoutChange = (machine: Machine, { id, resolvedBelow }: CommitRequest): Reply => {

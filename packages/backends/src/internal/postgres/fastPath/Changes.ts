@@ -5,7 +5,7 @@
  * `test/postgres/fastPath.laws.test.ts` compares the result with that of `core/commits/Apply.ts`.
  */
 import type { ReadCache } from "@weft/domain/BackendKit"
-import type { CommitRequest, Count, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
+import type { Add, CommitRequest, Count, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { totalOf } from "@weft/domain/core/commits/Writes"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -15,8 +15,11 @@ import type { Front } from "../Fronts.ts"
 import type { LargeValues } from "../largeValues.ts"
 import { takeParameters, Takes } from "./Takes.ts"
 
-/** For each change of a counter: its index, that of the counter's change before it or 0, and the amount. */
-export const additionFields = ["change", "previous", "delta"] as const
+/**
+ * For each change of a counter: its index, that of the counter's change before it or 0, the amount, and 1 for an `Add` or
+ * 0 for a `Count`.
+ */
+export const additionFields = ["change", "previous", "delta", "isAdd"] as const
 
 /** The names and types of the arguments that describe the changes. */
 export const changeParameters = Object.entries({
@@ -163,10 +166,10 @@ class ChangeList {
       case "Delete":
         return this.put(write.key, undefined)
       case "Add":
-        return this.add(write.key, write.delta)
+        return this.add(write, write.delta)
       case "Count": {
         const delta = totalOf(writes, index, (key) => this.assumeAbsent(key, write))
-        return delta === 0 || this.add(write.key, delta)
+        return delta === 0 || this.add(write, delta)
       }
       case "Take":
         return this.takes.add(write, this.number, index + 1)
@@ -192,12 +195,12 @@ class ChangeList {
     return true
   }
 
-  private add(key: Key, delta: number): boolean {
+  private add({ _tag, key }: Add | Count, delta: number): boolean {
     const previous = this.counters.get(key) ?? 0
     if (this.written.has(key) || this.requests[previous - 1] === this.number) return false
     const change = this.change(previous === 0 ? key : undefined, undefined)
     this.counters.set(key, change)
-    this.additions.push(change, previous, delta)
+    this.additions.push(change, previous, delta, _tag === "Add" ? 1 : 0)
     return true
   }
 

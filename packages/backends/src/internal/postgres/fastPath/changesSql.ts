@@ -8,7 +8,7 @@ import { resolveTakenValues, sizeOf } from "../largeValues.ts"
 import { appendToLog, logVariables } from "../logSql.ts"
 import { epochShift, isIntact } from "../openSql.ts"
 import { firstPossibleKey, isUnchangedSince } from "../readSql.ts"
-import { counterValue, isNoCounter, readCounter } from "../writesSql.ts"
+import { counterValue, isNoCounter, readCounter, reportSum } from "../writesSql.ts"
 import { additionFields, assumptions, changeParameters } from "./Changes.ts"
 import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
 import { beginBatch, endBatch, syncVariables } from "../syncSql.ts"
@@ -72,6 +72,8 @@ const addToCounters = `
       return;
     end if;
     new_values[change] := ${counterValue("counters[change]")};
+    if ${addition.isAdd} = 1 then${reportSum("change_requests[change]", "counters[change]")}
+    end if;
   end loop;`
 
 /** The cells that the takes find, in the order of the takes. */

@@ -86,7 +86,7 @@ const explain = Effect.fnUntraced(function* (
   if (code === withSqlStates.notAccepted) {
     const { keys, ...rest }: NotAccepted = JSON.parse(detail!)
     const taken = { taken_requests: null, taken_writes: null, taken_values: null }
-    const row = { ...rest, ...taken, taken_keys: keys.map((hex) => Buffer.from(hex, "hex")) }
+    const row = { ...rest, ...taken, sums: null, taken_keys: keys.map((hex) => Buffer.from(hex, "hex")) }
     const reply = decodeReplies(row, [request], [undefined], limits)[0]!
     // `Committed` is about an earlier request with this id. This transaction was aborted, and needs a new one.
     if (reply._tag === "TooOld" || reply._tag === "Committed") return yield* tooOld

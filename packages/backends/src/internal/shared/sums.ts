@@ -1,0 +1,18 @@
+/** Redis and PostgreSQL return the sums of a batch as one list, which costs them less than a list for each request. */
+import { committedReply } from "@weft/domain/core/commits/Apply"
+import type { Reply } from "@weft/domain/core/commits/Commit"
+
+/**
+ * Puts the sums into their replies, and returns `replies`. For each `Add` that the store has made, `pairs` has the number
+ * of its request, from 1 on, and then its sum. The store may have refused that request at a later write.
+ */
+export const addSums = (replies: Array<Reply>, pairs: ReadonlyArray<number>): ReadonlyArray<Reply> => {
+  for (let at = 0; at < pairs.length;) {
+    const request = pairs[at]!
+    const sums: Array<number> = []
+    for (; pairs[at] === request; at += 2) sums.push(pairs[at + 1]!)
+    const reply = replies[request - 1]!
+    if (reply._tag === "Committed") replies[request - 1] = committedReply(reply.version, reply.taken, sums)
+  }
+  return replies
+}
