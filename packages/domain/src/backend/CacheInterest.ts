@@ -4,7 +4,7 @@
  * Hearing a channel keeps its cached cells usable beside the commits of others, and costs their keys. Workers that share a
  * queue would each get all keys of all others, and hardly read one of them: with 16 workers, a job cost 13 times the bytes.
  * So a channel has a credit. Each key costs 1, and a lookup that needs the keys earns about what a miss would cost. A channel
- * without credit is not heard.
+ * without credit is not heard. The store searches its log for a quiet channel, too, so the heard channels share that cost.
  */
 import type { CommitKeys } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -17,6 +17,9 @@ const maxCredit = 4096
 /** The first lookup after a call saves a round trip. Each further one saves only the reading of a cell. In keys. */
 const roundTripCredit = 32
 const cellCredit = 4
+
+/** What it costs that the store searches the commits of others for one call, in keys. */
+const searchCost = 2
 
 /** Further channels, and longer ones, count as `everything`. */
 const maxChannels = 128
@@ -31,6 +34,7 @@ const commitBytes = 16
 const allKeys: ReadonlyArray<Channel> = [everything]
 
 interface Used {
+  readonly channel: Channel
   /** The channels that have its keys, too, and itself. */
   readonly within: ReadonlyArray<Channel>
   /** The cache has heard of each change after this version. */
@@ -41,12 +45,22 @@ interface Used {
   earnedAt: number
 }
 
+/** What follows from the credits. Most calls change nothing of it. */
+interface Selection {
+  /** The channels that have credit. */
+  readonly heard: ReadonlyArray<Used>
+  /** How a call asks for them, and the channels of which it then learns nothing. */
+  readonly named: ReadonlyArray<Channel>
+  readonly unheard: ReadonlyArray<Used>
+}
+
 export class CacheInterest {
   private readonly used = new Map<Channel, Used>()
   /** The last commit that this process has not made in the call that reported it, and the last one that was filtered. */
   private missedVersion: Version = -1
   private filteredVersion: Version = -1
   private calls = 0
+  private selection: Selection | undefined = undefined
   /**
    * The list of channels makes each call longer, for nothing if the process has the store to itself. So calls have the list
    * only while it keeps more out of their responses.
@@ -55,21 +69,29 @@ export class CacheInterest {
 
   /** Returns the channels for the next call. */
   ask(): ReadonlyArray<Channel> {
-    if (++this.calls % patienceCalls === 0)
-      for (const [channel, { usedAt }] of this.used) if (usedAt < this.calls - patienceCalls) this.used.delete(channel)
-    const heard = this.calls > this.filtersUntil ? allKeys : this.heard()
-    return heard.includes(everything) ? allKeys : heard.filter((channel) => !this.isPartOfHeard(channel))
+    if (++this.calls % patienceCalls === 0) this.forgetUnused()
+    return this.calls > this.filtersUntil ? allKeys : (this.selection ??= this.select()).named
+  }
+
+  private forgetUnused(): void {
+    for (const [channel, { usedAt }] of this.used) if (usedAt < this.calls - patienceCalls) this.used.delete(channel)
+    this.selection = undefined
+  }
+
+  private select(): Selection {
+    const heard = [...this.used.values()].filter(({ credit }) => credit > 0)
+    const named = heard.filter((used) => !this.isPartOfHeard(used)).map(({ channel }) => channel)
+    return { heard, named, unheard: this.outside(named) }
   }
 
   /** A call need not name a part of a collection that it names as a whole. */
-  private isPartOfHeard(channel: Channel): boolean {
-    return this.used.get(channel)!.within.some((wider) => wider !== channel && (this.used.get(wider)?.credit ?? 0) > 0)
+  private isPartOfHeard({ channel, within }: Used): boolean {
+    return within.some((wider) => wider !== channel && (this.used.get(wider)?.credit ?? 0) > 0)
   }
 
-  private heard(): ReadonlyArray<Channel> {
-    const channels: Array<Channel> = []
-    for (const [channel, { credit }] of this.used) if (credit > 0) channels.push(channel)
-    return channels
+  private outside(channels: ReadonlyArray<Channel>): ReadonlyArray<Used> {
+    const named = new Set(channels)
+    return [...this.used.values()].filter(({ within }) => !within.some((each) => named.has(each)))
   }
 
   /** Notes that the cache has something of a channel. */
@@ -78,8 +100,10 @@ export class CacheInterest {
     if (used === undefined) {
       const fits = this.used.size < maxChannels && channel.length <= maxChannelBytes
       if (!fits && channel !== everything) return this.use(everything)
-      used = { within: prefixesOf(channel), since: this.filteredVersion, credit: firstCredit, usedAt: 0, earnedAt: -1 }
+      const within = prefixesOf(channel)
+      used = { channel, within, since: this.filteredVersion, credit: firstCredit, usedAt: 0, earnedAt: -1 }
       this.used.set(channel, used)
+      this.selection = undefined
     }
     used.usedAt = this.calls
     return used
@@ -101,8 +125,14 @@ export class CacheInterest {
   }
 
   private earn(used: Used): void {
-    used.credit = Math.min(used.credit + (used.earnedAt === this.calls ? cellCredit : roundTripCredit), maxCredit)
+    this.addCredit(used, used.earnedAt === this.calls ? cellCredit : roundTripCredit)
     used.earnedAt = this.calls
+  }
+
+  private addCredit(used: Used, amount: number): void {
+    const wasHeard = used.credit > 0
+    used.credit = Math.min(used.credit + amount, maxCredit)
+    if (used.credit > 0 !== wasHeard) this.selection = undefined
   }
 
   /** Whether the cache has heard of each change of any key after a version. */
@@ -112,23 +142,33 @@ export class CacheInterest {
 
   /** Notes the response to a call that has named `asked`. It has `commits` of all those after `from`, up to `to`. */
   answered(asked: ReadonlyArray<Channel>, from: Version, to: Version, commits: ReadonlyArray<CommitKeys>): void {
+    const { heard, named, unheard } = (this.selection ??= this.select())
     this.missedVersion = to
     if (!asked.includes(everything)) {
       this.filteredVersion = to
-      const channels = new Set(asked)
-      for (const used of this.used.values()) if (!used.within.some((each) => channels.has(each))) used.since = to
+      for (const used of asked === named ? unheard : this.outside(asked)) used.since = to
     }
-    const heard = new Set(this.heard())
     let spared = (to - from) * commitBytes
+    if (commits.length > 0) spared += this.chargeKeys(heard, commits)
+    for (const used of heard) {
+      spared -= used.channel.length
+      this.addCredit(used, -searchCost / heard.length)
+    }
+    if (spared > 0 || heard.length < this.used.size) this.filtersUntil = this.calls + patienceCalls
+  }
+
+  /** Charges each key to the heard channels that have it. Returns the bytes of the keys that none has. */
+  private chargeKeys(heard: ReadonlyArray<Used>, commits: ReadonlyArray<CommitKeys>): number {
+    const channels = new Set(heard.map(({ channel }) => channel))
+    let unwantedBytes = 0
     for (const { keys } of commits) {
       for (const key of keys) {
-        const payers = prefixesOf(key).filter((channel) => heard.has(channel))
-        if (payers.length === 0) spared += key.length
-        for (const channel of payers) this.used.get(channel)!.credit--
+        const payers = prefixesOf(key).filter((channel) => channels.has(channel))
+        if (payers.length === 0) unwantedBytes += key.length
+        for (const channel of payers) this.addCredit(this.used.get(channel)!, -1)
       }
     }
-    for (const channel of heard) spared -= channel.length
-    if (spared > 0 || heard.size < this.used.size) this.filtersUntil = this.calls + patienceCalls
+    return unwantedBytes
   }
 
   /** Called when the cache drops everything. Its next version may be a lower one. */

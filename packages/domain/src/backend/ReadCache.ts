@@ -255,7 +255,7 @@ export class ReadCache implements Backend.ReadCache {
       else if (write._tag === "Append") written.set(appendKey(write, version), { value: write.value, version })
       else if (write._tag === "Count") written.set(write.key, outdated)
       else if (write._tag === "Add") {
-        const { value } = written.get(write.key) ?? this.currentCell(write.key)
+        const { value } = written.get(write.key) ?? this.peekCell(write.key)
         const sum = value === absent ? 0 : toCounter(value)
         written.set(write.key, sum === undefined ? outdated : { value: fromCounter(sum + write.delta), version })
       }
@@ -269,6 +269,12 @@ export class ReadCache implements Backend.ReadCache {
   private currentCell(key: Key): Cell {
     const { cell = outdated, knownAt = -1 } = this.cells.get(key) ?? {}
     return cell !== outdated && this.interest.hasSince(prefixOf(key), knownAt) ? cell : outdated
+  }
+
+  /** Like `currentCell`, but earns no credit. Otherwise a process that only adds to a counter would hear it for ever. */
+  private peekCell(key: Key): Cell {
+    const cached = this.cells.get(key)
+    return cached !== undefined && cached.knownAt >= this.interest.use(prefixOf(key)).since ? cached.cell : outdated
   }
 
   private currentRange(range: Range): CachedRange | undefined {
