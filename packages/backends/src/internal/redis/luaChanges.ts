@@ -17,7 +17,7 @@
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
 import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
 import { openLua } from "./luaOpen.ts"
-import { changeElements, maxUnpacked, meta, recordHeader, status, versionBytes } from "./scriptLayout.ts"
+import { changeElements, luaBytes, maxUnpacked, meta, recordHeader, status, versionBytes } from "./scriptLayout.ts"
 
 /** Hexadecimal digits of the hash in the name of a channel. */
 export const hashDigits = 12
@@ -33,9 +33,6 @@ const maxPage = { scannedCommits: 4096, commits: 1024, bytes: 1024 * 1024 }
 
 /** Entries of the stream `touched` that the script loads at once. */
 const entriesPerCall = 64
-
-/** Bytes as escapes in a string of Lua. */
-const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
 
 const channelsLua = String.raw`
 -- The channels of a key besides '', as in Channels.ts. Each may be false.

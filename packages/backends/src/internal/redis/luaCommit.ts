@@ -82,6 +82,7 @@ if isNewHistory then
   -- A server gets a new random name at each start, and begins no two histories with one version in one microsecond.
   ${meta.server}, ${meta.history} = server, sub(redis.sha1hex(mpack({ server, time, first })), 1, ${nameDigits})
   ${meta.version}, ${meta.kept}, ${meta.halfVersion}, ${meta.unpublished}, ${meta.bytes} = first, first, first, first, 0
+  ${meta.priorityVersion} = first
 end
 local history, versionBefore, version = ${meta.history}, ${meta.version}, ${meta.version}
 `

@@ -28,8 +28,9 @@
  */
 import { maxNumber } from "@weft/domain/core/commits/Version"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
+import { shared } from "@weft/domain/core/SystemKeys"
 import { keysBeforeHashes } from "./keys.ts"
-import { argument, maxUnpacked, meta, metaStruct, nameDigits, status } from "./scriptLayout.ts"
+import { argument, luaBytes, maxUnpacked, meta, metaStruct, nameDigits, status } from "./scriptLayout.ts"
 
 /** The format of the keys of a store. It is the first byte of the state in every format. */
 export const redisFormat = 1
@@ -74,6 +75,7 @@ if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argum
 -- - uses, clients: how many outcomes were recorded in all, and how many clients have a record (luaClients.ts)
 -- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
 -- - unpublished: the last version that subscribers may not have heard of (luaChanges.ts)
+-- - priorityVersion: no later commit has changed a priority cell
 local ${metaFields}
 ${client === undefined ? "local meta = call('HGET', META, '')" : `local meta, firstRecord = unpack(call('HMGET', META, '', ${client}))`}
 if meta then
@@ -130,6 +132,9 @@ local function fetch(keys)
 end
 `
 
+/** The channel of the priority cells (`SharedPriority.ts`), as a string of Lua. */
+export const priorityChannel = `'${luaBytes(shared.priority)}'`
+
 /** Most bytes of keys that a response brings for the read cache of its client. */
 const maxMissedBytes = 256 * 1024
 
@@ -139,9 +144,11 @@ const maxMissedBytes = 256 * 1024
  */
 export const missedLua = (last: string): string => String.raw`
 local isBehind = ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= max(kept, ${last} - ${maxRecentCommits})
--- A process that only writes soon asks for no channel. It has missed nothing then, and the log need not be read.
-local missed = mpack({ isBehind and #${argument.cacheChannels} == 0 and ${argument.cacheVersion} or ${last}, ${last} })
-if isBehind and #${argument.cacheChannels} > 0 then
+-- A process that only writes soon hears nothing but the priority cells. These rarely change, so the log need not be read.
+local isQuiet = #${argument.cacheChannels} == 0
+  or #${argument.cacheChannels} == 1 and ${argument.cacheChannels}[1] == ${priorityChannel} and ${meta.priorityVersion} <= ${argument.cacheVersion}
+local missed = mpack({ isBehind and isQuiet and ${argument.cacheVersion} or ${last}, ${last} })
+if isBehind and not isQuiet then
   local entries = call('XRANGE', TOUCHED, format('%.0f', ${argument.cacheVersion} + 1), '+')
   local channels, wanted, size = ${argument.cacheChannels}, {}, 0
   -- Decoding is slow. So searches in the encoded entries first rule out most channels, and then most entries.

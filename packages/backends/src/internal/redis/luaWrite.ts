@@ -5,7 +5,7 @@
 import { endBytes } from "./commitCodec.ts"
 import { publishLua } from "./luaChanges.ts"
 import { forgetClientsLua, packClientsLua } from "./luaClients.ts"
-import { firstHash, missedLua, packedMeta } from "./luaOpen.ts"
+import { firstHash, missedLua, packedMeta, priorityChannel } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
 import { callInParts, meta, status } from "./scriptLayout.ts"
 
@@ -63,6 +63,7 @@ end
 local id = format('%.0f-0', version)
 call('XADD', CHANGES, id, '', entry)
 call('XADD', TOUCHED, id, '', touchedEntry)
+if find(touchedEntry, ${priorityChannel}, 1, true) then ${meta.priorityVersion} = version end
 -- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
 if ${meta.halfVersion} == version or version - version % ${versionsPerTrim} > versionBefore then
   local oldest = format('%.0f', kept + 1)

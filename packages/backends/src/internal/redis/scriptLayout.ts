@@ -35,7 +35,8 @@ export const meta = fieldsOf(
     "uses",
     "clients",
     "usedReserve",
-    "unpublished"
+    "unpublished",
+    "priorityVersion"
   ]
 )
 
@@ -93,6 +94,9 @@ export const changeElements = 3
 
 /** Most values that one command gets from `unpack`, which fails at 8,000. */
 export const maxUnpacked = 4000
+
+/** Bytes as escapes in a string of Lua. */
+export const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
 
 /** Returns Lua that runs a command on a key and the values of a list, in parts that `unpack` can take. */
 export const callInParts = (command: string, key: string, list: string): string =>
