@@ -130,7 +130,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     emptyBatch,
     { script: readScript, write: () => {} }
   )
-  yield* callServer(server, emptyBatch, () => {}, asStoreError)
+  yield* server.call(emptyBatch, () => {}, asStoreError)
   const changes = yield* ChangeReader.make(changeSource(connection, server, storeLabel))
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, script, storeLabel }, requests)
@@ -156,10 +156,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     commit,
     changes: (request) => Stream.tapError(changes(request), warnIfDenied),
     outcome: (id) => outcome(commit, id),
-    raiseEpoch: (above) =>
-      Effect.flatMap(epochAfter(above), () =>
-        Effect.tryPromise({ try: (signal) => server.raiseEpoch(above, { signal }), catch: asStoreError })
-      ),
+    raiseEpoch: (above) => Effect.flatMap(epochAfter(above), () => server.raiseEpoch(above, asStoreError)),
     readCache: cache
   })
   return backendLogs.set(backend, server.log)
@@ -258,34 +255,13 @@ const openingError =
 const asStoreError = (error: unknown): StoreError =>
   error instanceof CallFailed ? error.error : closed("The store is closed. Nothing was written.", { cause: error })
 
-/** Sends a call until it is answered, and decodes the response. `toError` also gets what `decode` throws. */
-const callServer = <A>(
-  server: Server,
-  call: Call,
-  decode: (response: ScriptResponse) => A,
-  toError: (error: unknown) => StoreError
-): Effect.Effect<A, StoreError> =>
-  // `Effect.tryPromise` would create a signal for each call.
-  Effect.callback((resume) => {
-    const stop = new AbortController()
-    server
-      .call(call, stop)
-      .then(decode)
-      .then(
-        (result) => resume(Effect.succeed(result)),
-        (error: unknown) => resume(Effect.fail(toError(error)))
-      )
-    return Effect.sync(() => stop.abort())
-  })
-
 /** Calls of reads in flight at once. They share one connection. */
 const maxReadCalls = 8
 
 const read = (server: Server, request: ReadRequest, asked: CacheRequest) =>
-  callServer(
-    server,
+  server.call(
     { script: readScript, write: (to) => writeRead(to, request), asked },
-    (response) => ({ ...readReply(response, request), ...readCacheUpdate(response) }),
+    (response) => readReply(response, request),
     asStoreError
   )
 
@@ -319,7 +295,7 @@ const commitBatch = (
       return replies
     }
     const call: Call = { script, write: (to) => writeBatch(to, requests, refused), asked }
-    return callServer(server, call, decode, (error) => toCommitError(requests, error))
+    return server.call(call, decode, (error) => toCommitError(requests, error))
   })
 
 const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): StoreError => {

@@ -1,6 +1,6 @@
 /** What calls cost on the wire and in the server, in counts that don't depend on the machine. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Schema } from "effect"
+import { Effect, identity, Layer, Schema } from "effect"
 import { RateLimiter } from "effect/persistence"
 import { DCounter, DJobs, DMap, Lock, Store } from "@weft/domain"
 import { type CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKit"
@@ -122,7 +122,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, ...learned }
     const server = new Server(connection, settings, empty, empty)
     const call: Call = { script: counting, write: (to) => writeBatch(to, requests, []), ...(asked && { asked }) }
-    const response = yield* Effect.promise((signal) => server.call(call, { signal }))
+    const response = yield* server.call(call, identity, String)
     return { ...response, steps: Number(yield* ask(shared(), "GET", "steps")) }
   })
 

@@ -1,6 +1,7 @@
 /** The few commands that a store sends to its primary in Redis, on connections that it shares with other stores. */
 import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
+import { encodeHead } from "./clientInternals.ts"
 import { checkCommands, mayUseChannels } from "./commands.ts"
 import type { Args } from "./Endpoint.ts"
 import type { Health } from "./Health.ts"
@@ -81,6 +82,8 @@ export class Connection {
   private readonly changes: string
   /** The arguments of a script that declare its keys. */
   private readonly declared: ReadonlyArray<string>
+  /** How each call of a script begins. */
+  private readonly heads = new Map<Script, Uint8Array>()
   private readonly subscriptions = new Set<Subscription>()
   private isClosed = false
   /** Whether the user could publish and subscribe when the store was opened. */
@@ -107,13 +110,16 @@ export class Connection {
   }
 
   /** Runs a script that the server already has, with the keys of the store. */
-  run({ sha }: Script, argument: Buffer): Promise<Buffer> {
-    return this.evaluate("EVALSHA", sha, argument)
+  run(script: Script, argument: Buffer): Promise<Buffer> {
+    const args: Args = ["EVALSHA", script.sha, ...this.declared, argument]
+    if (!this.heads.has(script)) this.heads.set(script, encodeHead(["EVALSHA", script.sha, ...this.declared]))
+    args.head = this.heads.get(script)!
+    return this.evaluate(args)
   }
 
   /** Sends the text of a script and runs it. The server keeps it from then on. */
   load({ text }: Script, argument: Buffer): Promise<Buffer> {
-    return this.evaluate("EVAL", text, argument)
+    return this.evaluate(["EVAL", text, ...this.declared, argument])
   }
 
   /** Returns the entries of the stream of changes after an id. */
@@ -164,11 +170,10 @@ export class Connection {
     return this.isClosed ? Promise.reject(new ClosedError()) : this.options.route.send(args, raw)
   }
 
-  private evaluate(command: string, script: string, argument: Buffer): Promise<Buffer> {
+  private evaluate(args: Args): Promise<Buffer> {
     const { route } = this.options
     // A former primary may keep a subscription, and push nothing. A store that waits runs a script every few seconds.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
-    const args: Args = [command, script, ...this.declared, argument]
     // All scripts return a string.
     return this.send(args, true) as Promise<Buffer>
   }

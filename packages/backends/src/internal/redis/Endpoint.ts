@@ -1,11 +1,11 @@
 /** The address of one Redis server or Sentinel. Opens connections to it, under the rule of `Watchdog.ts`. */
-import type { EventEmitter } from "node:events"
 import type { Probe } from "../shared/Prober.ts"
 import { type Options, type Watch, Watchdog } from "../shared/Watchdog.ts"
+import { type Args, type SendAtOnce, sendingAtOnce, socketOf } from "./clientInternals.ts"
 import { ignore, isResponse, NotSent } from "./redisError.ts"
 import type { Subscriber } from "./Subscriptions.ts"
 
-export type Args = ReadonlyArray<string | Buffer>
+export type { Args }
 
 /** What a store needs of a client of the package `redis`. */
 export interface NodeClient extends Subscriber {
@@ -71,18 +71,11 @@ const openProbe = ({ create, kind, onSuspect }: Target): Probe => {
   return { isWorkingFor: () => send("").then(() => false), send, close }
 }
 
-/** The client has no public way to its socket. */
-interface Internals {
-  _ejectSocket?: () => EventEmitter
-  _insertSocket?: (socket: EventEmitter) => void
-}
+/** With so many calls in flight, the server has work. The further calls of a turn then share one system call. */
+const maxCallsAtOnce = 2
 
-/** Without this, a large response on a slow link would look like silence. Returns whether the client allows it. */
-const listenToBytes = (client: NodeClient & Internals, listener: (bytes: Buffer) => void): boolean => {
-  if (client._ejectSocket === undefined || client._insertSocket === undefined) return false
-  client._insertSocket(client._ejectSocket().on("data", listener))
-  return true
-}
+/** Option of the client: byte strings in replies (type 36 of the protocol) come as buffers. */
+const bytesAsBuffers = { typeMapping: { 36: Buffer } }
 
 /** A client from its first byte to its end. */
 export class WatchedClient {
@@ -91,17 +84,20 @@ export class WatchedClient {
   readonly ready: Promise<unknown>
   readonly close: () => void
   private readonly watch: Watch
+  private readonly sendAtOnce: SendAtOnce
   private unansweredBytes = 0
   /** Why the watchdog has closed the connection, if it has. */
   private silence: Error | undefined
 
   constructor(client: NodeClient, watchdog: Watchdog) {
     let bytesRead = 0
-    if (!listenToBytes(client, ({ length }) => (bytesRead += length)))
+    const socket = socketOf(client)?.on("data", ({ length }: Buffer) => (bytesRead += length))
+    if (socket === undefined)
       watchdog.options.warn(
         "This version of @redis/client hides its socket, so a large response on a slow link may count as silence. Use version 6.3, or a newer Weft."
       )
     this.client = client
+    this.sendAtOnce = sendingAtOnce(client, socket)
     this.watch = watchdog.watch({
       bytesRead: () => bytesRead,
       unansweredBytes: () => this.unansweredBytes,
@@ -115,6 +111,14 @@ export class WatchedClient {
     const { close, ready } = connect(client)
     this.close = close
     this.ready = this.watched(ready)
+  }
+
+  /** Sends a command as `Client.send` does. The client must be ready. */
+  send(args: Args, raw: boolean, blockMillis: number): Promise<unknown> {
+    const options = raw ? bytesAsBuffers : undefined
+    const sent = this.watch.calls < maxCallsAtOnce ? this.sendAtOnce(args, options) : undefined
+    // Only the last argument of a command can be large.
+    return this.watched(sent ?? this.client.sendCommand(args, options), args.at(-1)!.length, blockMillis)
   }
 
   /** Waits for the response to a call of about `bytes`. */

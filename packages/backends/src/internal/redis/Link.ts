@@ -21,9 +21,6 @@ export interface Client {
   readonly destroy: () => void
 }
 
-/** Option of the client: byte strings in replies (type 36 of the protocol) come as buffers. */
-const bytesAsBuffers = { typeMapping: { 36: Buffer } }
-
 const lost = () => new NotSent("the connection was lost")
 
 export class Link implements Client {
@@ -38,9 +35,9 @@ export class Link implements Client {
 
   send(args: Args, raw: boolean, blockMillis = 0): Promise<unknown> {
     const { current } = this
-    if (current?.client.isReady === true) return sendOn(current, args, raw, blockMillis)
+    if (current?.client.isReady === true) return current.send(args, raw, blockMillis)
     return this.connect().then((next) =>
-      next.client.isReady ? sendOn(next, args, raw, blockMillis) : Promise.reject(lost())
+      next.client.isReady ? next.send(args, raw, blockMillis) : Promise.reject(lost())
     )
   }
 
@@ -93,10 +90,6 @@ export class Link implements Client {
     }
   }
 }
-
-/** Only the last argument of a command can be large. */
-const sendOn = (current: WatchedClient, args: Args, raw: boolean, blockMillis: number): Promise<unknown> =>
-  current.watched(current.client.sendCommand(args, raw ? bytesAsBuffers : undefined), args.at(-1)!.length, blockMillis)
 
 /** Sends one command on a connection of its own. */
 export const askOnce = (target: Target, options: Options, args: Args, signal?: AbortSignal): Promise<unknown> => {

@@ -6,14 +6,25 @@
  * each call names its server, and has a deadline by that server's clock. After a silence as long as a failover, the
  * next call waits for `settleMillis`, because the old primary may still answer for a moment.
  */
+import { performance } from "node:perf_hooks"
 import { setTimeout as sleep } from "node:timers/promises"
+import * as Effect from "effect/Effect"
 import type { CacheRequest, ReadCache, StoreClock } from "@weft/domain/BackendKit"
 import { nextEpoch, type Version } from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { OutageLog } from "@weft/domain/internal/client"
 import type { Connection, Script } from "./Connection.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
-import { toStoreError, failureOf, isFromReplica, isOffline, textOf, type Failure } from "./redisError.ts"
+import {
+  toStoreError,
+  failureOf,
+  ignore,
+  isFromReplica,
+  isOffline,
+  isTransient,
+  textOf,
+  type Failure
+} from "./redisError.ts"
 import { status } from "./scriptLayout.ts"
 
 export interface Options {
@@ -46,11 +57,19 @@ export interface Call {
 
 const noCache: CacheRequest = { since: -1, channels: [] }
 
-/**
- * Ends the retries of a call. Node creates the signal of an `AbortController` at its first use, and that is slow. So a
- * call that is answered at once never looks at the signal.
- */
-type Stop = Pick<AbortController, "signal">
+/** A call, from its start to its result. Only one that has to wait gets an `AbortController`. */
+interface PendingCall {
+  readonly call: Call
+  readonly succeed: (response: ScriptResponse) => void
+  readonly fail: (error: unknown) => void
+  readonly startMillis: number
+  /** Whether one of its copies may have run. */
+  mayHaveRun: boolean
+  backoffMillis: number
+  lastFailure: readonly [Failure, unknown] | undefined
+  isInterrupted: boolean
+  sleeping: AbortController | undefined
+}
 
 /** A call without a response. */
 export class CallFailed extends Error {
@@ -77,7 +96,12 @@ export interface ScriptResponse {
   readonly rest: Reader
 }
 
-const sleepFor = (millis: number, { signal }: Stop): Promise<void> => sleep(millis, undefined, { signal })
+/** Rejects if the caller is interrupted. */
+const sleepFor = (millis: number, pending: PendingCall): Promise<void> => {
+  pending.sleeping = new AbortController()
+  if (pending.isInterrupted) pending.sleeping.abort()
+  return sleep(millis, undefined, { signal: pending.sleeping.signal })
+}
 
 export class Server {
   private readonly connection: Connection
@@ -105,50 +129,100 @@ export class Server {
     this.statusCall = statusCall
   }
 
-  /** Runs a script until it is answered. Rejects with `CallFailed`, or with the signal's reason. */
-  async call(call: Call, stop: Stop): Promise<ScriptResponse> {
-    const { failoverMillis, patienceMillis, storeLabel } = this.options
-    const startMillis = performance.now()
-    let mayHaveRun = false
-    let backoff = minRetryMillis
-    let last: readonly [Failure, unknown] | undefined
-    for (let now = startMillis; now < startMillis + patienceMillis; now = performance.now()) {
-      try {
-        if (now - this.lastAnswerMillis >= failoverMillis / 4) await this.refreshClock(stop)
-        const server = this.id
-        const mark = this.options.clock.mark()
-        const reply = new Reader(await this.send(call, this.deadline()))
-        const code = this.readStatus(reply)
-        this.options.clock.observe(this.clockMillis, mark)
-        if (code === status.done) return this.readResponse(reply, mayHaveRun)
-        await this.prepareResend(code, server, stop)
-      } catch (error) {
-        stop.signal.throwIfAborted()
-        const failure = failureOf(error)
-        if (failure === "unknown") mayHaveRun = true
-        else if (failure !== "refused") throw new CallFailed(mayHaveRun, toStoreError(storeLabel, failure, error))
-        // Without a connection, the error before it says more.
-        if (!isOffline(error)) last = [failure, error]
-        // A server that became a replica keeps its connections, though its address may lead to the new primary now.
-        if (isFromReplica(error)) this.connection.reconnect()
-        this.hasFailed = true
-        this.log?.attemptFailed(`The last attempt on ${storeLabel} has failed: ${textOf(last?.[1] ?? error)}`)
-        await sleepFor(backoff, stop)
-        backoff = Math.min(backoff * 2, maxRetryMillis)
+  /** Runs a script until it is answered, and decodes the response. `toError` gets `CallFailed`, or what `decode` throws. */
+  call<A, E>(call: Call, decode: (response: ScriptResponse) => A, toError: (error: unknown) => E): Effect.Effect<A, E> {
+    return Effect.callback((resume) => {
+      const pending: PendingCall = {
+        call,
+        succeed: (response) => {
+          try {
+            resume(Effect.succeed(decode(response)))
+          } catch (error) {
+            pending.fail(error)
+          }
+        },
+        fail: (error) => resume(Effect.fail(toError(error))),
+        startMillis: performance.now(),
+        mayHaveRun: false,
+        backoffMillis: minRetryMillis,
+        lastFailure: undefined,
+        isInterrupted: false,
+        sleeping: undefined
       }
-      stop.signal.throwIfAborted()
+      this.attempt(pending, pending.startMillis)
+      return Effect.sync(() => {
+        pending.isInterrupted = true
+        pending.sleeping?.abort()
+      })
+    })
+  }
+
+  private attempt(pending: PendingCall, nowMillis: number): void {
+    if (nowMillis - this.lastAnswerMillis < this.options.failoverMillis / 4) return this.sendCopy(pending)
+    this.refreshClock(pending).then(
+      () => this.sendCopy(pending),
+      (error: unknown) => this.onFailure(pending, error)
+    )
+  }
+
+  private sendCopy(pending: PendingCall): void {
+    const { clock } = this.options
+    const server = this.id
+    const mark = clock.mark()
+    const onFailure = (error: unknown) => this.onFailure(pending, error)
+    const onReply = (bytes: Buffer) => {
+      try {
+        const reply = new Reader(bytes)
+        const code = this.readStatus(reply)
+        clock.observe(this.clockMillis, mark)
+        if (code === status.done) pending.succeed(this.readResponse(reply, pending.mayHaveRun))
+        else this.prepareResend(code, server, pending).then(() => this.retry(pending), onFailure)
+      } catch (error) {
+        onFailure(error)
+      }
     }
-    throw new CallFailed(mayHaveRun, toStoreError(storeLabel, ...(last ?? ["refused", "it did not answer"])))
+    this.send(pending.call, this.deadline(), onReply, onFailure)
+  }
+
+  private onFailure(pending: PendingCall, error: unknown): void {
+    if (pending.isInterrupted) return
+    const { storeLabel } = this.options
+    const failure = failureOf(error)
+    if (!isTransient(failure))
+      return pending.fail(new CallFailed(pending.mayHaveRun, toStoreError(storeLabel, failure, error)))
+    if (failure === "unknown") pending.mayHaveRun = true
+    // Without a connection, the error before it says more.
+    if (!isOffline(error)) pending.lastFailure = [failure, error]
+    // A server that became a replica keeps its connections, though its address may lead to the new primary now.
+    if (isFromReplica(error)) this.connection.reconnect()
+    this.hasFailed = true
+    this.log?.attemptFailed(
+      `The last attempt on ${storeLabel} has failed: ${textOf(pending.lastFailure?.[1] ?? error)}`
+    )
+    sleepFor(pending.backoffMillis, pending).then(() => this.retry(pending), ignore)
+    pending.backoffMillis = Math.min(pending.backoffMillis * 2, maxRetryMillis)
+  }
+
+  private retry(pending: PendingCall): void {
+    if (pending.isInterrupted) return
+    const { patienceMillis, storeLabel } = this.options
+    const nowMillis = performance.now()
+    if (nowMillis < pending.startMillis + patienceMillis) return this.attempt(pending, nowMillis)
+    const [failure, error] = pending.lastFailure ?? ["refused", "it did not answer"]
+    pending.fail(new CallFailed(pending.mayHaveRun, toStoreError(storeLabel, failure, error)))
   }
 
   /**
    * Begins the epoch after that of `above`, unless the store has reached it. The script does that for a client
    * that has seen a higher version than the store has.
    */
-  async raiseEpoch(above: Version, stop: Stop): Promise<void> {
+  raiseEpoch<E>(above: Version, toError: (error: unknown) => E): Effect.Effect<void, E> {
     const first = nextEpoch(above)
-    do this.highestVersion = Math.max(this.highestVersion, first - 1)
-    while ((await this.call(this.openCall, stop)).version < first)
+    const raise = Effect.suspend(() => {
+      this.highestVersion = Math.max(this.highestVersion, first - 1)
+      return this.call(this.openCall, ({ version }) => version, toError)
+    })
+    return Effect.flatMap(raise, (version) => (version < first ? this.raiseEpoch(above, toError) : Effect.void))
   }
 
   private deadline(): number {
@@ -156,43 +230,64 @@ export class Server {
   }
 
   /** Reads the server's clock, because the last response is too long ago. */
-  private async refreshClock(stop: Stop): Promise<void> {
+  private async refreshClock(pending: PendingCall): Promise<void> {
     const silentMillis = performance.now() - this.lastAnswerMillis
     const mayBeReplaced = this.hasFailed && silentMillis > this.options.failoverMillis / 2
-    this.readStatus(new Reader(await this.send(this.statusCall, 0)))
+    this.readStatus(await this.ask(this.statusCall, 0))
     if (!mayBeReplaced || this.highestVersion === 0) return
-    await sleepFor(settleMillis, stop)
-    this.readStatus(new Reader(await this.send(this.statusCall, 0)))
+    await sleepFor(settleMillis, pending)
+    this.readStatus(await this.ask(this.statusCall, 0))
   }
 
   /** Handles the status of a call that was meant for `server` and did nothing. Afterwards it can be sent again. */
-  private async prepareResend(code: number, server: string, stop: Stop): Promise<void> {
+  private async prepareResend(code: number, server: string, pending: PendingCall): Promise<void> {
     // The same server answers, but after so long a pause that another one may have replaced it.
-    if (code === status.late && this.id === server) await sleepFor(settleMillis, stop)
+    if (code === status.late && this.id === server) await sleepFor(settleMillis, pending)
     if (code !== status.closed) return
     const { id } = this
-    const reply = new Reader(await this.send(this.openCall, this.deadline()))
+    const reply = await this.ask(this.openCall, this.deadline())
     const opened = this.readStatus(reply)
     if (opened === status.done) this.readResponse(reply, false)
-    else await this.prepareResend(opened, id, stop)
+    else await this.prepareResend(opened, id, pending)
+  }
+
+  private async ask(call: Call, deadline: number): Promise<Reader> {
+    return new Reader(await new Promise((resolve, reject) => this.send(call, deadline, resolve, reject)))
   }
 
   /** Sends a call. If the server lacks its script or is full, that copy does nothing, and a second one follows. */
-  private send(call: Call, deadline: number, isFull = false, isLoaded = true): Promise<Buffer> {
+  private send(
+    call: Call,
+    deadline: number,
+    onReply: (bytes: Buffer) => void,
+    onFailure: (error: unknown) => void,
+    isFull = false,
+    isLoaded = true
+  ): void {
+    const onError = (error: unknown) => {
+      const failure = failureOf(error)
+      if (failure === "unloaded" && isLoaded) this.send(call, deadline, onReply, onFailure, isFull, false)
+      // `luaFull.ts` says what the script does then.
+      else if (failure === "full" && !isFull) this.send(call, deadline, onReply, onFailure, true)
+      else onFailure(error)
+    }
+    try {
+      const { connection } = this
+      const argument = this.encode(call, deadline, isFull)
+      const sent = isLoaded ? connection.run(call.script, argument) : connection.load(call.script, argument)
+      sent.then(onReply, onError)
+    } catch (error) {
+      onFailure(error)
+    }
+  }
+
+  private encode(call: Call, deadline: number, isFull: boolean): Buffer {
     const to = new Writer().number(deadline).text(this.id).text(this.history).number(this.highestVersion)
     const { channels, since } = call.asked ?? noCache
     to.boolean(isFull).number(since).array(channels.length)
     for (const channel of channels) to.text(channel)
     call.write(to)
-    const { connection } = this
-    const sent = isLoaded ? connection.run(call.script, to.finish()) : connection.load(call.script, to.finish())
-    return sent.catch((error: unknown) => {
-      const failure = failureOf(error)
-      if (failure === "unloaded" && isLoaded) return this.send(call, deadline, isFull, false)
-      // `luaFull.ts` says what the script does then.
-      if (failure === "full" && !isFull) return this.send(call, deadline, true)
-      throw error
-    })
+    return to.finish()
   }
 
   /** Reads the beginning of each reply, and returns its status. */
@@ -202,7 +297,7 @@ export class Server {
     this.clockMillis = reply.number()
     this.lastAnswerMillis = performance.now()
     this.hasFailed = false
-    const id = reply.text()
+    const id = reply.textLike(this.id)
     if (id !== this.id) {
       this.id = id
       this.connection.notice(id)
@@ -211,7 +306,7 @@ export class Server {
   }
 
   private readResponse(rest: Reader, isResent: boolean): ScriptResponse {
-    const history = rest.text()
+    const history = rest.textLike(this.history)
     const version = rest.number()
     const kept = rest.number()
     if (history !== this.history) {

@@ -20,11 +20,9 @@ export const changeSource = (connection: Connection, server: Server, storeLabel:
     error instanceof CallFailed ? error.error : toStoreError(storeLabel, failureOf(error), error)
   return {
     readLog: (from, interests) =>
-      Effect.tryPromise({
-        try: async (signal) =>
-          readLogPage(await server.call({ script: logScript, write: writeLogRequest(from, interests) }, { signal })),
-        catch: toError
-      }).pipe(Effect.tapError(() => backOff)),
+      server
+        .call({ script: logScript, write: writeLogRequest(from, interests) }, readLogPage, toError)
+        .pipe(Effect.tapError(() => backOff)),
     listen: Effect.fnUntraced(function* (listener) {
       const pushes = yield* Effect.acquireRelease(
         Effect.sync(() => new Pushes(connection, server, listener, (error) => listener.lose(toError(error)))),

@@ -31,7 +31,8 @@ export const writeRead = (to: Writer, { keys, ranges }: ReadRequest): void => {
   }
 }
 
-export const readReply = ({ rest: from, version }: ScriptResponse, request: ReadRequest): ReadReply => {
+export const readReply = (response: ScriptResponse, request: ReadRequest): ReadReply & CacheUpdate => {
+  const { rest: from, version } = response
   const keysByRange: Array<Array<Key>> = []
   for (let ranges = from.array(); ranges > 0; ranges--) {
     const keys: Array<Key> = []
@@ -41,13 +42,14 @@ export const readReply = ({ rest: from, version }: ScriptResponse, request: Read
   from.array()
   const cells = request.keys.map(() => readCell(from))
   const ranges = keysByRange.map((keys) => keys.map((key): Entry => ({ key, cell: readCell(from)! })))
-  return { version, cells, ranges }
+  return { version, cells, ranges, recent: readCacheUpdate(response).recent }
 }
 
 /** Reads the end of a response: the versions that the cache has missed, and batches of commits with their keys. */
 export const readCacheUpdate = ({ rest, version }: ScriptResponse): CacheUpdate => {
   rest.array()
-  const [from, missedUpTo] = [rest.number(), rest.number()]
+  const from = rest.number()
+  const missedUpTo = rest.number()
   const commits: Array<CommitKeys> = []
   while (!rest.isAtEnd) {
     for (let left = rest.array(); left > 0; left--) {

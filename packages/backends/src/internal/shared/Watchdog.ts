@@ -118,7 +118,8 @@ export class Watch {
   private readonly openedMillis = performance.now()
   private state: "idle" | "checking" | "closed" = "idle"
   private timer: NodeJS.Timeout | undefined
-  private calls = 0
+  /** The calls that wait for a response. */
+  calls = 0
   private blockMillis = 0
   private bytesRead = 0
   private silence: Silence | undefined

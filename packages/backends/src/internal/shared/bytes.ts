@@ -189,3 +189,13 @@ export class ByteReader {
 
 export const asBuffer = ({ buffer, byteLength, byteOffset }: Uint8Array): Buffer =>
   Buffer.from(buffer, byteOffset, byteLength)
+
+/** Up to this length, a loop copies faster than a call into Node. */
+const maxLoopedBytes = 32
+
+/** Writes a string with one byte for each character, and returns where it ends. */
+export const writeLatin1 = (to: Buffer, at: number, text: string): number => {
+  if (text.length > maxLoopedBytes) to.write(text, at, "latin1")
+  else for (let i = 0; i < text.length; i++) to[at + i] = text.charCodeAt(i)
+  return at + text.length
+}

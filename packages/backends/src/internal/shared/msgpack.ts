@@ -5,6 +5,7 @@
  */
 import type { Value } from "@weft/domain/core/values/Value"
 import { headerBytes, writeTextHeader } from "@weft/domain/core/values/ValueCodec"
+import { writeLatin1 } from "./bytes.ts"
 
 /** Bytes of the first buffer of a `Writer`. Node cuts small buffers from a pool, and each new pool takes time. */
 const initialBytes = 512
@@ -57,7 +58,7 @@ export class Writer {
   /** A string of latin1 characters. */
   text(text: string): this {
     this.stringHeader(text.length)
-    this.at += this.buffer.write(text, this.at, "latin1")
+    this.at = writeLatin1(this.buffer, this.at, text)
     return this
   }
 
@@ -79,7 +80,7 @@ export class Writer {
     }
     writeTextHeader(this.buffer, this.at, ascii.schema)
     this.at += headerBytes
-    this.at += this.buffer.write(ascii.text, this.at, "latin1")
+    this.at = writeLatin1(this.buffer, this.at, ascii.text)
     return this
   }
 
@@ -172,6 +173,16 @@ export class Reader {
   text(): string {
     const length = this.stringLength()
     return this.buffer.toString("latin1", this.at, (this.at += length))
+  }
+
+  /** Like `text`, but creates no string if it equals `usual`. */
+  textLike(usual: string): string {
+    const length = this.stringLength()
+    const { at, buffer } = this
+    this.at += length
+    let same = 0
+    while (same < usual.length && buffer[at + same] === usual.charCodeAt(same)) same++
+    return same === length && same === usual.length ? usual : buffer.toString("latin1", at, this.at)
   }
 
   /** A copy of the bytes that begin here, or `undefined` for `false`; the first `skip` are left out. */

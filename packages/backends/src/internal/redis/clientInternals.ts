@@ -1,0 +1,74 @@
+/**
+ * Uses the socket and the queue of commands of a client of `@redis/client`, to which the package has no public way. A store
+ * works without them.
+ *
+ * The client's `sendCommand` writes only in the next turn of the event loop. A lone call would wait for nothing, and the
+ * server could not work on one batch while this process prepares the next. The client also encodes the keys of a store
+ * anew for each call, and writes it in three parts. Together that costs about 30,000 instructions.
+ */
+import type { EventEmitter } from "node:events"
+import { writeLatin1 } from "../shared/bytes.ts"
+
+/** A command. `head` is the result of `encodeHead` for all arguments but the last, which is then a buffer. */
+export type Args = ReadonlyArray<string | Buffer> & { head?: Uint8Array }
+
+interface Internals {
+  _ejectSocket?: () => Socket
+  _insertSocket?: (socket: Socket) => void
+  _getQueue?: () => Queue
+}
+
+interface Socket extends EventEmitter {
+  write(commands: Iterable<ReadonlyArray<Buffer>>): void
+}
+
+interface Queue {
+  isWaitingToWrite(): boolean
+  addCommand(args: Args, options?: object): Promise<unknown>
+  /** Each command that it yields waits for its response from then on. */
+  commandsToWrite(): Iterator<unknown>
+}
+
+/** Returns the socket of a client that is not connected yet. */
+export const socketOf = (client: object & Internals): Socket | undefined => {
+  if (client._ejectSocket === undefined || client._insertSocket === undefined) return undefined
+  const socket = client._ejectSocket()
+  client._insertSocket(socket)
+  return socket
+}
+
+/** Encodes a command with these arguments and one more, up to the length of that one. */
+export const encodeHead = (args: ReadonlyArray<string>): Uint8Array => {
+  const encoded = args.map((arg) => `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`)
+  return new TextEncoder().encode(`*${args.length + 1}\r\n${encoded.join("")}$`)
+}
+
+const lineEnd = "\r\n"
+
+const encode = (head: Uint8Array, last: Buffer): Buffer => {
+  const length = last.length + lineEnd
+  const bytes = Buffer.allocUnsafe(head.length + length.length + last.length + lineEnd.length)
+  bytes.set(head)
+  writeLatin1(bytes, head.length, length)
+  bytes.set(last, head.length + length.length)
+  writeLatin1(bytes, bytes.length - lineEnd.length, lineEnd)
+  return bytes
+}
+
+/** Like `sendCommand` of a client that is ready, but writes at once. Returns `undefined` if it has sent nothing. */
+export type SendAtOnce = (args: Args, options?: object) => Promise<unknown> | undefined
+
+export const sendingAtOnce = (client: object & Internals, socket: Socket | undefined): SendAtOnce => {
+  const queue = client._getQueue?.()
+  const isKnown = queue?.isWaitingToWrite && queue.addCommand !== undefined && queue.commandsToWrite !== undefined
+  if (!isKnown || socket?.write === undefined) return () => undefined
+  return (args, options) => {
+    // Responses are matched by their order, so no command may pass one that waits.
+    if (args.head === undefined || queue.isWaitingToWrite()) return undefined
+    const bytes = encode(args.head, args.at(-1) as Buffer)
+    // An empty command takes the place of this one in the queue. A queue with a limit may refuse it.
+    const response = queue.addCommand([], options)
+    if (queue.commandsToWrite().next().done !== true) socket.write([[bytes]])
+    return response
+  }
+}
