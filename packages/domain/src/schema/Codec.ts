@@ -208,8 +208,8 @@ export class Codec<A> implements LateEncoder {
   /** Decodes a value, and caches it if it can be shared. Throws `StoreError` (`Undecodable`) or `NeedsEffect`. */
   decode(value: Value, key: Key): A {
     if (value.codec === this) return value.decoded as A
-    const isCacheable = !hasMetadata(value.bytes)
-    const bytes = isCacheable ? value.bytes : withoutMetadata(value.bytes)
+    const { bytes } = value
+    const isCacheable = !hasMetadata(bytes)
     const plain = this.#isShareable ? this.#structEncoder?.decode(bytes) : undefined
     if (plain !== undefined) {
       if (isCacheable) {
@@ -220,7 +220,7 @@ export class Codec<A> implements LateEncoder {
     }
     let raw: unknown
     try {
-      raw = this.#format.fromBytes(bytes)
+      raw = this.#format.fromBytes(isCacheable ? bytes : withoutMetadata(bytes))
     } catch (error) {
       throw undecodableValue(key, error instanceof Error ? error.message : String(error))
     }

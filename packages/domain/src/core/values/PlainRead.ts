@@ -5,15 +5,20 @@
 import { maxFrameBytes, envelopeByte, PayloadKind, powers } from "./PlainBytes.ts"
 import { Kind, type Node } from "./PlainNode.ts"
 import { codecBytes, headerBytes } from "./ValueCodec.ts"
+import { codecByteOf, contentEnd } from "./ValueMetadata.ts"
+
+/** For a string of up to so many bytes, a loop is faster than `TextDecoder`. V8 would keep longer ones in pieces. */
+const maxLoopBytes = 12
 
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
 
-/** Returns the fields of a struct, or `undefined` if it declines. Throws if a string is not UTF-8. */
+/** Returns the fields of a struct, or `undefined` if it declines. Ignores metadata. Throws if a string is not UTF-8. */
 export const readStruct = (node: Node, bytes: Uint8Array): unknown => {
-  if (bytes[0] !== codecBytes.binary || bytes.length > maxFrameBytes) return undefined
+  const end = contentEnd(bytes)
+  if (codecByteOf(bytes) !== codecBytes.binary || end > maxFrameBytes) return undefined
   const reader = new Reader(bytes)
-  if (reader.endOfPart() !== bytes.length || bytes[reader.at++] !== envelopeByte) return undefined
-  return reader.struct(node, bytes.length)
+  if (reader.endOfPart() !== end || bytes[reader.at++] !== envelopeByte) return undefined
+  return reader.struct(node, end)
 }
 
 /** Each method returns `undefined` or NaN if it declines. */
@@ -89,9 +94,20 @@ class Reader {
   #string(): string | undefined {
     const end = this.endOfPart()
     if (!(end <= this.#bytes.length)) return undefined
-    const part = this.#bytes.subarray(this.at, end)
+    const start = this.at
     this.at = end
-    return utf8.decode(part)
+    return this.#shortAscii(start, end) ?? utf8.decode(this.#bytes.subarray(start, end))
+  }
+
+  #shortAscii(start: number, end: number): string | undefined {
+    if (end - start > maxLoopBytes) return undefined
+    let text = ""
+    for (let at = start; at < end; at++) {
+      const byte = this.#bytes[at]!
+      if (byte > 0x7f) return undefined
+      text += String.fromCharCode(byte)
+    }
+    return text
   }
 
   #decimal(): number {

@@ -28,6 +28,9 @@ const maxFailureCharacters = 500
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
+/** Each read of a value looks at its expiry time, and a new view would cost more than copying that. */
+const scratch = new DataView(new ArrayBuffer(timedBytes))
+
 const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
 /** Whether some bytes contain metadata. */
@@ -37,7 +40,9 @@ export const hasMetadata = (bytes: Uint8Array): boolean => (bytes[0]! & flags) !
 export const expiryOf = (value: Value): number | undefined => {
   if (value.codec !== undefined) return undefined
   const { bytes } = value
-  return (bytes[0]! & timedFlag) === 0 ? undefined : viewOf(bytes).getFloat64(bytes.length - timedBytes)
+  if ((bytes[0]! & timedFlag) === 0) return undefined
+  for (let i = 0; i < timedBytes; i++) scratch.setUint8(i, bytes[bytes.length - timedBytes + i]!)
+  return scratch.getFloat64(0)
 }
 
 /** Whether the value has expired at `nowMillis`. */
@@ -66,14 +71,20 @@ export const failureOf = (value: Value): string | undefined => {
   return decoder.decode(value.bytes.subarray(end - viewOf(value.bytes).getUint16(end), end))
 }
 
+/** The first byte without the flags of metadata. */
+export const codecByteOf = (bytes: Uint8Array): number => bytes[0]! & ~flags
+
+/** Where the codec's own bytes end. */
+export const contentEnd = (bytes: Uint8Array): number => {
+  const end = failureEnd(bytes)
+  return bytes[0]! & failedFlag ? end - lengthBytes - viewOf(bytes).getUint16(end - lengthBytes) : end
+}
+
 /** The bytes without metadata, as the codec wrote them. */
 export const withoutMetadata = (bytes: Uint8Array): Uint8Array => {
-  const first = bytes[0]!
-  let end = failureEnd(bytes)
-  if (first & failedFlag) end -= lengthBytes + viewOf(bytes).getUint16(end - lengthBytes)
   // Copies the bytes. `slice` of Node's Buffer would share them, and the next line would change the stored value.
-  const out = new Uint8Array(bytes.subarray(0, end))
-  out[0] = first & ~flags
+  const out = new Uint8Array(bytes.subarray(0, contentEnd(bytes)))
+  out[0] = codecByteOf(bytes)
   return out
 }
 
