@@ -40,6 +40,9 @@ const maxRememberedBytes = 16 * 1024 * 1024
  */
 const maxComparedCommits = 32
 
+/** Removing a commit from a longer list would cost more than indexing its writes. */
+const maxUnindexedCommits = 1024
+
 /** Greater than every key that the codec makes. */
 export const lastKey: Key = "\xff"
 
@@ -71,7 +74,9 @@ export class SpeculativeReads {
   position = -1
   /** Position of the newest commit that has taken effect. */
   private committedPosition = -1
-  readonly unacknowledged = new UnacknowledgedWrites()
+  private readonly indexed = new UnacknowledgedWrites()
+  /** The newest pending commits, which `indexed` lacks. Most have their outcome before any transaction reads. */
+  private readonly unindexed: Array<PendingCommit> = []
   /** The keys and ranges that transactions have read, as they are in the newest speculative state. */
   readonly rows = new KnownRows(maxRowBytes)
   /** All commits after the position `forgottenUpTo`, in order. */
@@ -85,6 +90,22 @@ export class SpeculativeReads {
 
   get version(): Version {
     return this.lineage.version
+  }
+
+  /** The writes of all pending commits. Don't keep the result while further commits may be queued. */
+  get unacknowledged(): UnacknowledgedWrites {
+    if (this.unindexed.length > 0) this.indexWrites()
+    return this.indexed
+  }
+
+  private indexWrites(): void {
+    for (const pending of this.unindexed.splice(0)) this.indexed.add(pending)
+  }
+
+  private removeWrites(pending: PendingCommit): void {
+    if (this.unindexed[0] === pending) this.unindexed.shift()
+    else if (pending.position < (this.unindexed[0]?.position ?? Infinity)) this.indexed.remove(pending)
+    else this.unindexed.splice(this.unindexed.indexOf(pending), 1)
   }
 
   /** Begins a new lineage at `version`. Attempts and commits of the old lineage can't continue in the new one. */
@@ -318,7 +339,7 @@ export class SpeculativeReads {
   add(pending: PendingCommit): void {
     invariant(pending.position === this.position, "commits join the speculative state in their order")
     invariant(pending.lineage === undefined || this.isReadable(pending), "no commit continues a lineage that has ended")
-    this.unacknowledged.add(pending)
+    if (this.unindexed.push(pending) > maxUnindexedCommits) this.indexWrites()
     this.recent.push(pending)
     for (const write of pending.writes) {
       if (!("key" in write) || !this.rows.has(write.key)) continue
@@ -336,7 +357,7 @@ export class SpeculativeReads {
   committed(pending: PendingCommit, version: Version): void {
     invariant(pending.position > this.committedPosition, "commits are recorded in their order")
     this.committedPosition = pending.position
-    this.unacknowledged.remove(pending)
+    this.removeWrites(pending)
     this.lastWriters?.committed(pending)
     const { lineage } = this
     if (pending.lineage !== undefined && pending.lineage !== lineage) pending.lineage.isBroken = true
@@ -380,7 +401,7 @@ export class SpeculativeReads {
    * lineage ends.
    */
   failed(pending: PendingCommit): void {
-    this.unacknowledged.remove(pending)
+    this.removeWrites(pending)
     if (pending.lineage !== undefined) {
       pending.lineage.isBroken = true
       if (pending.lineage === this.lineage) this.restart(this.version)
