@@ -7,11 +7,11 @@
  * Contended transactions mostly wait for each other, so a call of their own would not end them sooner. Their reads wait
  * until no call is in flight, or until another read takes them along. That halves the read calls of TPC-C's orders.
  */
+import type * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import * as FiberSet from "effect/FiberSet"
 import type * as Scope from "effect/Scope"
 import type { Range, ReadReply, ReadRequest } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -19,6 +19,7 @@ import type { Key } from "../core/keys/Key.ts"
 import { isUpkeepRead } from "../core/sessions/upkeep.ts"
 import { BatchThrottle } from "./BatchThrottle.ts"
 import type { CacheRequest, CacheUpdate } from "./cacheUpdates.ts"
+import { Calls } from "./Calls.ts"
 import { deservesCall } from "./callsInFlight.ts"
 import { rangeName } from "./rangeName.ts"
 import type { ReadCache } from "./ReadCache.ts"
@@ -58,54 +59,55 @@ export const make = Effect.fnUntraced(function* (
   options: Options
 ): Effect.fn.Return<(request: ReadRequest) => Effect.Effect<ReadReply, StoreError>, never, Scope.Scope> {
   const queue = new Set<QueuedRead>()
-  let calls = 0
+  let callsInFlight = 0
   let readsInFlight = 0
   /** Runs while reads wait to share a call. */
-  let timer: Fiber.Fiber<void> | undefined
+  let timer: Fiber.Fiber<unknown> | undefined
+  let lastRead: QueuedRead | undefined
   let isScheduled = false
   let isClosed = false
   let sinceMillis = 0
   const { maxCalls, maxQueueMillis } = options
   const throttle = maxQueueMillis === undefined ? undefined : new BatchThrottle(maxQueueMillis, yield* Clock.Clock)
-  const fork = yield* FiberSet.makeRuntime<never, void, never>()
+  const calls = new Calls(yield* Effect.context<never>())
   yield* Effect.addFinalizer(() =>
-    Effect.sync(() => {
+    Effect.suspend(() => {
       isClosed = true
       for (const read of queue) finish(read, Exit.fail(closedError()))
+      return calls.interruptAll
     })
   )
 
+  const call = (reads: ReadonlyArray<QueuedRead>, sentMillis: number) => {
+    callsInFlight++
+    readsInFlight += reads.length
+    schedule()
+    return Effect.onExitPrimitive(send(options, reads), (exit): undefined => {
+      callsInFlight--
+      readsInFlight -= reads.length
+      if (Exit.isSuccess(exit) && exit.value) throttle?.answered(reads.length, sentMillis, oldestSince(queue))
+      else if (reads.length > 0) throttle?.refused(oldestSince(queue))
+      if (Exit.isFailure(exit))
+        for (const read of reads) finish(read, isClosed ? Exit.fail(closedError()) : Exit.failCause(exit.cause))
+      schedule()
+    })
+  }
   const sendNext = Effect.suspend(() => {
     const sentMillis = throttle?.now() ?? 0
     if (throttle !== undefined) refuseLate(queue, throttle, sentMillis)
-    const reads = takeCall(queue, throttle?.maxBatchLength)
     isScheduled = false
-    calls++
-    readsInFlight += reads.length
-    schedule()
-    return Effect.onExit(send(options, reads), (exit) =>
-      Effect.sync(() => {
-        calls--
-        readsInFlight -= reads.length
-        const oldestSince = queue.values().next().value?.sinceMillis
-        if (Exit.isSuccess(exit) && exit.value) throttle?.answered(reads.length, sentMillis, oldestSince)
-        else if (reads.length > 0) throttle?.refused(oldestSince)
-        if (Exit.isFailure(exit))
-          for (const read of reads) finish(read, isClosed ? Exit.fail(closedError()) : Exit.failCause(exit.cause))
-        schedule()
-      })
-    )
+    return call(takeCall(queue, throttle?.maxBatchLength), sentMillis)
   })
   // The other fibers run first, so that their reads join the call.
   const sendSoon = Effect.andThen(Effect.yieldNow, sendNext)
   const schedule = (isOverdue = false): void => {
-    if (isScheduled || isClosed || queue.size === 0 || calls >= maxCalls) return
-    const isDue = deservesCall(queue.size, readsInFlight, maxCalls) && (calls === 0 || !areAllContended(queue))
-    if (!isOverdue && !isDue) return void (timer ??= fork(scheduleLater))
+    if (isScheduled || isClosed || queue.size === 0 || callsInFlight >= maxCalls) return
+    const isDue = deservesCall(queue.size, readsInFlight, maxCalls) && (callsInFlight === 0 || !areAllContended(queue))
+    if (!isOverdue && !isDue) return void (timer ??= calls.start(scheduleLater))
     timer?.interruptUnsafe()
     timer = undefined
     isScheduled = true
-    fork(sendSoon)
+    calls.start(sendSoon)
   }
   const scheduleLater = Effect.map(Effect.sleep(maxShareMillis), () => {
     timer = undefined
@@ -119,8 +121,11 @@ export const make = Effect.fnUntraced(function* (
       // The reads of one turn of the event loop share one look at the clock.
       if (!isScheduled && throttle !== undefined) sinceMillis = throttle.now()
       throttle?.backlog.arrive(1)
-      const read: QueuedRead = { request, sinceMillis, resume }
-      queue.add(read)
+      // A fiber reads again before the call of its last read has ended. So a call in flight is no sign of company.
+      calls.observe(lastRead?.resume === undefined && readsInFlight + queue.size <= 1 ? 1 : 2)
+      const read: QueuedRead = (lastRead = { request, sinceMillis, resume })
+      if (calls.company === 1 && callsInFlight < maxCalls) calls.start(call([read], sinceMillis))
+      else queue.add(read)
       schedule()
       return Effect.sync(() => {
         queue.delete(read)
@@ -128,6 +133,8 @@ export const make = Effect.fnUntraced(function* (
       })
     })
 })
+
+const oldestSince = (queue: ReadonlySet<QueuedRead>): number | undefined => queue.values().next().value?.sinceMillis
 
 const areAllContended = (queue: ReadonlySet<QueuedRead>): boolean => {
   for (const { request } of queue) if (request.isContended !== true) return false
@@ -186,17 +193,17 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
     const { cache } = options
     const { indexes, joined } = join(reads)
     const asked = cache.ask(joined)
-    return Effect.flatMap(Effect.exit(options.send(joined, asked)), (exit) => {
-      if (Exit.isSuccess(exit)) {
-        cache.addRead(joined, exit.value, asked)
-        // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first
-        // is delivered.
-        split(reads, indexes, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
-        return Effect.succeed(true)
-      }
-      const isUnavailable = exit.cause.reasons.some((reason) => reason._tag === "Fail" && isStoreFailure(reason.error))
+    const onSuccess = (all: ReadReply & CacheUpdate) => {
+      cache.addRead(joined, all, asked)
+      // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first
+      // is delivered.
+      split(reads, indexes, all, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
+      return Effect.succeed(true)
+    }
+    const onFailure = (cause: Cause.Cause<StoreError>) => {
+      const isUnavailable = cause.reasons.some((reason) => reason._tag === "Fail" && isStoreFailure(reason.error))
       if (reads.length === 1 || isUnavailable) {
-        for (const read of reads) finish(read, Exit.failCause(exit.cause))
+        for (const read of reads) finish(read, Exit.failCause(cause))
         return Effect.succeed(!isUnavailable)
       }
       const half = reads.length >> 1
@@ -205,7 +212,8 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
         Effect.forEach(halves, (part) => send(options, part), { concurrency: 2, discard: true }),
         true
       )
-    })
+    }
+    return Effect.matchCauseEffect(options.send(joined, asked), { onSuccess, onFailure })
   })
 
 /** For each key and each range of some reads, in their order, its index in the request of their call. */
@@ -249,13 +257,14 @@ const split = (
   cache: ReadCache
 ): ReadonlyArray<ReadReply> => {
   const { version } = all
-  const changedSince = new Map<Version, ReadReply["changed"]>()
+  let changedSince: Map<Version, ReadReply["changed"]> | undefined
   let cellCount = 0
   let rangeCount = 0
   return reads.map(({ request: { at, keys, ranges: asked } }) => {
     const cells = indexes === undefined ? all.cells : keys.map(() => all.cells[indexes.keys[cellCount++]!])
     const ranges = indexes === undefined ? all.ranges : asked.map(() => all.ranges[indexes.ranges[rangeCount++]!]!)
     if (at === undefined || at === version) return { version, cells, ranges }
+    changedSince ??= new Map()
     if (!changedSince.has(at)) {
       const changed = cache.changedKeys(at, version)
       changedSince.set(at, changed === "unknown" ? changed : [...changed])

@@ -1,6 +1,6 @@
 /**
  * Reports the work of the transaction engine to Effect's metrics: attempts, commits, conflicts and waits. The engine
- * keeps plain counters. It copies them to the metrics with every batch and conflict, or else every
+ * keeps plain counters. It copies them to the metrics with every conflict, or else every
  * `transactionsPerReport` transactions, so a transaction without conflict only pays for an increment.
  */
 import * as Context from "effect/Context"
@@ -9,8 +9,11 @@ import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
 
-/** Number of transactions between two reports, if there is neither a batch nor a conflict. */
+/** Number of transactions between two reports, if there is no conflict. */
 const transactionsPerReport = 256
+
+/** A quiet process would take long to reach that number. So a batch reports once in this time, in milliseconds. */
+const batchReportMillis = 1_000
 
 /** Number of keys with a conflict count of their own. Further keys count as "other" until the process ends. */
 const maxConflictKeys = 256
@@ -76,6 +79,8 @@ export class EngineMetrics {
   private readonly context: Context.Context<never>
   private readonly stats: EngineStats
   private readonly reported = { attempts: 0, commits: 0, readOnly: 0, waits: 0 }
+  private readonly unreportedBatches: Array<{ readonly requests: number; readonly millis: number }> = []
+  private nextReportMillis = Number.NEGATIVE_INFINITY
   private readonly conflictsByKey: Counters
 
   constructor(stats: EngineStats, context: Context.Context<never>) {
@@ -95,10 +100,11 @@ export class EngineMetrics {
     if (stats.commits + stats.readOnly - reported.commits - reported.readOnly >= transactionsPerReport) this.report()
   }
 
-  /** Called after a batch. */
-  batch(requests: number, millis: number): void {
-    batchSize.updateUnsafe(requests, this.context)
-    commitMillis.updateUnsafe(millis, this.context)
+  /** Called after a batch that was sent at the monotonic time `sentMillis`, and took `millis`. */
+  batch(requests: number, sentMillis: number, millis: number): void {
+    this.unreportedBatches.push({ requests, millis })
+    if (sentMillis < this.nextReportMillis) return this.counted()
+    this.nextReportMillis = sentMillis + batchReportMillis
     this.report()
   }
 
@@ -124,6 +130,10 @@ export class EngineMetrics {
 
   report(): void {
     const { stats, reported } = this
+    for (const { millis, requests } of this.unreportedBatches.splice(0)) {
+      batchSize.updateUnsafe(requests, this.context)
+      commitMillis.updateUnsafe(millis, this.context)
+    }
     const addTo = (counter: Metric.Counter<number>, name: keyof typeof reported): void => {
       const increase = stats[name] - reported[name]
       if (increase === 0) return

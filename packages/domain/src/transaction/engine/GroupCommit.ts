@@ -17,6 +17,8 @@ import * as Option from "effect/Option"
 import type { CommitRequest, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { Calls } from "../../backend/Calls.ts"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
 import { deservesCall, maxBatchesInFlight } from "../../backend/callsInFlight.ts"
 import { closedError } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -43,9 +45,14 @@ import { invariant } from "../../core/invariant.ts"
 /** Backoff after an overloaded server has refused a batch, in milliseconds. */
 const overloadBackoffMillis = 50
 
-const startImmediately = { startImmediately: true }
+/** Half of the usual company is worth a call of its own from so many commits on. */
+const minHalfLength = 4
 
 const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
+
+/** Whether a commit has only writes that may pass those of another batch (`BatchFootprint.ts`). */
+const mayPass = ({ writes }: PendingCommit): boolean =>
+  writes.every(({ _tag }) => _tag === "Add" || _tag === "Append" || _tag === "Take")
 
 export class GroupCommit {
   private readonly engine: StoreClient
@@ -59,11 +66,9 @@ export class GroupCommit {
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
-  /**
-   * Whether this process seems to have a single writer: the last batch had one commit, and no other commit arrived
-   * while that batch was in flight.
-   */
-  private isAlone = false
+  /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
+  private isCallerSending = false
+  private readonly calls: Calls
   /** How long the last batches took on average, in milliseconds. */
   batchMillis = 0
   /**
@@ -83,13 +88,14 @@ export class GroupCommit {
   constructor(engine: StoreClient, onStop: () => void) {
     this.onStop = onStop
     this.engine = engine
+    this.calls = new Calls(engine.context)
     const { maxQueueMillis } = engine.backend.capabilities
     this.throttle = maxQueueMillis === undefined ? undefined : new CommitThrottle(maxQueueMillis, engine.clock)
   }
 
   /**
    * Queues the commit of an attempt. Without writes, it only checks that what the attempt read is still valid. Returns
-   * the conflict instead if an earlier commit has overwritten one of the reads.
+   * the conflict instead if an earlier commit has overwritten one of the reads. The caller must then call `flush`.
    */
   enqueue(attempt: AttemptState, writes: ReadonlyArray<Write>, atMillis: number): PendingCommit | Stale {
     const { speculativeReads } = this
@@ -128,7 +134,9 @@ export class GroupCommit {
    * they are acknowledged.
    */
   enqueueJournal(journal: Journal): PendingCommit {
-    return this.push(new PendingCommit(++this.speculativeReads.position, -1, journal))
+    const pending = this.push(new PendingCommit(++this.speculativeReads.position, -1, journal))
+    this.flush()
+    return pending
   }
 
   private push(pending: PendingCommit): PendingCommit {
@@ -144,12 +152,6 @@ export class GroupCommit {
     }
     this.throttle?.queued(pending)
     this.queue.push(pending)
-    if (this.wakeSender !== undefined && !this.isRecording) {
-      // This is the middle of a transaction's step, before that transaction observes its commit. So even a single
-      // writer must wait for the next turn.
-      this.isAlone = false
-      this.wakeIfDue()
-    }
     return pending
   }
 
@@ -262,27 +264,50 @@ export class GroupCommit {
 
   // Sending -----------------------------------------------------------------------------------------------------------
 
-  /** Sends batches as long as the store is open. */
-  readonly run: Effect.Effect<void> = Effect.suspend(() =>
-    Effect.forever(
-      Effect.andThen(
-        this.waitForCommits,
-        Effect.suspend(() => this.sendBatch())
-      ),
-      { disableYield: true }
-    ).pipe(this.orStop)
-  )
+  /** Sends the queue at once if a wait would gain nothing. Otherwise leaves it to the fiber of `run`. */
+  flush(): void {
+    if (this.isComplete && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
+      this.isCallerSending = true
+      try {
+        this.sendBatch()
+      } catch (defect) {
+        this.stop(defect)
+      }
+      this.isCallerSending = false
+    }
+    if (!this.isRecording) this.wakeIfDue()
+  }
+
+  /**
+   * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
+   * this process would work in turns. But a second batch only pays if it needs no sync, and need not wait for the first.
+   */
+  private get isComplete(): boolean {
+    const { company } = this.calls
+    if (company === 1) return this.openCount === 1
+    const { length } = this.queue
+    if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
+    const { capabilities, hasTurn } = this.engine.backend
+    return capabilities.durability === "memory" && hasTurn === undefined && this.queue.every(mayPass)
+  }
+
+  /** Sends the batches that no caller sends, as long as the store is open. */
+  readonly run: Effect.Effect<void> = Effect.suspend(() => {
+    const backOff = Effect.map(Effect.sleep(overloadBackoffMillis), () => void (this.mustBackOff = false))
+    const send = Effect.sync(() => this.sendBatch())
+    return Effect.flatMap(this.waitForCommits, () => (this.mustBackOff ? backOff : send)).pipe(
+      Effect.forever({ disableYield: true }),
+      this.orStop,
+      Effect.ensuring(this.calls.interruptAll)
+    )
+  })
 
   /**
    * Waits until a batch is due, and then until a turn of the event loop brings no further commit. So concurrent
    * transactions share a batch.
-   *
-   * A turn takes about a tenth of a commit on a Redis server. A single writer (`isAlone`) would pay that for nothing,
-   * so its commit is sent without the wait.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
-    const { length } = this.queue
-    if (this.isDue) return this.isAlone && length === 1 ? Effect.void : this.waitWhileGrowing(length)
+    if (this.isDue) return this.waitWhileGrowing(this.queue.length)
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
     })
@@ -318,13 +343,9 @@ export class GroupCommit {
   }
 
   /** Sends the front of the queue as a batch, and does not wait for the reply. */
-  private sendBatch(): Effect.Effect<unknown> {
-    if (this.mustBackOff) {
-      this.mustBackOff = false
-      return Effect.sleep(overloadBackoffMillis)
-    }
+  private sendBatch(): void {
     if (this.throttle !== undefined) this.refuseLate(this.throttle)
-    if (!this.isDue) return Effect.void
+    if (!this.isDue) return
     const length = nextBatchLength(this.queue, this.engine.limits, this.throttle?.maxBatchLength)
     const knownVersion = Math.max(this.noticedVersion, this.speculativeReads.version)
     const footprint =
@@ -332,7 +353,7 @@ export class GroupCommit {
     const earlier = this.inFlight.findLast((batch) => footprint!.dependsOn(batch.footprint))
     if (earlier !== undefined) {
       earlier.blocksQueue = true
-      return Effect.void
+      return
     }
     const { commits, refused, requests } = this.makeRequests(this.queue.slice(0, length))
     this.queue.splice(0, length)
@@ -342,9 +363,7 @@ export class GroupCommit {
     if (batch !== undefined) this.inFlight.push(batch)
     this.sentCount += commits.length
     if (refused.length > 0) this.notifyAll(refused)
-    return batch === undefined
-      ? Effect.void
-      : Effect.forkChild(this.orStop(this.send(batch, requests)), startImmediately)
+    if (batch !== undefined) this.calls.start(this.orStop(this.send(batch, requests)))
   }
 
   /** Calls the store, and ends when the batch has its answers. */
@@ -353,19 +372,21 @@ export class GroupCommit {
     const { length } = requests
     engine.stats.batches++
     engine.stats.batchedRequests += length
-    const sentNanos = engine.clock.monotonicTimeNanosUnsafe()
+    const sentMillis = monotonicMillis(engine.clock)
     const answered = (answers: ReadonlyArray<Answer>): Effect.Effect<void> => {
-      const millis = Number(engine.clock.monotonicTimeNanosUnsafe() - sentNanos) / 1e6
+      const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8
-      engine.metrics.batch(length, millis)
+      engine.metrics.batch(length, sentMillis, millis)
       this.recordInOrder(batch, answers)
       return Effect.void
     }
-    return Effect.flatMap(Effect.exit(engine.backend.commit(requests)), (exit) => {
+    const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): Effect.Effect<void> => {
+      // The store has answered synchronously. The caller does not wait yet, so an interruption could lose what it takes.
+      if (this.isCallerSending) return Effect.flatMap(Effect.yieldNow, () => handle(exit))
       // The engine has stopped meanwhile, and has given each commit an outcome.
       if (batch.last.isResolved) return Effect.void
       if (Exit.isSuccess(exit) && exit.value.length === length) {
-        throttle?.answered(length, Number(sentNanos) / 1e6, this.queue[0]?.queuedMillis, sentCount)
+        throttle?.answered(length, sentMillis, this.queue[0]?.queuedMillis, sentCount)
         return answered(exit.value)
       }
       batch.blocksQueue = true
@@ -378,6 +399,10 @@ export class GroupCommit {
         this.mustBackOff = true
       }
       return answered(requests.map(() => ({ _tag: "Failed", error })))
+    }
+    return Effect.matchCauseEffect(engine.backend.commit(requests), {
+      onSuccess: (replies) => handle(Exit.succeed(replies)),
+      onFailure: (cause) => handle(Exit.failCause(cause))
     })
   }
 
@@ -457,7 +482,8 @@ export class GroupCommit {
       resolvedBelow,
       base: base >= 0 ? base : Math.max(engine.lastVersion, 0),
       atMillis: atMillis < 0 ? nowMillis : atMillis,
-      ...checks,
+      reads: checks.reads,
+      ranges: checks.ranges,
       writes,
       durability
     }
@@ -488,8 +514,8 @@ export class GroupCommit {
     if (this.isRecording) return
     this.isRecording = true
     for (let batch = this.inFlight[0]; batch?.answers !== undefined; batch = this.inFlight[0]) {
+      this.calls.observe(this.openCount)
       this.sentCount -= batch.commits.length
-      this.isAlone = batch.commits.length === 1 && this.openCount === 0
       this.recordOutcomes(batch.commits, batch.answers)
       this.inFlight.shift()
       this.notifyAll(batch.commits)

@@ -103,6 +103,7 @@ export const submit = (
     engine.streamStarts.noteCommit(pending)
     engine.reporter?.onCommit?.()
     transaction.options.onQueued?.()
+    groupCommit.flush()
     return Effect.suspend(() => {
       if (groupCommit.withdraw(pending)) return Effect.void
       requeueAtEnd()

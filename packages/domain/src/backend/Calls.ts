@@ -1,0 +1,49 @@
+/**
+ * Starts the calls of a store, and knows how much company a request usually has.
+ *
+ * Concurrent requests share a call if the first one waits for a turn of the event loop. A lone request would wait for
+ * nothing, so its caller starts the call at once.
+ *
+ * Even that call has a fiber of its own. It must outlive an interrupted caller, must end when the store closes, and must
+ * not see the caller's services, such as a SQL transaction or a `TestClock`.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+
+/** With each observation, `company` falls to this share at most. So a pair is forgotten after 3 lone requests. */
+const companyDecay = 7 / 8
+
+const hasEnded = (fiber: Fiber.Fiber<unknown, unknown>): boolean => fiber.pollUnsafe() !== undefined
+
+export class Calls {
+  private readonly fork: <A, E>(call: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
+  /** A new call takes the place of one that has ended. A `Set` would allocate its table again and again. */
+  private readonly fibers: Array<Fiber.Fiber<unknown, unknown>> = []
+  /** A process often begins with a burst, so it expects company at first. */
+  private recentPeak = 2
+
+  constructor(context: Context.Context<never>) {
+    this.fork = Effect.runForkWith(context)
+  }
+
+  /** How many requests were lately open at once. */
+  get company(): number {
+    return Math.round(this.recentPeak)
+  }
+
+  /** Notes how many requests wait or are in flight now. */
+  observe(open: number): void {
+    this.recentPeak = Math.max(1, open, this.recentPeak * companyDecay)
+  }
+
+  /** Runs a call until it first waits, and then returns. */
+  start<A, E>(call: Effect.Effect<A, E>): Fiber.Fiber<A, E> {
+    const fiber = this.fork(call)
+    const ended = this.fibers.findIndex(hasEnded)
+    this.fibers[ended < 0 ? this.fibers.length : ended] = fiber
+    return fiber
+  }
+
+  readonly interruptAll: Effect.Effect<void> = Effect.suspend(() => Fiber.interruptAll(this.fibers))
+}
