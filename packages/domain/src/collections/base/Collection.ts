@@ -28,7 +28,7 @@ import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import type { Opening } from "../../transaction/run/OperationSpec.ts"
+import type { FirstReads, Opening } from "../../transaction/run/OperationSpec.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { KeySpan } from "../../transaction/scan.ts"
 import { Store } from "../../transaction/Store.ts"
@@ -211,10 +211,15 @@ export class Collection<A> {
    * Makes an operation of this collection. A codec that runs as an effect stops `run`, which then runs again. So `run`
    * must encode and decode before it writes, or the writes of the stopped run would remain.
    */
-  operation<B>(label: string, run: (tx: TxView) => B, opening = this.opening): Effect.Effect<B, StoreError, any> {
+  operation<B>(
+    label: string,
+    run: (tx: TxView) => B,
+    opening = this.opening,
+    firstReads?: FirstReads
+  ): Effect.Effect<B, StoreError, any> {
     const { effects } = this.values
     if (effects !== undefined) return effects.operation(this.store, label, run, opening)
-    const operation = Operation.make(this.store, label, run, opening)
+    const operation = Operation.make(this.store, label, run, opening, firstReads)
     const { indexes } = this.#hooks
     if (indexes === undefined) return operation
     const again = () => Effect.andThen(indexes.catchUp(), this.operation(label, run, opening))
@@ -332,7 +337,7 @@ export class Collection<A> {
 
   /** The given value, or `undefined` if it has expired. */
   unlessExpired(tx: TxView, value: Value | undefined): Value | undefined {
-    return value === undefined || expiryOf(value) === undefined || !this.isExpired(tx, value) ? value : undefined
+    return value === undefined || !this.isExpired(tx, value) ? value : undefined
   }
 
   /** Whether a value has expired. If so, schedules its removal. */

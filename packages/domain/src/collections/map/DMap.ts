@@ -306,7 +306,13 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return value === undefined ? Option.none() : Option.some(this.base.values.decode(tx, value, cellKey))
   }
 
-  readonly get = (key: K) => this.base.operation("get", (tx) => this.base.read(tx, this.cellKey(key)))
+  readonly get = (key: K) =>
+    this.base.operation(
+      "get",
+      (tx) => this.base.read(tx, this.cellKey(key)),
+      this.base.opening,
+      () => ({ keys: [this.cellKey(key)], ranges: [] })
+    )
 
   readonly getMany = (keys: Iterable<K>) => {
     const given = Array.from(keys)

@@ -15,6 +15,7 @@ import { cellKindsOf, cellPrefix, type Generation } from "../../core/commits/Gen
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
+import type { FirstReads } from "../../transaction/run/OperationSpec.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
@@ -116,12 +117,17 @@ export class MapIndexes<K, V> {
   }
 
   /** Makes an operation that reads an index or a total. If it throws `outdatedIndex`, it runs again after a catch-up. */
-  reading<A>(name: string, label: string, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+  reading<A>(
+    name: string,
+    label: string,
+    run: (tx: TxView) => A,
+    firstReads?: FirstReads
+  ): Effect.Effect<A, StoreError, any> {
     const { base } = this
-    if (!this.#totals.includes(name)) return base.operation(label, run)
+    if (!this.#totals.includes(name)) return base.operation(label, run, base.opening, firstReads)
     const again = () => Effect.andThen(this.catchUp(name), this.reading(name, label, run))
     return Effect.catchIf(
-      Operation.make(base.store, label, run, base.opening),
+      Operation.make(base.store, label, run, base.opening, firstReads),
       (error) => error === outdatedIndex,
       again
     )

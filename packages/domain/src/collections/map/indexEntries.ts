@@ -230,7 +230,8 @@ export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, li
  * entry of the map.
  */
 export const firstNotes = (index: Index): CellRange => ({
-  ...rangeWithin(index.changedEntries),
+  start: index.changedEntries,
+  end: prefixEnd(index.changedEntries),
   limit: maxIndexWrites + 1
 })
 
@@ -241,6 +242,7 @@ export const firstNotes = (index: Index): CellRange => ({
 export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
   const read = (limit: number | undefined): ReadonlyArray<ReadEntry> => {
     const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
+    if (entrySuffixes.length === 0) return []
     const entries = readEntries(index, tx, entrySuffixes, maxWrites, onUnreadable)
     if (entries.length < entrySuffixes.length) throw outdatedIndex
     return entries.length === limit ? read(undefined) : entries

@@ -4,6 +4,7 @@ import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import type { Reads } from "../../transaction/engine/reads/Fetched.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { type Range, rangeOf } from "../../schema/KeyRange.ts"
@@ -53,16 +54,24 @@ export const read = <K, V, P extends Plan, A>(
   planOf: (index: IndexCells<K, V>) => P,
   run: (reading: Reading<K, V, P>) => A
 ): Effect.Effect<A, StoreError, any> => {
-  // The operation runs again after each fetch, and needs the same plan each time.
-  let planned: { readonly index: IndexCells<K, V>; readonly plan: P } | undefined
-  const operation = (maxWrites: number, keepsWrites: boolean) =>
-    indexes.reading(name, `${name}.${label}`, (tx) => {
-      const used = indexes.usedIn(tx, name)
-      if (used === undefined) throw outdatedIndex
-      if (planned?.index !== used) planned = { index: used, plan: planOf(used) }
-      const { plan } = planned
-      if ("cells" in plan) tx.prefetch([indexes.records.listKey], [firstNotes(used), plan.cells])
-      else tx.prefetch([indexes.records.listKey, ...plan.keys], [firstNotes(used)])
+  // The operation may run again after a fetch, and needs the same plan each time.
+  let planned: { readonly index: IndexCells<K, V>; readonly plan: P; readonly reads: Reads } | undefined
+  const plannedIn = (tx: TxView) => {
+    const index = indexes.usedIn(tx, name)
+    if (index === undefined) throw outdatedIndex
+    if (planned?.index === index) return planned
+    const plan = planOf(index)
+    const { listKey } = indexes.records
+    const reads =
+      "cells" in plan
+        ? { keys: [listKey], ranges: [firstNotes(index), plan.cells] }
+        : { keys: [listKey, ...plan.keys], ranges: [firstNotes(index)] }
+    return (planned = { index, plan, reads })
+  }
+  const operation = (maxWrites: number, keepsWrites: boolean) => {
+    const body = (tx: TxView) => {
+      const { plan, reads } = plannedIn(tx)
+      tx.prefetch(reads.keys, reads.ranges)
       const index = indexes.ready(tx, name)
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {
@@ -72,7 +81,9 @@ export const read = <K, V, P extends Plan, A>(
       const result = run({ tx, index, plan, unreadable })
       if (!keepsWrites) tx.undoWrites()
       return result
-    })
+    }
+    return indexes.reading(name, `${name}.${label}`, body, (tx) => plannedIn(tx).reads)
+  }
   return Effect.withFiber((fiber) =>
     attemptOf(fiber) === undefined
       ? Effect.catchIf(operation(maxIndexWrites, true), isDenial, () => operation(maxIndexWrites, false))

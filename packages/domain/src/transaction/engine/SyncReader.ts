@@ -2,6 +2,9 @@
  * Reads from a store in memory for a transaction, so that everything it reads belongs to one state of the store. Also
  * defines `Reader`, the interface that the reader for all other stores has, too.
  */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Reads } from "./reads/Fetched.ts"
 import type { SyncLane } from "../../backend/Backend.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
@@ -12,6 +15,8 @@ import type { KeyQueues } from "./KeyQueues.ts"
 import { typeId } from "../../core/typeId.ts"
 
 export interface Reader {
+  /** Returns what an attempt that has read nothing must wait for before it makes these reads, if anything. */
+  fetchFirst?(attempt: AttemptState, reads: Reads): Effect.Effect<void, StoreError> | undefined
   /** Loads `entry.base` from the attempt's snapshot, or throws `suspend` or `restart`. */
   readonly cell: (attempt: AttemptState, entry: JournalEntry) => void
   /** Returns the stored entries of a range in the attempt's snapshot, or throws `suspend` or `restart`. */

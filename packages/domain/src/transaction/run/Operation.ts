@@ -10,7 +10,7 @@ import * as Effectable from "effect/Effectable"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../engine/Engine.ts"
-import { labelOf, type Opening, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
+import { type FirstReads, labelOf, type Opening, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
 import { outsideTransactions } from "./outsideTransactions.ts"
 import { attemptOf, engineOf, inOtherEngine, refuseOtherVersion } from "./currentAttempt.ts"
 import { runAlone } from "./runTransaction.ts"
@@ -53,11 +53,13 @@ function OperationImpl(
   label: string,
   run: (tx: TxView) => unknown,
   opening: Opening<any> | undefined,
-  durability: Durability | undefined
+  durability: Durability | undefined,
+  firstReads?: FirstReads
 ): void {
   this.store = store
   this.label = label
   this.run = run
+  this.firstReads = firstReads
   this.opening = opening
   this.durability = durability
 }
@@ -69,7 +71,8 @@ const Impl = OperationImpl as unknown as new <A>(
   label: string,
   run: (tx: TxView) => A,
   opening: Opening<any> | undefined,
-  durability: Durability | undefined
+  durability: Durability | undefined,
+  firstReads?: FirstReads
 ) => OperationEffect<A>
 
 /**
@@ -82,11 +85,12 @@ export const make = <Id, A>(
   store: StoreKey<Id>,
   label: string,
   run: (tx: TxView) => A,
-  opening?: Opening<Id>
+  opening?: Opening<Id>,
+  firstReads?: FirstReads
 ): Effect.Effect<A, StoreError, Id> =>
   // The cast is right: one class serves all stores, so its type has R = unknown. The key `store` says which store this
   // operation needs.
-  new Impl(store, label, run, opening, undefined) as Effect.Effect<A, StoreError, any>
+  new Impl(store, label, run, opening, undefined, firstReads) as Effect.Effect<A, StoreError, any>
 
 /**
  * Like `make`, for writes that may be lost in a power cut together with the process that made them. Where the store

@@ -2,6 +2,7 @@
 import type * as Effect from "effect/Effect"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Reads } from "../engine/reads/Fetched.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { WriteFence } from "../engine/writeFences.ts"
 import type { TxView } from "./TxView.ts"
@@ -25,11 +26,21 @@ export interface Opening<Id> {
   openedIn: object | undefined
 }
 
+/**
+ * Returns what an operation reads first, without reading. If the operation is a transaction of its own, the engine
+ * fetches that before it runs the operation. Otherwise the first read would throw, and the operation would run again.
+ *
+ * Don't name a key that the operation then writes. It would miss a commit of this process that is queued during the
+ * fetch, and conflict with that.
+ */
+export type FirstReads = (tx: TxView) => Reads
+
 export interface OperationSpec<A> {
   readonly store: StoreKey<any>
   /** Name of the operation. `labelOf` adds the collection. */
   readonly label: string
   readonly run: (tx: TxView) => A
+  readonly firstReads: FirstReads | undefined
   /** What to do once per store before the first operation. */
   readonly opening: Opening<any> | undefined
   /**

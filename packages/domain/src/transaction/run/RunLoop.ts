@@ -55,7 +55,7 @@ export class RunLoop<A, E, R> {
   private run(attempt: Attempt): Effect.Effect<A, E | StoreError, R> {
     const { body, transaction } = this
     const { context, fiber, number } = transaction
-    if (number === 1 && transaction.consistsOf(body)) return attempt.perform(body.run, fiber, body.opening)
+    if (number === 1 && transaction.consistsOf(body)) return attempt.performAlone(body)
     enterAttempt(fiber, context, attempt)
     return body
   }
