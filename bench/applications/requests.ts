@@ -23,19 +23,36 @@ const requests: Readonly<Record<Request, { readonly peer: string; readonly goal:
 }
 const names = Object.keys(requests) as ReadonlyArray<Request>
 
-/** The same processes serve all kinds of request, one kind after the other. So each kind needs less time to warm up. */
+/**
+ * V8 optimizes a function after a number of calls, so a warm-up by time would favour the faster system. Each process makes
+ * so many requests before the early measurement, and so many more before the one that counts.
+ */
+const WARM_UP_REQUESTS = { early: 2000, further: 10_000 }
+
+const p50Millis = ({ details }: Measure): number => details!["p50Millis"]!
+
+/** The same processes serve all kinds of request, one kind after the other. */
 const measuring =
-  (system: System, warmUps: number) =>
+  (system: System) =>
   (seconds: number, scale: number): Promise<Parts> =>
     onSystem({ system, appendfsync: "everysec" }, ({ address, counts }) =>
       withChildren<Api, Parts>({ program, settings: address, count: PROCESSES }, async (children) => {
+        const warmUp = (times: number) =>
+          Promise.all(children.map((child) => child.call("warmUp", names, times * scale)))
+        const measure = (name: Request) => {
+          const each = children.map((child) => (plan: Plan) => child.call("run", { ...plan, pauseMillis: 4 }, name))
+          return rateOfCallers(each, counts, { seconds: seconds / 2, scale: 0, callers: PROCESSES })
+        }
         await children[0]!.call("load")
+        await warmUp(WARM_UP_REQUESTS.early)
+        const early = new Map<Request, number>()
+        for (const name of names) early.set(name, p50Millis(await measure(name)))
+        await warmUp(WARM_UP_REQUESTS.further)
         const parts: Record<string, Measure> = {}
         for (const name of names) {
-          const each = children.map((child) => (plan: Plan) => child.call("run", { ...plan, pauseMillis: 4 }, name))
-          const load = { seconds: seconds / 2, scale: scale * warmUps, callers: PROCESSES }
-          const measure = await rateOfCallers(each, counts, load)
-          parts[name] = { ...measure, value: measure.details!["p50Millis"]! * 1000 }
+          const warm = await measure(name)
+          const details = { ...warm.details, earlyP50Millis: early.get(name)! }
+          parts[name] = { ...warm, details, value: p50Millis(warm) * 1000 }
         }
         const { session: _, ...done } = sum(await Promise.all(children.map((child) => child.call("acknowledged"))))
         assert.deepEqual(await children[0]!.call("stored"), done)
@@ -43,8 +60,8 @@ const measuring =
       })
     )
 
-const weft = measuring("Redis", 0.8)
-const peers = measuring("ioredis", 0.3)
+const weft = measuring("Redis")
+const peers = measuring("ioredis")
 
 export const workloads: ReadonlyArray<Workload> = names.map((part) => ({
   name: `Redis, ${part}`,

@@ -55,7 +55,11 @@ const weft = async (address: Address): Promise<Service> => {
     count: () => run(views.increment),
     addJob: () => run(mails.add(mail)),
     consume: async (key) => limit.limit - (await run(limiter.consume({ ...limit, key: `key ${key}` }))).remaining,
-    deposit: (account) => run(Lock.write(`/accounts/${account}`).withLock(balances.modify(account, (n) => n + 1))),
+    deposit: (account) => {
+      // A lock usually protects work that Weft can't look into, so the benchmark hides that this is one operation.
+      const work = Effect.suspend(() => balances.modify(account, (n) => n + 1))
+      return run(Lock.write(`/accounts/${account}`).withLock(work))
+    },
     totals: async () => ({
       counter: await run(views.get),
       job: (await run(mails.counts)).waiting,
@@ -120,15 +124,18 @@ export type Request = keyof typeof requests
 
 const acknowledged: Record<string, number> = {}
 
+const once = async (name: Request): Promise<void> => {
+  await requests[name]()
+  acknowledged[name] = (acknowledged[name] ?? 0) + 1
+}
+
 const api = {
   load: async () => void (await service.load()),
-  run: (plan: Plan, name: Request) => {
-    const once = async () => {
-      await requests[name]()
-      acknowledged[name] = (acknowledged[name] ?? 0) + 1
-    }
-    return runCallers(plan, once, service.counts)
+  /** Makes so many requests, of these kinds in turn. */
+  warmUp: async (names: ReadonlyArray<Request>, times: number) => {
+    for (let i = 0; i < times; i++) await once(names[i % names.length]!)
   },
+  run: (plan: Plan, name: Request) => runCallers(plan, () => once(name), service.counts),
   /** The counts for each of so many requests, one after the other. The first request also opens its collections. */
   count: async (name: Request, times: number): Promise<Counts> => {
     await requests[name]()
