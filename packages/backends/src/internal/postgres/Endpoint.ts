@@ -114,20 +114,25 @@ class WatchedSocket {
     this.watch.begin()
   }
 
-  private readonly begin = Effect.sync(() => {
-    this.hasCalled = true
-    this.answeredBytes = this.socket.bytesWritten ?? 0
-    this.watch.begin()
-  })
+  endHandshake(): void {
+    this.watch.end()
+  }
 
-  readonly end = Effect.sync(() => this.watch.end())
-
-  readonly watched: Connection["watched"] = (call) =>
-    Effect.acquireUseRelease(
-      this.begin,
-      () => call,
-      () => this.end
-    )
+  readonly watched: Connection["watched"] = (call) => {
+    // An interruption can come after the finalizer is in place, and before the call begins.
+    let hasBegun = false
+    const begun = Effect.suspend(() => {
+      hasBegun = this.hasCalled = true
+      this.answeredBytes = this.socket.bytesWritten ?? 0
+      this.watch.begin()
+      return call
+    })
+    return Effect.onExitPrimitive(begun, () => {
+      if (hasBegun) this.watch.end()
+      hasBegun = false
+      return undefined
+    })
+  }
 }
 
 /** `label` names the server in the log. */
@@ -170,10 +175,10 @@ export const make = Effect.fnUntraced(function* (configs: Configs, label: string
     }
     const made = yield* pg.make({ ...config, applicationName: listenerName ?? config.applicationName, stream })
     const driver: PgConnection.PgConnection = listenerName === undefined ? made : yield* made.pin
-    const { end, socket, tag, watched }: WatchedSocket = opened!
+    const { socket, tag, watched }: WatchedSocket = opened!
     const connection: Connection = { driver, tag, watched }
     socket.once("close", () => onClose?.(connection))
-    yield* end
+    opened!.endHandshake()
     return connection
   })
   const endpoint: Endpoint = {

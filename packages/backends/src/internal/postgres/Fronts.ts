@@ -8,7 +8,7 @@
  * front back to it. This class does that as far as the read cache knows the keys, and `firstPossibleKey` for the rest.
  */
 import type { ReadCache } from "@weft/domain/BackendKit"
-import type { CommitRequest, Range, ReadReply, Reply } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest, Committed, Range, ReadReply } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { sourceOf } from "@weft/domain/core/commits/Writes"
 import * as InboxCells from "@weft/domain/core/InboxCells"
@@ -59,15 +59,13 @@ export class Fronts {
     })
   }
 
-  addCommits(requests: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply>): void {
-    replies.forEach((reply, i) => {
-      if (reply._tag !== "Committed" || reply.taken === undefined) return
-      const takes = requests[i]!.writes.filter((write) => write._tag === "Take")
-      reply.taken.forEach(([first], n) => {
-        const take = takes[n]!
-        // The request's own changes count as later ones, because it may have written in the range after the take.
-        this.add(take.from, first === undefined ? prefixEnd(take.from) : sourceOf(take, first.key), reply.version - 1)
-      })
+  addCommit({ writes }: CommitRequest, { taken, version }: Committed): void {
+    if (taken === undefined) return
+    const takes = writes.filter((write) => write._tag === "Take")
+    taken.forEach(([first], n) => {
+      const take = takes[n]!
+      // The request's own changes count as later ones, because it may have written in the range after the take.
+      this.add(take.from, first === undefined ? prefixEnd(take.from) : sourceOf(take, first.key), version - 1)
     })
   }
 

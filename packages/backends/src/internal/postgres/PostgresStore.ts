@@ -1,6 +1,7 @@
 /** The calls of one store to the SQL functions of its schema, and what the process learns from their responses. */
 import * as Effect from "effect/Effect"
 import * as FiberHandle from "effect/FiberHandle"
+import { memoize } from "effect/Function"
 import { type CacheRequest, type CacheUpdate, epochAfter, ReadCache, type StoreClock } from "@weft/domain/BackendKit"
 import type * as Commit from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
@@ -44,6 +45,24 @@ const receiptRetryMillis = 5000
 type Replies = Effect.Effect<ReadonlyArray<Commit.Reply>, StoreError>
 
 type Statement = readonly [sql: string, params: ReadonlyArray<unknown>]
+
+/** `CALL` wants a placeholder for each result. */
+const committing = (name: string, args: string) =>
+  `call ${name}(${args}, false${", null".repeat(commitResults.length)})`
+
+const reading = (name: string, args: string) =>
+  `select *, date_part('epoch', clock_timestamp()) as seconds from ${name}(${args})`
+
+/** How a statement calls each routine of the schema. */
+const routines = {
+  commit_batch: committing,
+  commit_changes: committing,
+  commit_with_sql: (name: string, args: string) => `select * from ${name}(${args})`,
+  read_cells: reading,
+  read_log: reading
+}
+
+type Routine = keyof typeof routines
 
 type Column<A> = ReadonlyArray<A> | null
 
@@ -100,10 +119,11 @@ export class PostgresStore {
   readonly namespace: string
   readonly cache = new ReadCache()
   /** Called when a call has changed cells, or has found a higher version than any before. `own` has the changed channels. */
-  onNewVersion: (own: ReadonlySet<Channel> | "all") => void = () => {}
+  onNewVersion: ((own: ReadonlySet<Channel> | "all") => void) | undefined = undefined
   isClosed = false
   private readonly options: Options
   private readonly settings: string
+  private readonly statements = new Map<Routine, string>()
   private readonly fronts = new Fronts(this.cache)
   private readonly knowledge: Knowledge = { cache: this.cache, frontOf: this.fronts.of }
   private readonly fastPath: CircuitBreaker
@@ -176,35 +196,35 @@ export class PostgresStore {
     return Effect.map(synced, () => version <= this.seen && epochOf(version) === epochOf(this.seen))
   }
 
-  /**
-   * The name of a routine with its arguments, and their values. The first two parameters are the namespace and the version
-   * that was seen. `literals` are further arguments.
-   */
-  invocation(name: string, params: ReadonlyArray<unknown>, literals = ""): Statement {
-    const seconds = `$${params.length + 1}::text::float8`
-    const isSinceStart = `${seconds} >= date_part('epoch', pg_postmaster_start_time())`
-    const seen = `case when ${isSinceStart} then $2::bigint else ${this.schema}.seen_before_start($1, $2, ${seconds}) end`
-    const call = `${this.schema}.${name}(${params.map((_, i) => (i === 1 ? seen : `$${i + 1}`)).join(", ")}${literals})`
-    return [call, [...params, String(this.seenSeconds)]]
-  }
-
-  /** Calls a procedure that commits. `CALL` wants a placeholder for each result. */
-  private commitStatement(name: string, params: ReadonlyArray<unknown>): Statement {
-    const [invocation, values] = this.invocation(name, params, `, false${", null".repeat(commitResults.length)}`)
-    return [`call ${invocation}`, values]
+  /** The first two parameters of each routine are the namespace and the version that was seen. */
+  statement(name: Routine, params: ReadonlyArray<unknown>): Statement {
+    let sql = this.statements.get(name)
+    if (sql === undefined) {
+      const seconds = `$${params.length + 1}::text::float8`
+      const isSinceStart = `${seconds} >= date_part('epoch', pg_postmaster_start_time())`
+      const seen = `case when ${isSinceStart} then $2::bigint else ${this.schema}.seen_before_start($1, $2, ${seconds}) end`
+      sql = routines[name](`${this.schema}.${name}`, params.map((_, i) => (i === 1 ? seen : `$${i + 1}`)).join(", "))
+      this.statements.set(name, sql)
+    }
+    return [sql, [...params, String(this.seenSeconds)]]
   }
 
   /** Sends a call, and learns the server's time from its response. */
-  private query<Row>(call: Statement): Effect.Effect<Response<Row>, CallFailed> {
+  private query<Row, A>(
+    [sql, params]: Statement,
+    toError: (failure: CallFailed) => StoreError,
+    onResponse: (response: Response<Row>) => Effect.Effect<A, StoreError>
+  ): Effect.Effect<A, StoreError> {
     const { clock, server } = this.options
-    return Effect.suspend(() => {
-      const mark = clock.mark()
-      return Effect.map(server.query<Row & { readonly seconds: number | null }>(...call, this.seen < 0), (response) => {
+    const mark = clock.mark()
+    return Effect.matchEffect(server.query<Row & { readonly seconds: number | null }>(sql, params, this.seen < 0), {
+      onFailure: (failure) => Effect.fail(toError(failure)),
+      onSuccess: (response) => {
         const { seconds } = response.rows[0]!
         // The fast path has no results if it gives up.
         if (seconds !== null) clock.observe(Math.floor(seconds * 1000), mark)
-        return response
-      })
+        return onResponse(response)
+      }
     })
   }
 
@@ -233,8 +253,7 @@ export class PostgresStore {
       params: [this.namespace, String(seen), ...cacheParams(asked), this.settings, ...large.params, ...batch],
       accept: (row) => {
         const replies = decodeReplies(row, requests, refused, limits)
-        const own = commitKeysOf(row.change_keys, row.change_versions).map(({ keys }) => keys)
-        this.learn(requests, replies, row, own, seen, asked)
+        this.learn(requests, replies, row, seen, asked)
         return replies
       }
     }
@@ -248,8 +267,7 @@ export class PostgresStore {
   ): Replies {
     const { seen } = this
     const { accept, params } = this.encode(requests, seen, large, changes)
-    const call = this.commitStatement("commit_changes", params)
-    return Effect.flatMap(this.send<CommitRow>(requests, call, false), ({ isResent, rows }) => {
+    return this.send(requests, this.statement("commit_changes", params), false, ({ isResent, rows }) => {
       if (rows[0]!.store_version === null) {
         this.fastPath.failed()
         return this.sendRequests(requests, seen, isResent)
@@ -261,8 +279,7 @@ export class PostgresStore {
 
   private sendRequests(requests: ReadonlyArray<Commit.CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
     const { accept, params } = this.encode(requests, seen, new LargeValues())
-    const call = this.commitStatement("commit_batch", params)
-    return Effect.flatMap(this.send<CommitRow>(requests, call, mayBeCommitted), ({ isResent, rows }) => {
+    return this.send(requests, this.statement("commit_batch", params), mayBeCommitted, ({ isResent, rows }) => {
       const replies = accept(rows[0]!)
       const id = firstId(requests)
       if (id !== undefined) this.knownClient.ofBatches = id.client
@@ -275,17 +292,19 @@ export class PostgresStore {
   }
 
   /** Calls a function that commits. `mayBeCommitted`: an earlier call of these requests has lost its response. */
-  private send<Row>(
+  private send(
     requests: ReadonlyArray<Commit.CommitRequest>,
     call: Statement,
-    mayBeCommitted: boolean
-  ): Effect.Effect<Response<Row>, StoreError> {
+    mayBeCommitted: boolean,
+    onResponse: (response: Response<CommitRow>) => Replies
+  ): Replies {
     if (this.isClosed)
       return Effect.fail(mayBeCommitted ? this.unknown(firstId(requests)!, "the store was closed") : closedError())
-    return Effect.mapError(this.query<Row>(call), (failure) => {
+    const toError = (failure: CallFailed) => {
       const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
       return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
-    })
+    }
+    return this.query(call, toError, onResponse)
   }
 
   private unknown(id: Commit.CommitId, why: string, cause?: unknown): StoreError {
@@ -293,26 +312,25 @@ export class PostgresStore {
     return commitUnknown(message, { ...id, cause })
   }
 
-  /** Updates the read cache after a commit, and wakes the streams of all processes. `own` has the keys of the batch. */
+  /** Updates the read cache after a commit, and wakes the streams of all processes. */
   private learn(
     requests: ReadonlyArray<Commit.CommitRequest>,
     replies: ReadonlyArray<Commit.Reply>,
     row: CommitRow,
-    own: Commit.RecentKeys,
     seen: Version,
     asked: CacheRequest
   ): void {
     const { store_version: version } = row
-    // A request with a known id is answered with the version of its first copy, which may have had other writes.
-    const isNew = replies.map((reply) => reply._tag === "Committed" && reply.version > version - own.length)
-    const ifNew = (_: unknown, i: number) => isNew[i]
-    this.cache.addCommits(requests, replies, updateOf(row, asked, own), asked)
-    this.fronts.addCommits(requests.filter(ifNew), replies.filter(ifNew))
+    const own = commitKeysOf(row.change_keys, row.change_versions)
+    this.cache.addCommits(requests, replies, { version, recent: recentOf(row, asked, own) }, asked)
+    replies.forEach((reply, i) => {
+      // A request with a known id is answered with the version of its first copy, which may have had other writes.
+      if (reply._tag === "Committed" && reply.version > version - own.length) this.fronts.addCommit(requests[i]!, reply)
+    })
     const { announce } = this.options
-    const channels = new Set(own.flat().flatMap(channelsOf))
     if (seen >= 0 && epochOf(version) !== epochOf(seen)) announce(this.namespace, version, "all")
-    else if (own.length > 0 && row.has_listeners) announce(this.namespace, version, channels)
-    this.see(row, channels)
+    else if (own.length > 0 && row.has_listeners) announce(this.namespace, version, channelsIn(own))
+    this.see(row, own)
   }
 
   /** For `ReadBatcher`. */
@@ -323,22 +341,9 @@ export class PostgresStore {
     // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
     const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
     const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
-    const fronts = ranges.map(({ start }) => this.fronts.of(start))
-    const bounds = [
-      ranges.map(({ start }) => bytesOf(start)),
-      fronts.map(({ key }) => bytesOf(key)),
-      arrayText(fronts.map(({ version }) => version)),
-      ranges.map(({ end }) => bytesOf(end))
-    ]
-    const params = [
-      ...cacheParams(asked),
-      keys.map(bytesOf),
-      knownVersions,
-      ...bounds,
-      arrayText(ranges.map(signedLimit))
-    ]
-    return Effect.map(this.call<CellsRow>("read_cells", params), ([first]) => {
-      const row = first!
+    const params = [...cacheParams(asked), keys.map(bytesOf), knownVersions, ...this.rangeParams(ranges)]
+    return this.call("read_cells", params, (rows: ReadonlyArray<CellsRow>) => {
+      const row = rows[0]!
       const cells: Array<Commit.Cell | undefined> = keys.map(() => undefined)
       const found = ranges.map((): Array<Commit.Entry> => [])
       row.found_positions?.forEach((position, i) => {
@@ -346,11 +351,23 @@ export class PostgresStore {
         if (position > 0) cells[position - 1] = cell
         else found[-position - 1]!.push({ key: keyOf(row.found_keys[i]!), cell })
       })
-      this.see(row)
-      const reply = { ...updateOf(row, asked, []), cells, ranges: found }
+      this.see(row, [])
+      const reply = { version: row.store_version, recent: recentOf(row, asked, []), cells, ranges: found }
       this.fronts.addRead(ranges, reply)
       return reply
     })
+  }
+
+  private rangeParams(ranges: ReadonlyArray<Commit.Range>): ReadonlyArray<unknown> {
+    if (ranges.length === 0) return noRanges
+    const fronts = ranges.map(({ start }) => this.fronts.of(start))
+    return [
+      ranges.map(({ start }) => bytesOf(start)),
+      fronts.map(({ key }) => bytesOf(key)),
+      arrayText(fronts.map(({ version }) => version)),
+      ranges.map(({ end }) => bytesOf(end)),
+      arrayText(ranges.map(signedLimit))
+    ]
   }
 
   /** Returns the next commits after `from` that meet an interest, if the log has them. */
@@ -358,7 +375,7 @@ export class PostgresStore {
     const channels = [interests, interests.filter(({ values }) => values)].flatMap((some) =>
       channelParams(some.map(({ channel }) => channel))
     )
-    return Effect.map(this.call<LogRow>("read_log", [String(from), ...channels]), (rows) => {
+    return this.call("read_log", [String(from), ...channels], (rows: ReadonlyArray<LogRow>) => {
       const { last_version: upTo, log_start: trimmedTo, store_version: version } = rows.at(-1)!
       const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
       this.note(rows.at(-1)!)
@@ -367,19 +384,16 @@ export class PostgresStore {
   }
 
   /** Calls a function that reads. If the store is new or may have lost commits, an empty batch opens it first. */
-  private call<Row extends { readonly store_version: Version }>(
-    name: string,
-    params: ReadonlyArray<unknown>
-  ): Effect.Effect<ReadonlyArray<Row>, StoreError> {
+  private call<Row extends Stamp, A>(
+    name: Routine,
+    params: ReadonlyArray<unknown>,
+    decode: (rows: ReadonlyArray<Row>) => A
+  ): Effect.Effect<A, StoreError> {
     if (this.isClosed) return Effect.fail(closedError())
-    const [invocation, values] = this.invocation(name, [this.namespace, String(this.seen), ...params])
-    const sql = `select *, date_part('epoch', clock_timestamp()) as seconds from ${invocation}`
-    return Effect.matchEffect(this.query<Row & { readonly is_overdue: boolean }>([sql, values]), {
-      onFailure: (failure) => Effect.fail(this.toError(failure)),
-      onSuccess: ({ rows }) => {
-        if (rows[0]!.store_version === null) return Effect.flatMap(this.commit([]), () => this.call<Row>(name, params))
-        return rows[0]!.is_overdue ? Effect.as(this.startReceipt(), rows) : Effect.succeed(rows)
-      }
+    const call = this.statement(name, [this.namespace, String(this.seen), ...params])
+    return this.query<Row & { readonly is_overdue: boolean }, A>(call, this.toError, ({ rows }) => {
+      if (rows[0]!.store_version === null) return Effect.flatMap(this.commit([]), () => this.call(name, params, decode))
+      return rows[0]!.is_overdue ? Effect.map(this.startReceipt(), () => decode(rows)) : Effect.succeed(decode(rows))
     })
   }
 
@@ -398,32 +412,41 @@ export class PostgresStore {
     this.seenSeconds = seconds
   }
 
-  private see(stamp: Stamp, own: ReadonlySet<Channel> = new Set()): void {
-    const [{ seen }, { store_version: version }] = [this, stamp]
+  private see(stamp: Stamp, own: ReadonlyArray<Commit.CommitKeys>): void {
+    const { seen } = this
+    const { store_version: version } = stamp
     this.note(stamp)
     // The response to a read may have overtaken that of a commit.
-    if (version <= seen && own.size === 0) return
-    this.onNewVersion(epochOf(version) === epochOf(seen) ? own : "all")
+    if (version <= seen && own.length === 0) return
+    this.onNewVersion?.(epochOf(version) === epochOf(seen) ? channelsIn(own) : "all")
   }
 
-  private toError(failure: CallFailed): StoreError {
-    return toStoreError(this.options.label, failure)
-  }
+  private readonly toError = (failure: CallFailed): StoreError => toStoreError(this.options.label, failure)
 }
 
-const cacheParams = ({ channels, since }: CacheRequest) => [String(since), channelParams(channels)[0]]
+/** The cache names the same list until its channels change. */
+const boundsOf = /* @__PURE__ */ memoize((channels: ReadonlyArray<Channel>) => channelParams(channels)[0])
 
-/** `own` has the keys of the commits that the call has made. */
-const updateOf = (row: Update, { since }: CacheRequest, own: Commit.RecentKeys): CacheUpdate => {
+const cacheParams = ({ channels, since }: CacheRequest) => [String(since), boundsOf(channels)]
+
+/** Neither the driver nor the server spends time on a null, as both do on an empty array. */
+const noRanges = [null, null, null, null, null]
+
+/** A commit needs these only if a process listens, and then up to twice. */
+const channelsIn = /* @__PURE__ */ memoize(
+  (commits: ReadonlyArray<Commit.CommitKeys>): ReadonlySet<Channel> =>
+    new Set(commits.flatMap(({ keys }) => keys.flatMap(channelsOf)))
+)
+
+/** `own` has the commits that the call has made. */
+const recentOf = (
+  row: Update,
+  { since }: CacheRequest,
+  own: ReadonlyArray<Commit.CommitKeys>
+): CacheUpdate["recent"] => {
   const missedUpTo = row.store_version - own.length
-  const commits = [
-    ...commitKeysOf(row.missed_keys, row.missed_versions),
-    ...own.map((keys, i) => ({ version: missedUpTo + 1 + i, keys }))
-  ]
-  return {
-    version: row.store_version,
-    recent: { from: row.missed_keys === null ? missedUpTo : since, missedUpTo, commits }
-  }
+  if (row.missed_keys === null) return { from: missedUpTo, missedUpTo, commits: own }
+  return { from: since, missedUpTo, commits: [...commitKeysOf(row.missed_keys, row.missed_versions), ...own] }
 }
 
 const firstId = (requests: ReadonlyArray<Commit.CommitRequest>) => requests.find(({ id }) => id !== undefined)?.id

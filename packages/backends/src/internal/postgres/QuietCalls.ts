@@ -5,6 +5,8 @@
  * Two calls run at once only while calls often meet another one, and three while they often meet two. A process whose calls
  * often meet three is under load, and only its pool limits them.
  */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 
@@ -28,7 +30,9 @@ class Frequency {
 
 interface Call {
   readonly sinceMillis: number
-  readonly hasEnded: Latch.Latch
+  hasEnded: boolean
+  /** Made by the first call that waits for this one. */
+  end: Latch.Latch | undefined
 }
 
 export class QuietCalls {
@@ -37,16 +41,28 @@ export class QuietCalls {
   /** The last calls that may still run or wait, the newest first. */
   private newest: ReadonlyArray<Call> = []
 
+  /** Counts a call. The caller must run the result at once. */
   inTurn<A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> {
-    return Effect.suspend(() => {
-      const now = performance.now()
-      const own = { sinceMillis: now, hasEnded: Latch.makeUnsafe() }
-      const others = this.newest.filter((call) => !call.hasEnded.isOpen() && now - call.sinceMillis < maxTurnMillis)
-      this.newest = [own, ...others].slice(0, this.meetings.length)
-      const areFrequent = others.map((_, i) => this.meetings[i]!.add(now))
-      const before = others.find((_, i) => !areFrequent[i])
-      const turn = before && Effect.andThen(Effect.timeoutOption(before.hasEnded.await, maxTurnMillis), self)
-      return Effect.ensuring(turn ?? self, own.hasEnded.open)
+    const now = performance.now()
+    const own: Call = { sinceMillis: now, hasEnded: false, end: undefined }
+    const newest = [own]
+    let before: Call | undefined
+    for (const other of this.newest) {
+      if (other.hasEnded || now - other.sinceMillis >= maxTurnMillis) continue
+      if (!this.meetings[newest.length - 1]!.add(now)) before ??= other
+      newest.push(other)
+    }
+    if (newest.length > this.meetings.length) newest.pop()
+    this.newest = newest
+    return Effect.onExitPrimitive(before === undefined ? self : Effect.andThen(endOfTurn(before), self), () => {
+      own.hasEnded = true
+      return own.end && Effect.asVoid(own.end.open)
     })
   }
+}
+
+/** A server does not wait for the clock of a test. */
+const endOfTurn = (call: Call): Effect.Effect<void> => {
+  call.end ??= Latch.makeUnsafe()
+  return Effect.raceFirst(call.end.await, Clock.Clock.defaultValue().sleep(Duration.millis(maxTurnMillis)))
 }

@@ -90,21 +90,17 @@ const inspect = ({ driver, tag, watched }: Connection): Effect.Effect<Session, C
  * A procedure can't commit within `BEGIN`, so it sets the level itself.
  */
 const send = ({ driver, tag, watched }: Connection, session: Session, sql: string, params: ReadonlyArray<unknown>) => {
-  const call =
-    session.isReadCommitted || sql.startsWith("call ")
-      ? driver.query(tag + sql, params, session.isDirect)
-      : Effect.map(
-          driver.batch([
-            { sql: `${tag}begin isolation level read committed` },
-            { sql: tag + sql, params },
-            { sql: `${tag}commit` }
-          ]),
-          (results) => results[1]!
-        )
-  return Effect.mapError(watched(call), (error) => callFailed(error, true))
+  if (session.isReadCommitted || sql.startsWith("call "))
+    return watched(driver.query(tag + sql, params, session.isDirect))
+  const statements = [
+    { sql: `${tag}begin isolation level read committed` },
+    { sql: tag + sql, params },
+    { sql: `${tag}commit` }
+  ]
+  return Effect.map(watched(driver.batch(statements)), (results) => results[1]!)
 }
 
-type Attempt = (sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<PgConnection.Result, CallFailed>
+type Attempt = Effect.Effect<PgConnection.Result, CallFailed>
 
 const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Options) {
   const runFork = Effect.runForkWith(yield* Effect.context<never>())
@@ -122,7 +118,7 @@ const makePool = Effect.fnUntraced(function* ({ endpoint, maxConnections }: Opti
     used.clear()
     if (open.size <= 1) hasSeveral.closeUnsafe()
   })
-  const acquire = Effect.mapBoth(endpoint.connect({ onClose: retire }), {
+  const acquire = Effect.mapBoth(withRealClock(endpoint.connect({ onClose: retire })), {
     onFailure: (error) => callFailed(error, false),
     onSuccess: (connection) => {
       if (open.add(connection).size > 1) hasSeveral.openUnsafe()
@@ -156,13 +152,19 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const pool = yield* withRealClock(makePool(options))
   const sessions = new WeakMap<Connection, Session>()
   let newest: Session | undefined
-  const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>) => {
+  const sendOn = (connection: Connection, sql: string, params: ReadonlyArray<unknown>): Attempt => {
     const known = sessions.get(connection)
-    if (known !== undefined) return send(connection, known, sql, params)
-    return Effect.flatMap(inspect(connection), (session) => {
-      sessions.set(connection, session)
-      newest = session
-      return send(connection, session, sql, params)
+    if (known !== undefined)
+      return Effect.catch(send(connection, known, sql, params), (error) =>
+        onFailure(connection, callFailed(error, true))
+      )
+    return Effect.matchEffect(inspect(connection), {
+      onFailure: (failure) => onFailure(connection, failure),
+      onSuccess: (session) => {
+        sessions.set(connection, session)
+        newest = session
+        return sendOn(connection, sql, params)
+      }
     })
   }
   const onFailure = (connection: Connection, failure: CallFailed): Effect.Effect<never, CallFailed> => {
@@ -173,14 +175,13 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     // It may be within a failed transaction, or lead to a server that is no longer the primary.
     return Effect.andThen(pool.invalidate(connection), Effect.fail(explained))
   }
-  const attempt: Attempt = (sql, params) =>
-    pool.use((connection) => Effect.catch(sendOn(connection, sql, params), (failure) => onFailure(connection, failure)))
   const server: Server = {
     query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
       Effect.suspend(() => {
         const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
         const patienceMillis = (failure: CallFailed) => Math.min(maxMillis, transientMillis(failure, isOpening))
-        return withRealClock(retried<Row>(attempt(sql, params), patienceMillis, options.endpoint))
+        const attempt = () => pool.use((connection) => sendOn(connection, sql, params))
+        return retried<Row>(attempt, patienceMillis, options.endpoint)
       }),
     session: () => newest
   }
@@ -188,14 +189,14 @@ export const make = Effect.fnUntraced(function* (options: Options) {
 })
 
 const retried = <Row>(
-  attempt: ReturnType<Attempt>,
+  attempt: () => Attempt,
   patienceMillis: (failure: CallFailed) => number,
   { logs }: Endpoint
 ): Effect.Effect<Response<Row>, CallFailed> => {
   // Counts from the first failure, so that a process that was paused tries once more.
   let sinceMillis: number | undefined
   const next = (backoffMillis: number, isResent: boolean): Effect.Effect<Response<Row>, CallFailed> =>
-    Effect.matchEffect(attempt, {
+    Effect.matchEffect(attempt(), {
       // The statement determines its columns.
       onSuccess: ({ rows }) => Effect.succeed({ rows: rows as ReadonlyArray<Row>, isResent }),
       onFailure: (failure) => {
@@ -207,7 +208,8 @@ const retried = <Row>(
         // Each log probes the server, and a process may have a thousand tenants there. So one speaks for all.
         const [log] = logs
         log?.attemptFailed(`The last attempt on PostgreSQL has failed: ${message}`)
-        return Effect.delay(next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun), backoffMillis)
+        const backoff = withRealClock(Effect.sleep(backoffMillis))
+        return Effect.flatMap(backoff, () => next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun))
       }
     })
   return next(minRetryMillis, false)

@@ -273,7 +273,7 @@ export const decodeReplies = (
 ): ReadonlyArray<Reply> => {
   const { replies, store_version: version } = row
   const taken = takenOf(row)
-  const committed = (i: number, at: number) => readCommitted(row, batch[i]!, taken.get(i + 1), at)
+  const committed = (i: number, at: number) => readCommitted(row, batch[i]!, taken?.get(i + 1), at)
   let at = 0
   const next = (): number => replies![at++]!
   const decoded = batch.map((request, i): Reply => {
@@ -290,8 +290,8 @@ export const decodeReplies = (
 }
 
 /** By the number of a request: where the `taken` arrays have its cells. */
-const takenOf = ({ taken_requests: requests }: RepliesRow): ReadonlyMap<number, ReadonlyArray<number>> =>
-  Map.groupBy(requests?.keys() ?? [], (i) => requests![i]!)
+const takenOf = ({ taken_requests: requests }: RepliesRow): ReadonlyMap<number, ReadonlyArray<number>> | null =>
+  requests && Map.groupBy(requests.keys(), (i) => requests[i]!)
 
 const readCommitted = (
   row: RepliesRow,

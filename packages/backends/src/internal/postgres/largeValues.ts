@@ -35,9 +35,9 @@ export class LargeValues {
     return reference
   }
 
-  /** The arguments `large_references` and `large_values`. */
+  /** The arguments `large_references` and `large_values`. They are null in most calls. */
   get params(): ReadonlyArray<unknown> {
-    return [this.references, this.values]
+    return this.values.length === 0 ? [null, null] : [this.references, this.values]
   }
 }
 
@@ -87,7 +87,7 @@ export const resolveTakenValues = (schema: string): string => `
  * of the batch has stored it, and this copy moves it.
  */
 export const saveLargeValues = (schema: string, remaining: string): string => `
-    if cardinality(large_references) > 0 then
+    if large_references is not null then
       insert into ${schema}.cells
       select ${largeStoreOf("head.id")}, l.reference, current_version, l.value
       from (select unnest(large_references) as reference, unnest(large_values) as value) l

@@ -49,13 +49,17 @@ const changesAfter = (schema: string, version: string, columns: string): string 
  */
 export const loadMissedKeys = (schema: string): string => `
   if ${isRecent("cached")} then
-    select coalesce(array_agg(m.key) filter (where m.is_asked), '{}'), array_agg(m.version) filter (where m.is_asked)
-    into missed_keys, missed_versions
-    from (
-      select u.key, u.version, ${isOn("u.key", "cached_channels")} as is_asked
-      from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version")}
-      ) u
-    ) m having count(*) between 1 and ${maxMissedKeys} and min(m.version) <= cached + 1;
+    if cardinality(cached_channels) = 0 then
+      missed_keys := '{}';
+    else
+      select coalesce(array_agg(m.key) filter (where m.is_asked), '{}'), array_agg(m.version) filter (where m.is_asked)
+      into missed_keys, missed_versions
+      from (
+        select u.key, u.version, ${isOn("u.key", "cached_channels")} as is_asked
+        from (${changesAfter(schema, "cached", "unnest(l.keys) as key, unnest(l.versions) as version")}
+        ) u
+      ) m having count(*) between 1 and ${maxMissedKeys} and min(m.version) <= cached + 1;
+    end if;
   end if;`
 
 /** Where to begin the scan of a range whose `front` at a `version` the process has sent (`Fronts.ts`). */
@@ -116,7 +120,8 @@ const addRanges = (schema: string, cells: string): string => `
 const mayBeRead = "u.key in (select unnest(wanted)) or (u.key >= any (starts) and u.key < any (ends))"
 
 const readCells = (schema: string): string => `
--- Reads keys and ranges. A negative limit reads its range from the end. The "found" arrays have an element for each
+-- Reads keys and ranges. Without ranges, their arguments are null.
+-- A negative limit reads its range from the end. The "found" arrays have an element for each
 -- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
 create or replace function ${schema}.read_cells(
   namespace text, seen bigint, cached bigint, cached_channels bytea[], wanted bytea[], known_versions bigint[],
@@ -143,7 +148,7 @@ begin
     if undo_keys is not null then${addKeys(schema, `join (select * from ${undoneCells}) c on c.key = w.key`)}
     end if;
   end if;
-  if cardinality(starts) = 0 then
+  if starts is null then
     return;
   elsif undo_keys is null then${addRanges(schema, storedInRange(schema))}
   else${addRanges(schema, undoneInRange(schema))}

@@ -13,7 +13,7 @@ import type { Value } from "@weft/domain/core/values/Value"
 import { arrayText, bytesOf } from "../columns.ts"
 import type { Front } from "../Fronts.ts"
 import type { LargeValues } from "../largeValues.ts"
-import { takeParameters, Takes } from "./Takes.ts"
+import { noTakes, takeParameters, Takes } from "./Takes.ts"
 
 /**
  * For each change of a counter: its index, that of the counter's change before it or 0, the amount, and 1 for an `Add` or
@@ -110,7 +110,7 @@ class ChangeList {
   /** The last change of each counter. */
   private readonly counters = new Map<Key, number>()
   private readonly additions: Array<number> = []
-  private readonly takes = new Takes()
+  private takes: Takes | undefined = undefined
   /** What the server has to check: a version, or one of `assumptions`. */
   private readonly assumed = new Map<Key, number>()
 
@@ -128,6 +128,7 @@ class ChangeList {
   /** A take that would overwrite a cell fails the call. So a key that is assumed to be present can't be a target. */
   meetsTakes(): boolean {
     const { assumed, takes } = this
+    if (takes === undefined) return false
     const mayBeAbsent = (key: Key) => (assumed.get(key) ?? assumptions.absent) === assumptions.absent
     return takes.overlap() || takes.meet(this.namedKeys(), mayBeAbsent)
   }
@@ -141,7 +142,7 @@ class ChangeList {
       arrayText(this.requests),
       this.values.map((value) => (value === undefined ? null : large.store(value))),
       arrayText(this.additions),
-      ...this.takes.params(this.knowledge.frontOf)
+      ...(this.takes?.params(this.knowledge.frontOf) ?? noTakes)
     ]
   }
 
@@ -172,7 +173,7 @@ class ChangeList {
         return delta === 0 || this.add(write, delta)
       }
       case "Take":
-        return this.takes.add(write, this.number, index + 1)
+        return (this.takes ??= new Takes()).add(write, this.number, index + 1)
       default:
         return false
     }

@@ -30,6 +30,9 @@ export const takeParameters = {
   take_suffixes: "bytea[]"
 }
 
+/** These arguments for a batch without takes. */
+export const noTakes = /* @__PURE__ */ Object.keys(takeParameters).map(() => null)
+
 interface TakenRange {
   readonly to: Key | undefined
   /** All have one length. Otherwise two cells could be moved to the same key. */

@@ -103,7 +103,7 @@ const confirmEmpty = (schema: string): string => `
  * for the targets could get a plan that reads the whole store.
  */
 const takeCells = (schema: string): string => `${confirmEmpty(schema)}
-  if cardinality(takes) > 0 and empty_at <> head.version then
+  if empty_at <> head.version then
     select array_agg(t.request), array_agg(t.write), array_agg(coalesce(t.target, t.key)), array_agg(t.value),
       change_keys || array_agg(t.key) || array_agg(t.target) filter (where t.target is not null),
       change_versions || array_agg(head.version + t.request) || array_agg(head.version + t.request) filter (where t.target is not null),
@@ -205,7 +205,9 @@ declare${syncVariables(schema)}
   counter bigint;
   change int;
   previous int;
-begin${beginBatch(schema)}${checkBases}${loadCells(schema)}${addToCounters}${takeCells(schema)}${sortChanges}${saveClient(schema)}
+begin${beginBatch(schema)}${checkBases}${loadCells(schema)}${addToCounters}
+  if takes is not null then${takeCells(schema)}
+  end if;${sortChanges}${saveClient(schema)}
   ${saveChanges(schema)}${appendToLog(schema, "new_values")}${resolveTakenValues(schema)}${endBatch(schema)}
 end $$;
 `

@@ -35,8 +35,8 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     if (refused !== undefined) return refused
     const databaseId = databaseIds.get(server) ?? (yield* askDatabaseId(options))
     const { accept, params } = store.encodeWithSql(request)
-    const [invocation, values] = store.invocation("commit_with_sql", [...params, databaseId])
-    return yield* Effect.matchEffect(inTime("COMMIT", send([`select * from ${invocation}`, values])), {
+    const call = store.statement("commit_with_sql", [...params, databaseId])
+    return yield* Effect.matchEffect(inTime("COMMIT", send(call)), {
       onSuccess: (row) => Effect.sync(() => accept(row)[0]!),
       onFailure: (error) => explain(options, error, request, databaseId)
     })
