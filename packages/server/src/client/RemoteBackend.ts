@@ -84,13 +84,12 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const { ask, client, failoverMillis, leave } = connection
 
   const clock = yield* StoreClock.make("its server")
-  const open = (sent: Sent) => timed(clock, client("Store.open", offer, sent))
+  const { sendCommits, sendOpen, sendRead } = callsOf(client, cache, clock)
   // A server without these RPCs answers with a defect.
-  const opened = yield* ask({ tag: "Store.open", explain: notAStore }, open)
-  const { limits, nowMillis: _now, protocol: _protocol, ...supported } = opened
+  const opened = yield* ask({ tag: "Store.open", explain: notAStore }, sendOpen)
+  const { limits, protocol: _protocol, ...supported } = opened
   identity = supported.identity
   const seen = seenVersions(supported.reads === "local", leave)
-  const { sendCommits, sendRead } = callsOf(client, cache, clock)
 
   const send = (request: ReadRequest, asked: CacheRequest) =>
     ask({ tag: "Store.read" }, (sent) => seen.refuseOlder(sendRead(request, asked, sent)))
@@ -101,7 +100,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     capabilities,
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
-    commit: committer(connection, (requests, sent) => Effect.tap(sendCommits(requests, sent), seen.noteCommits)),
+    commit: committer(connection, (requests, sent) => seen.noteCommits(sendCommits(requests, sent))),
     changes: (request) => changesOf(connection, request),
     raiseEpoch: (above) => ask({ tag: "Store.raiseEpoch" }, (sent) => client("Store.raiseEpoch", { above }, sent)),
     outcome: (id) => ask({ tag: "Store.outcome" }, (sent) => client("Store.outcome", { id }, sent))
@@ -151,27 +150,31 @@ const changesOf = ({ client, listen }: Connection, request: ChangesRequest) => {
   return listen({ tag: "Store.changes" }, request.from, send, { resume, isPatient: false })
 }
 
-/** Learns the store's time from the response to a call. A string is the ticket of a long response, and has none. */
-const timed = <A extends { readonly nowMillis: number } | string, E>(clock: StoreClock, call: Effect.Effect<A, E>) =>
-  Effect.suspend(() => {
-    const mark = clock.mark()
-    return Effect.map(call, (response) => {
-      if (typeof response !== "string") clock.observe(response.nowMillis, mark)
-      return response
-    })
-  })
-
-/** Reads and commits, each sent once. */
+/** The calls from whose responses the client learns the store's time, each sent once. The caller runs them at once. */
 const callsOf = (client: Connection["client"], cache: ReadCache, clock: StoreClock) => ({
-  sendRead: (request: ReadRequest, asked: CacheRequest, sent: Sent) =>
-    Effect.flatMap(timed(clock, client("Store.read", { request, cache: asked }, sent)), (response) => {
-      if (typeof response !== "string") return Effect.succeed(readCodec.decode<ReadResponse>(response))
-      const parts = client("Store.readInChunks", { request, cache: asked, ticket: response }, sent)
-      return Effect.map(Stream.runCollect(parts), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
-    }),
+  sendOpen: (sent: Sent) => {
+    const mark = clock.mark()
+    return Effect.map(client("Store.open", offer, sent), ({ nowMillis, ...opened }) => {
+      clock.observe(nowMillis, mark)
+      return opened
+    })
+  },
+  sendRead: (request: ReadRequest, asked: CacheRequest, sent: Sent) => {
+    const mark = clock.mark()
+    return Effect.flatMap(client("Store.read", { request, cache: asked }, sent), (response) => {
+      if (typeof response === "string") {
+        const parts = client("Store.readInChunks", { request, cache: asked, ticket: response }, sent)
+        return Effect.map(Stream.runCollect(parts), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
+      }
+      clock.observe(response.nowMillis, mark)
+      return Effect.succeed(readCodec.decode<ReadResponse>(response))
+    })
+  },
   sendCommits: (requests: ReadonlyArray<CommitRequest>, sent: Sent) => {
     const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), cache: cache.ask() }
-    return Effect.map(timed(clock, client("Store.commit", payload, sent)), (response): ReadonlyArray<Reply> => {
+    const mark = clock.mark()
+    return Effect.map(client("Store.commit", payload, sent), (response): ReadonlyArray<Reply> => {
+      clock.observe(response.nowMillis, mark)
       const replies = response.replies.map(replyCodec.decode<Reply>)
       // The response does not tell whether an id was known. So the writes of others' requests may never have been stored.
       const isRelayed = requests.some((request) => request.isRelayed)
@@ -207,10 +210,13 @@ const seenVersions = (isLocal: boolean, leave = Effect.void) => {
   let newest = -1
   const note = (version: number): void => void (newest = Math.max(newest, version))
   return {
-    noteCommits: (replies: ReadonlyArray<Reply>) =>
-      Effect.sync(() => {
+    noteCommits: <E>(asked: Effect.Effect<ReadonlyArray<Reply>, E>): Effect.Effect<ReadonlyArray<Reply>, E> => {
+      if (!isLocal) return asked
+      return Effect.map(asked, (replies) => {
         for (const reply of replies) if (reply._tag === "Committed") note(reply.version)
-      }),
+        return replies
+      })
+    },
     refuseOlder: <E>(asked: Effect.Effect<ReadResponse, E>): Effect.Effect<ReadResponse, E | RpcClientError> => {
       if (!isLocal) return asked
       return Effect.suspend(() => {

@@ -4,13 +4,13 @@
  */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import type { Backend } from "@weft/domain/Backend"
 import type { Conflict, Reply } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { format } from "@weft/domain/core/keys/KeyDecode"
+import { monotonicMillis } from "@weft/domain/internal"
 import type { Reason, StoreError } from "@weft/domain/StoreError"
 import { occasionally } from "../auth/throttledLog.ts"
 import { recentKeysOf, type ServedStore } from "../auth/ServedStore.ts"
@@ -55,6 +55,25 @@ export const lastRefusal = Metric.gauge("weft_server_last_refusal_seconds", {
 /** Number of keys with a conflict count of their own. Further keys count as "other". */
 const maxConflictKeys = 256
 
+const timed = <A>(
+  call: Effect.Effect<A, StoreError>,
+  millis: Metric.Histogram<number>,
+  report: (reason: Reason) => Effect.Effect<void>,
+  count?: (result: A, context: Context.Context<never>) => void
+): Effect.Effect<A, StoreError> =>
+  Effect.withFiber((fiber) => {
+    const clock = fiber.getRef(Clock.Clock)
+    const startMillis = monotonicMillis(clock)
+    return Effect.matchEffect(call, {
+      onFailure: (error) => Effect.andThen(report(error.reason), Effect.fail(error)),
+      onSuccess: (result) => {
+        millis.updateUnsafe(monotonicMillis(clock) - startMillis, fiber.context)
+        count?.(result, fiber.context)
+        return Effect.succeed(result)
+      }
+    })
+  })
+
 /** Returns the same store, with metrics. */
 export const withMetrics = (backend: Backend["Service"]): ServedStore => {
   const conflictsByKey = new Map<Key, Metric.Counter<number>>()
@@ -85,28 +104,17 @@ export const withMetrics = (backend: Backend["Service"]): ServedStore => {
         ? warn((count) => `The store has failed ${count === 1 ? "once" : `${count} times`}. Last: ${reason.message}`)
         : Effect.void
     )
-  const timed = <A>(
-    call: Effect.Effect<A, StoreError>,
-    millis: Metric.Histogram<number>
-  ): Effect.Effect<A, StoreError> =>
-    Effect.timed(call).pipe(
-      Effect.tapError(({ reason }) => report(reason)),
-      Effect.flatMap(([duration, value]) => Effect.as(Metric.update(millis, Duration.toMillis(duration)), value))
+  const reportCommit = (reason: Reason): Effect.Effect<void> =>
+    Effect.andThen(
+      report(reason),
+      reason._tag === "Unavailable" || reason._tag === "Closed"
+        ? Effect.flatMap(Clock.currentTimeMillis, (now) => Metric.update(lastRefusal, Math.floor(now / 1000)))
+        : Effect.void
     )
   return {
     capabilities: backend.capabilities,
-    read: (request) => timed(backend.read(request), readMillis),
-    commit: (batch) =>
-      timed(backend.commit(batch), commitMillis).pipe(
-        Effect.tapError(({ reason }) =>
-          reason._tag === "Unavailable" || reason._tag === "Closed"
-            ? Effect.flatMap(Clock.currentTimeMillis, (now) => Metric.update(lastRefusal, Math.floor(now / 1000)))
-            : Effect.void
-        ),
-        Effect.tap((replies) =>
-          Effect.contextWith((context: Context.Context<never>) => Effect.sync(() => count(replies, context)))
-        )
-      ),
+    read: (request) => timed(backend.read(request), readMillis, report),
+    commit: (batch) => timed(backend.commit(batch), commitMillis, reportCommit, count),
     changes: (request) => backend.changes(request),
     raiseEpoch: backend.raiseEpoch,
     recentKeys: recentKeysOf(backend),

@@ -2,6 +2,7 @@
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Stream from "effect/Stream"
 import type { Headers } from "effect/http/Headers"
@@ -34,47 +35,50 @@ export class ConnectionStore extends Context.Service<ConnectionStore, Backend["S
   "@weft/server/ConnectionStore"
 ) {}
 
-/** Dies if the connection has not provided it. */
-const ownStore = Effect.withFiber(({ context }) => Effect.succeed(Context.getUnsafe(context, ConnectionStore)))
+type Store = Backend["Service"]
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+/** Throws if the connection has not provided it. */
+const ownStore = ({ context }: AnyFiber): Store => Context.getUnsafe(context, ConnectionStore)
 
 type Handlers = Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>, never, Backend>
 
 /** The handlers of a store. Each connection must provide its `ConnectionStore`. */
 export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
   Effect.map(Effect.all([Backend, HeldResponses.make]), ([shared, held]) => {
-    const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
-      if (!isWellFormed) return Effect.fail(malformed)
-      const error = otherStoreError(headers, shared.capabilities)
-      return error === undefined ? ownStore : Effect.fail(error)
+    const withStore = <A>(
+      { headers }: { readonly headers: Headers },
+      isWellFormed: boolean,
+      use: (own: Store, fiber: AnyFiber) => Effect.Effect<A, StoreError>
+    ): Effect.Effect<A, StoreError> => {
+      const error = isWellFormed ? otherStoreError(headers, shared.capabilities) : malformed
+      return error === undefined ? Effect.withFiber((fiber) => use(ownStore(fiber), fiber)) : Effect.fail(error)
     }
     return StoreRpcs.of({
       "Store.open": ({ oldest, protocol: newest }) =>
-        Effect.map(
-          Effect.all([
-            Effect.mapError(agree({ oldest: oldest ?? newest, newest }), storeError),
-            ownStore,
-            timeOf(shared)
-          ]),
-          ([protocol, own, nowMillis]) => ({ ...own.capabilities, protocol, nowMillis })
+        Effect.withFiber((fiber) =>
+          Effect.mapBoth(agree({ oldest: oldest ?? newest, newest }), {
+            onFailure: storeError,
+            onSuccess: (protocol) => ({ ...ownStore(fiber).capabilities, protocol, nowMillis: timeOf(shared, fiber) })
+          })
         ),
       "Store.read": ({ request, cache }, call) =>
         withoutDefects(
           "Store.read",
-          Effect.flatMap(storeFor(call, isRead(request) && hasKeysAsChannels(cache)), (own) =>
-            answerWhenRead(
-              Effect.zipWith(read(own, request, cache), ChunkPace, (whole, { bytes }) =>
-                fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
-              ),
-              true
+          withStore(call, isRead(request) && hasKeysAsChannels(cache), (own, fiber) => {
+            const { bytes } = fiber.getRef(ChunkPace)
+            const response = Effect.map(read(own, fiber, request, cache), (whole) =>
+              fitsOneChunk(whole, bytes()) ? readCodec.encode(whole) : held.hold(call.client, whole)
             )
-          )
+            return answerWhenRead(response, true)
+          })
         ),
       "Store.readInChunks": ({ request, cache, ticket }, call) =>
         streamWithoutDefects(
           "Store.readInChunks",
-          Effect.flatMap(storeFor(call, isRead(request) && hasKeysAsChannels(cache)), (own) => {
+          withStore(call, isRead(request) && hasKeysAsChannels(cache), (own, fiber) => {
             const whole = held.take(call.client, ticket)
-            return whole === undefined ? read(own, request, cache) : Effect.succeed(whole)
+            return whole === undefined ? read(own, fiber, request, cache) : Effect.succeed(whole)
           }).pipe(
             Effect.zipWith(ChunkPace, (whole, { chunksOf }) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
             Stream.unwrap,
@@ -86,22 +90,25 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
         const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
         return withoutDefects(
           "Store.commit",
-          Effect.flatMap(storeFor(call, areCommits(requests, cache)), (own) => commit(own, requests, cache)),
+          withStore(call, areCommits(requests, cache), (own, fiber) => commit(own, fiber, requests, cache)),
           requests.find(({ id }) => id !== undefined)?.id
         )
       },
       "Store.outcome": ({ id }, call) =>
         withoutDefects(
           "Store.outcome",
-          Effect.flatMap(storeFor(call, isId(id)), (own) => own.outcome(id))
+          withStore(call, isId(id), (own) => own.outcome(id))
         ),
       "Store.raiseEpoch": ({ above }, call) =>
         withoutDefects(
           "Store.raiseEpoch",
-          Effect.flatMap(storeFor(call, isVersion(above)), (own) => own.raiseEpoch?.(above) ?? Effect.fail(noNewEpoch))
+          withStore(call, isVersion(above), (own) => own.raiseEpoch?.(above) ?? Effect.fail(noNewEpoch))
         ),
       "Store.changes": ({ request }, call) =>
-        streamWithoutDefects("Store.changes", encodedChanges(storeFor(call, isChanges(request)), request))
+        streamWithoutDefects(
+          "Store.changes",
+          encodedChanges(withStore(call, isChanges(request), Effect.succeed), request)
+        )
     })
   })
 )
@@ -113,14 +120,14 @@ export const layerHandlers: Handlers = Layer.provide(
   Layer.effect(ConnectionStore, Effect.flatMap(Backend, withJoinedCommits))
 )
 
-const encodedChanges = (store: Effect.Effect<Backend["Service"], StoreError>, request: ChangesRequest) => {
+const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest) => {
   const changes = Stream.unwrap(Effect.map(store, (own) => changesWithRareProgress(own, request)))
   return Stream.map(inMessages(partsWhenRead(changes)), (change) => changeCodec.encode(change))
 }
 
 /** What a client needs to bring its read cache to `version`. Its own commits come after `missedUpTo`. */
 const updateOf = (
-  store: Backend["Service"],
+  store: Store,
   cache: CacheRequest | undefined,
   version: Version,
   missedUpTo = version
@@ -140,24 +147,30 @@ const areCommits = (requests: ReadonlyArray<CommitRequest>, cache: CacheRequest 
   requests.every(isCommit) && hasKeysAsChannels(cache)
 
 /** Returns the store's time without a round trip. The server hears from its store all the time. */
-const timeOf = ({ capabilities }: Backend["Service"]) =>
-  Clock.clockWith((clock) => Effect.succeed(storeMillis(capabilities, clock)))
+const timeOf = ({ capabilities }: Store, fiber: AnyFiber): number =>
+  storeMillis(capabilities, fiber.getRef(Clock.Clock))
 
 const read = (
-  store: Backend["Service"],
+  store: Store,
+  fiber: AnyFiber,
   request: ReadRequest,
   cache: CacheRequest | undefined
 ): Effect.Effect<ReadResponse, StoreError> =>
-  Effect.zipWith(store.read(request), timeOf(store), (reply, nowMillis) => ({
+  Effect.map(store.read(request), (reply) => ({
     ...reply,
     ...updateOf(store, cache, reply.version),
-    nowMillis
+    nowMillis: timeOf(store, fiber)
   }))
 
 const relayed = (request: CommitRequest): CommitRequest => ({ ...request, isRelayed: true })
 
-const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest>, cache: CacheRequest | undefined) =>
-  Effect.zipWith(store.commit(requests.map(relayed)), timeOf(store), (replies, nowMillis) => {
+const commit = (
+  store: Store,
+  fiber: AnyFiber,
+  requests: ReadonlyArray<CommitRequest>,
+  cache: CacheRequest | undefined
+) =>
+  Effect.map(store.commit(requests.map(relayed)), (replies) => {
     const version = replies.reduce(
       (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
       -1
@@ -169,7 +182,7 @@ const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest
         reply._tag === "Committed" && requests[i]!.writes.length > 0 ? Math.min(last, reply.version - 1) : last,
       version
     )
-    return { replies: sent, nowMillis, ...updateOf(store, cache, version, missedUpTo) }
+    return { replies: sent, nowMillis: timeOf(store, fiber), ...updateOf(store, cache, version, missedUpTo) }
   })
 
 const malformed = invalidInput(
