@@ -9,6 +9,7 @@
  */
 import type * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -58,83 +59,131 @@ interface QueuedRead {
 export const make = Effect.fnUntraced(function* (
   options: Options
 ): Effect.fn.Return<(request: ReadRequest) => Effect.Effect<ReadReply, StoreError>, never, Scope.Scope> {
-  const queue = new Set<QueuedRead>()
-  let callsInFlight = 0
-  let readsInFlight = 0
+  const batcher = new Batcher(options, yield* Effect.context<never>())
+  yield* Effect.addFinalizer(() => batcher.close())
+  return (request) => batcher.read(request)
+})
+
+class Batcher {
+  private readonly options: Options
+  private readonly calls: Calls
+  private readonly throttle: BatchThrottle | undefined
+  private readonly queue = new Set<QueuedRead>()
+  private callsInFlight = 0
+  private readsInFlight = 0
   /** Runs while reads wait to share a call. */
-  let timer: Fiber.Fiber<unknown> | undefined
-  let lastRead: QueuedRead | undefined
-  let isScheduled = false
-  let isClosed = false
-  let sinceMillis = 0
-  const { maxCalls, maxQueueMillis } = options
-  const throttle = maxQueueMillis === undefined ? undefined : new BatchThrottle(maxQueueMillis, yield* Clock.Clock)
-  const calls = new Calls(yield* Effect.context<never>())
-  yield* Effect.addFinalizer(() =>
-    Effect.suspend(() => {
-      isClosed = true
-      for (const read of queue) finish(read, Exit.fail(closedError()))
-      return calls.interruptAll
-    })
-  )
+  private timer: Fiber.Fiber<void> | undefined = undefined
+  private isScheduled = false
+  private isClosed = false
+  private sinceMillis = 0
 
-  const call = (reads: ReadonlyArray<QueuedRead>, sentMillis: number) => {
-    callsInFlight++
-    readsInFlight += reads.length
-    schedule()
-    return Effect.onExitPrimitive(send(options, reads), (exit): undefined => {
-      callsInFlight--
-      readsInFlight -= reads.length
-      if (Exit.isSuccess(exit) && exit.value) throttle?.answered(reads.length, sentMillis, oldestSince(queue))
-      else if (reads.length > 0) throttle?.refused(oldestSince(queue))
-      if (Exit.isFailure(exit))
-        for (const read of reads) finish(read, isClosed ? Exit.fail(closedError()) : Exit.failCause(exit.cause))
-      schedule()
-    })
+  constructor(options: Options, context: Context.Context<never>) {
+    const { maxQueueMillis } = options
+    this.options = options
+    this.calls = new Calls(context)
+    this.throttle =
+      maxQueueMillis === undefined ? undefined : new BatchThrottle(maxQueueMillis, Context.get(context, Clock.Clock))
   }
-  const sendNext = Effect.suspend(() => {
-    const sentMillis = throttle?.now() ?? 0
-    if (throttle !== undefined) refuseLate(queue, throttle, sentMillis)
-    isScheduled = false
-    return call(takeCall(queue, throttle?.maxBatchLength), sentMillis)
-  })
-  // The other fibers run first, so that their reads join the call.
-  const sendSoon = Effect.andThen(Effect.yieldNow, sendNext)
-  const schedule = (isOverdue = false): void => {
-    if (isScheduled || isClosed || queue.size === 0 || callsInFlight >= maxCalls) return
-    const isDue = deservesCall(queue.size, readsInFlight, maxCalls) && (callsInFlight === 0 || !areAllContended(queue))
-    if (!isOverdue && !isDue) return void (timer ??= calls.start(scheduleLater))
-    timer?.interruptUnsafe()
-    timer = undefined
-    isScheduled = true
-    calls.start(sendSoon)
-  }
-  const scheduleLater = Effect.map(Effect.sleep(maxShareMillis), () => {
-    timer = undefined
-    schedule(true)
-  })
 
-  return (request) =>
-    Effect.callback((resume) => {
-      const result = isClosed ? Exit.fail(closedError()) : resultWithoutCall(options.cache, request)
+  read(request: ReadRequest): Effect.Effect<ReadReply, StoreError> {
+    return Effect.callback((resume) => {
+      const { queue, throttle } = this
+      const result = this.isClosed ? Exit.fail(closedError()) : resultWithoutCall(this.options.cache, request)
       if (result !== undefined) return resume(result)
       // The reads of one turn of the event loop share one look at the clock.
-      if (!isScheduled && throttle !== undefined) sinceMillis = throttle.now()
+      if (!this.isScheduled && throttle !== undefined) this.sinceMillis = throttle.now()
       throttle?.backlog.arrive(1)
-      // A fiber reads again before the call of its last read has ended. So a call in flight is no sign of company.
-      calls.observe(lastRead?.resume === undefined && readsInFlight + queue.size <= 1 ? 1 : 2)
-      const read: QueuedRead = (lastRead = { request, sinceMillis, resume })
-      if (calls.company === 1 && callsInFlight < maxCalls) calls.start(call([read], sinceMillis))
-      else queue.add(read)
-      schedule()
+      const read: QueuedRead = { request, sinceMillis: this.sinceMillis, resume }
+      if (this.calls.company === 1 && this.readsInFlight + queue.size === 0) return this.send([read])
+      queue.add(read)
+      this.schedule()
       return Effect.sync(() => {
         queue.delete(read)
         read.resume = undefined
       })
     })
-})
+  }
 
-const oldestSince = (queue: ReadonlySet<QueuedRead>): number | undefined => queue.values().next().value?.sinceMillis
+  close(): Effect.Effect<void> {
+    this.isClosed = true
+    for (const read of this.queue) finish(read, Exit.fail(closedError()))
+    return this.calls.interruptAll
+  }
+
+  private schedule(isOverdue = false): void {
+    const { calls, callsInFlight, queue } = this
+    const { maxCalls } = this.options
+    if (this.isScheduled || this.isClosed || queue.size === 0 || callsInFlight >= maxCalls) return
+    const isDue =
+      deservesCall(queue.size, this.readsInFlight, maxCalls) && (callsInFlight === 0 || !areAllContended(queue))
+    if (!isOverdue && !isDue) return void (this.timer ??= calls.start(this.scheduleLater))
+    this.timer?.interruptUnsafe()
+    this.timer = undefined
+    this.isScheduled = true
+    calls.start(this.sendSoon)
+  }
+
+  private readonly scheduleLater = Effect.map(Effect.sleep(maxShareMillis), () => {
+    this.timer = undefined
+    this.schedule(true)
+  })
+
+  /** The other fibers run first, so that their reads join the call. */
+  private readonly sendSoon = Effect.map(Effect.yieldNow, () => {
+    const { queue, throttle } = this
+    if (throttle !== undefined) refuseLate(queue, throttle, throttle.now())
+    this.isScheduled = false
+    if (queue.size > 0) this.send(takeCall(queue, throttle?.maxBatchLength))
+    this.schedule()
+  })
+
+  /** Sends reads as one, and gives each its result. */
+  private send(reads: ReadonlyArray<QueuedRead>): void {
+    const { cache, send } = this.options
+    const sentMillis = this.throttle?.now() ?? 0
+    const { indexes, joined } = join(reads)
+    this.callsInFlight++
+    this.readsInFlight += reads.length
+    const call = Effect.suspend(() => {
+      const asked = cache.ask(joined)
+      // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first is
+      // delivered.
+      return Effect.map(send(joined, asked), (all) => {
+        cache.addRead(joined, all, asked)
+        return split(reads, indexes, all, cache)
+      })
+    })
+    this.calls.start(call).addObserver((exit) => {
+      this.calls.observe(this.readsInFlight + this.queue.size)
+      this.callsInFlight--
+      this.readsInFlight -= reads.length
+      if (Exit.isFailure(exit)) this.fail(reads, exit.cause, sentMillis)
+      else {
+        this.throttle?.answered(reads.length, sentMillis, this.oldestSince)
+        exit.value.forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
+      }
+      this.schedule()
+    })
+  }
+
+  /** If the store has refused a call, one of its reads may be the reason. So each half is then sent by itself. */
+  private fail(reads: ReadonlyArray<QueuedRead>, cause: Cause.Cause<StoreError>, sentMillis: number): void {
+    const isUnavailable = cause.reasons.some((reason) => reason._tag === "Fail" && isStoreFailure(reason.error))
+    if (reads.length > 1 && !isUnavailable && !this.isClosed) {
+      const half = reads.length >> 1
+      this.send(reads.slice(0, half))
+      this.send(reads.slice(half))
+      return
+    }
+    if (isUnavailable) this.throttle?.refused(this.oldestSince)
+    else this.throttle?.answered(reads.length, sentMillis, this.oldestSince)
+    for (const read of reads) finish(read, this.isClosed ? Exit.fail(closedError()) : Exit.failCause(cause))
+  }
+
+  private get oldestSince(): number | undefined {
+    return this.queue.values().next().value?.sinceMillis
+  }
+}
 
 const areAllContended = (queue: ReadonlySet<QueuedRead>): boolean => {
   for (const { request } of queue) if (request.isContended !== true) return false
@@ -182,39 +231,6 @@ const takeCall = (queue: Set<QueuedRead>, maxReads = Infinity): ReadonlyArray<Qu
   }
   return reads
 }
-
-/**
- * Sends reads as one, and gives each its result. If the store refuses the call, each half is sent by itself. Returns false
- * if the store was unavailable or overloaded.
- */
-const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect<boolean> =>
-  Effect.suspend(() => {
-    if (reads.length === 0) return Effect.succeed(false)
-    const { cache } = options
-    const { indexes, joined } = join(reads)
-    const asked = cache.ask(joined)
-    const onSuccess = (all: ReadReply & CacheUpdate) => {
-      cache.addRead(joined, all, asked)
-      // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first
-      // is delivered.
-      split(reads, indexes, all, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
-      return Effect.succeed(true)
-    }
-    const onFailure = (cause: Cause.Cause<StoreError>) => {
-      const isUnavailable = cause.reasons.some((reason) => reason._tag === "Fail" && isStoreFailure(reason.error))
-      if (reads.length === 1 || isUnavailable) {
-        for (const read of reads) finish(read, Exit.failCause(cause))
-        return Effect.succeed(!isUnavailable)
-      }
-      const half = reads.length >> 1
-      const halves = [reads.slice(0, half), reads.slice(half)]
-      return Effect.as(
-        Effect.forEach(halves, (part) => send(options, part), { concurrency: 2, discard: true }),
-        true
-      )
-    }
-    return Effect.matchCauseEffect(options.send(joined, asked), { onSuccess, onFailure })
-  })
 
 /** For each key and each range of some reads, in their order, its index in the request of their call. */
 interface Indexes {

@@ -232,6 +232,14 @@ export class GroupCommit {
     this.onStop()
   }
 
+  private stopAtDefect(step: () => void): void {
+    try {
+      step()
+    } catch (defect) {
+      this.stop(defect)
+    }
+  }
+
   private readonly orStop = Effect.catchDefect((defect) => Effect.sync(() => this.stop(defect)))
 
   /** Waits until the outcome of a commit is known. */
@@ -268,11 +276,7 @@ export class GroupCommit {
   flush(): void {
     if (this.isComplete && !this.mustBackOff && !this.isCallerSending && !this.engine.isClosed) {
       this.isCallerSending = true
-      try {
-        this.sendBatch()
-      } catch (defect) {
-        this.stop(defect)
-      }
+      this.stopAtDefect(() => this.sendBatch())
       this.isCallerSending = false
     }
     if (!this.isRecording) this.wakeIfDue()
@@ -363,28 +367,31 @@ export class GroupCommit {
     if (batch !== undefined) this.inFlight.push(batch)
     this.sentCount += commits.length
     if (refused.length > 0) this.notifyAll(refused)
-    if (batch !== undefined) this.calls.start(this.orStop(this.send(batch, requests)))
+    if (batch !== undefined) this.send(batch, requests)
   }
 
-  /** Calls the store, and ends when the batch has its answers. */
-  private send(batch: Batch, requests: ReadonlyArray<CommitRequest>): Effect.Effect<void> {
+  private fork(rest: Effect.Effect<void>): void {
+    this.calls.start(this.orStop(rest))
+  }
+
+  /** Calls the store, and records the answers when they arrive. */
+  private send(batch: Batch, requests: ReadonlyArray<CommitRequest>): void {
     const { engine, sentCount, throttle } = this
     const { length } = requests
     engine.stats.batches++
     engine.stats.batchedRequests += length
     const sentMillis = monotonicMillis(engine.clock)
-    const answered = (answers: ReadonlyArray<Answer>): Effect.Effect<void> => {
+    const answered = (answers: ReadonlyArray<Answer>): void => {
       const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8
       engine.metrics.batch(length, sentMillis, millis)
       this.recordInOrder(batch, answers)
-      return Effect.void
     }
-    const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): Effect.Effect<void> => {
+    const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): void => {
       // The store has answered synchronously. The caller does not wait yet, so an interruption could lose what it takes.
-      if (this.isCallerSending) return Effect.flatMap(Effect.yieldNow, () => handle(exit))
-      // The engine has stopped meanwhile, and has given each commit an outcome.
-      if (batch.last.isResolved) return Effect.void
+      if (this.isCallerSending) return this.fork(Effect.map(Effect.yieldNow, () => handle(exit)))
+      // The engine has stopped or closes, which gives each commit an outcome.
+      if (batch.last.isResolved || (engine.isClosed && Exit.hasInterrupts(exit))) return
       if (Exit.isSuccess(exit) && exit.value.length === length) {
         throttle?.answered(length, sentMillis, this.queue[0]?.queuedMillis, sentCount)
         return answered(exit.value)
@@ -392,18 +399,15 @@ export class GroupCommit {
       batch.blocksQueue = true
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
       if (error === undefined || error.reason._tag === "CommitUnknown")
-        return Effect.flatMap(batch.resend(engine, requests), answered)
-      if (length > 1 && isBatchRefused(error)) return this.sendSeparately(batch, requests)
+        return this.fork(Effect.map(batch.resend(engine, requests), answered))
+      if (length > 1 && isBatchRefused(error)) return this.fork(this.sendSeparately(batch, requests))
       if (error.reason._tag === "Overloaded") {
         throttle?.refused(this.queue[0]?.queuedMillis)
         this.mustBackOff = true
       }
       return answered(requests.map(() => ({ _tag: "Failed", error })))
     }
-    return Effect.matchCauseEffect(engine.backend.commit(requests), {
-      onSuccess: (replies) => handle(Exit.succeed(replies)),
-      onFailure: (cause) => handle(Exit.failCause(cause))
-    })
+    this.calls.start(engine.backend.commit(requests)).addObserver((exit) => this.stopAtDefect(() => handle(exit)))
   }
 
   /**
@@ -423,7 +427,7 @@ export class GroupCommit {
       const earlier = this.openUpTo(single.last.position - 1)
       if (earlier !== undefined) return Effect.flatMap(this.awaitOutcome(earlier), () => sendSingle(single, i))
       const request = this.requestOf(single.last, [], this.resolvedBelow, this.engine.nowMillis())
-      if ("writes" in request) return this.send(single, [{ ...request, base: requests[i]!.base }])
+      if ("writes" in request) return Effect.sync(() => this.send(single, [{ ...request, base: requests[i]!.base }]))
       return Effect.sync(() => this.recordInOrder(single, [{ _tag: "Stale", stale: request }]))
     }
     return Effect.forEach(singles, sendSingle, { discard: true })
