@@ -74,6 +74,7 @@ export const rangesOf = (write: Extract<Write, { _tag: "Take" | "DeleteRange" }>
 
 /** Combines the takes that differ only in their limit into one take, with the sum of the limits. */
 export const combineTakes = (takes: ReadonlyArray<Take>): Iterable<Take> => {
+  if (takes.length === 1) return takes
   const combined = new Map<string, Take>()
   for (const take of takes) {
     const { from, suffix, to } = take

@@ -10,6 +10,7 @@ import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as DCounter from "../../../src/collections/DCounter.ts"
 import * as DMap from "../../../src/collections/map/DMap.ts"
 import { Machine } from "../../../src/core/machine/Machine.ts"
+import type { Engine } from "../../../src/transaction/engine/Engine.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
 import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
 import * as History from "../../../testing/History.ts"
@@ -52,6 +53,8 @@ interface Counts {
   passedCopies: number
   /** Invalid requests, such as one that depends on a commit of another batch. The workloads accept their failures. */
   refused: number
+  /** Batches that their caller has sent at once. */
+  sentAtOnce: number
 }
 
 const countCommits = (machine: Machine, counts: Counts): void => {
@@ -69,7 +72,17 @@ const countCommits = (machine: Machine, counts: Counts): void => {
   }
 }
 
-const simulate = Effect.fnUntraced(function* (seed: number, counts: Counts) {
+const countSentAtOnce = ({ groupCommit, stats }: Engine, counts: Counts): void => {
+  const flush = groupCommit!.flush.bind(groupCommit)
+  groupCommit!.flush = () => {
+    const before = stats.batches
+    flush()
+    counts.sentAtOnce += stats.batches - before
+  }
+}
+
+/** `isSpread` gives each client a process of its own. */
+const simulate = Effect.fnUntraced(function* (seed: number, counts: Counts, isSpread = false) {
   const prng = new Prng(seed)
   const machine = new Machine()
   const rates = { ...FaultyBackend.badNetwork, newEpoch: 0.005 }
@@ -91,9 +104,11 @@ const simulate = Effect.fnUntraced(function* (seed: number, counts: Counts) {
   const context = { process: "main", prng, recorder, problems: [], attempts: "ignored" as const }
   const { problems } = context
   yield* main.run(Effect.forEach(workloads, ({ setup }) => setup(context)))
+  const lone = yield* Effect.replicateEffect(open(link), isSpread ? workloads.length * adders.length : 0)
+  for (const { engine } of lone) countSentAtOnce(engine, counts)
   faults.resume()
   // While a process is alone, its transactions read its unacknowledged writes for longer.
-  const processOf = (client: number) => (client === 2 && seed % 3 === 0 ? other : main)
+  const processOf = (client: number) => lone.pop() ?? (client === 2 && seed % 3 === 0 ? other : main)
   const clients = workloads.flatMap(({ name, step }) =>
     adders.map((client) => {
       const own = { ...context, process: `${name}-${client}`, prng: prng.fork() }
@@ -108,7 +123,7 @@ const simulate = Effect.fnUntraced(function* (seed: number, counts: Counts) {
 })
 
 it("batches that pass each other keep strict serializability, opacity and exactly-once", async () => {
-  const counts = { passed: 0, passedCopies: 0, refused: 0 }
+  const counts = { passed: 0, passedCopies: 0, refused: 0, sentAtOnce: 0 }
   const runs = scale(6, 300)
   for (let seed = seedOf(1); seed < seedOf(1) + runs; seed++) {
     const ran = await new Sim({ seed }).run(Effect.orDie(Effect.scoped(simulate(seed, counts))))
@@ -117,4 +132,15 @@ it("batches that pass each other keep strict serializability, opacity and exactl
   expect(counts.refused).toBe(0)
   expect(counts.passed).toBeGreaterThan(5 * runs)
   expect(counts.passedCopies).toBeGreaterThan(runs)
+})
+
+it("so do the commits that lone callers send at once", async () => {
+  const counts = { passed: 0, passedCopies: 0, refused: 0, sentAtOnce: 0 }
+  const runs = scale(4, 200)
+  for (let seed = seedOf(1); seed < seedOf(1) + runs; seed++) {
+    const ran = await new Sim({ seed }).run(Effect.orDie(Effect.scoped(simulate(seed, counts, true))))
+    validate(ran, replay("batchesInFlight.simulation.test.ts", seed))
+  }
+  expect(counts.refused).toBe(0)
+  expect(counts.sentAtOnce).toBeGreaterThan(50 * runs)
 })
