@@ -8,6 +8,8 @@ import { SchemaBinary } from "effect/encoding"
 import { describe, expect, it } from "vitest"
 import { encoderOf } from "../../src/core/values/PlainCodec.ts"
 import { headerBytes, withHeader, codecBytes } from "../../src/core/values/ValueCodec.ts"
+import { Value } from "../../src/core/values/Value.ts"
+import { withDeliveries, withExpiry } from "../../src/core/values/ValueMetadata.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { isFullScale } from "../../testing/scale.ts"
 
@@ -264,6 +266,11 @@ it("whatever changed bytes the fast decoder accepts, SchemaBinary reads as the s
       if (read === undefined) continue
       accepted++
       expect(fromBytes(bytes.subarray(headerBytes)), replay).toStrictEqual(Exit.succeed(read))
+      expect(isDeeplyFrozen(read), replay).toBe(true)
+      // The encoder's copy has its fields in the order of the Schema.
+      expect(JSON.stringify(read), replay).toBe(JSON.stringify(encoder.encode(read, 1, encoder)!.decoded))
+      const withMetadata = withExpiry(withDeliveries(new Value(bytes), 2, "failed"), 1e12)
+      expect(encoder.decode(withMetadata.bytes), replay).toStrictEqual(read)
     }
   }
   expect(accepted, replay).toBeGreaterThan(schemas / 4)

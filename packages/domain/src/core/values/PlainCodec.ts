@@ -14,7 +14,7 @@
  */
 import type * as SchemaAST from "effect/SchemaAST"
 import { bytesOf, sizeOf, writeTo } from "./PlainBytes.ts"
-import { Kind, type Node, nodeOf } from "./PlainNode.ts"
+import { isValidLeaf, Kind, type Node, nodeOf } from "./PlainNode.ts"
 import { readStruct } from "./PlainRead.ts"
 import { type LateEncoder, Value } from "./Value.ts"
 
@@ -88,8 +88,7 @@ const encode = (node: Node, input: unknown, schema: number, codec: LateEncoder):
 const decode = (node: Node, bytes: Uint8Array): unknown => {
   if (node.kind !== Kind.struct) return undefined
   try {
-    const copy = copyStruct(node, readStruct(node, bytes))
-    return copy === notPlain ? undefined : copy
+    return readStruct(node, bytes)
   } catch {
     return undefined
   }
@@ -97,8 +96,6 @@ const decode = (node: Node, bytes: Uint8Array): unknown => {
 
 /** Marks a value that this encoder declines. */
 const notPlain: unique symbol = Symbol("not plain")
-
-const parseOptions: SchemaAST.ParseOptions = {}
 
 /**
  * Makes a frozen copy of a value that fits. Only this function may run the user's code: accessors, proxies and checks.
@@ -116,18 +113,6 @@ const copyIfPlain = (node: Node, input: unknown): unknown => {
     default:
       return isValidLeaf(node, input) ? input : notPlain
   }
-}
-
-/** Largest magnitude that stays exact when doubled. */
-const maxMagnitude = 2 ** 52 - 1
-
-const isValidLeaf = ({ ast, checks, kind }: Node, input: unknown): boolean => {
-  if (kind === Kind.string ? typeof input !== "string" : kind === Kind.boolean && typeof input !== "boolean")
-    return false
-  if (kind === Kind.number && typeof input !== "number") return false
-  if (kind === Kind.int && !(Number.isSafeInteger(input) && Math.abs(input as number) <= maxMagnitude)) return false
-  for (let i = 0; i < checks.length; i++) if (checks[i]!.run(input, ast, parseOptions) !== undefined) return false
-  return true
 }
 
 const copyStruct = ({ fields, template }: Node, input: unknown): unknown => {

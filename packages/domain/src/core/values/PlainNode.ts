@@ -167,3 +167,18 @@ const uvarint = (n: number): Uint8Array => {
   for (; n >= 0x80; n = Math.floor(n / 0x80)) bytes.push((n % 0x80) | 0x80)
   return Uint8Array.from([...bytes, n])
 }
+
+const parseOptions: SchemaAST.ParseOptions = {}
+
+/** Largest magnitude that stays exact when doubled. */
+const maxMagnitude = 2 ** 52 - 1
+
+/** Whether a string, number or boolean has the type of its node, and passes the user's checks. */
+export const isValidLeaf = ({ ast, checks, kind }: Node, input: unknown): boolean => {
+  if (kind === Kind.string ? typeof input !== "string" : kind === Kind.boolean && typeof input !== "boolean")
+    return false
+  if (kind === Kind.number && typeof input !== "number") return false
+  if (kind === Kind.int && !(Number.isSafeInteger(input) && Math.abs(input as number) <= maxMagnitude)) return false
+  for (let i = 0; i < checks.length; i++) if (checks[i]!.run(input, ast, parseOptions) !== undefined) return false
+  return true
+}

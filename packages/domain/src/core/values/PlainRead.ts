@@ -1,9 +1,9 @@
 /**
  * Reads the structs that `PlainBytes.ts` writes. It declines all other bytes, such as those with a field that the
- * Schema does not have. The caller validates the result.
+ * Schema does not have. The result is valid, and deeply frozen.
  */
 import { maxFrameBytes, envelopeByte, PayloadKind, powers } from "./PlainBytes.ts"
-import { Kind, type Node } from "./PlainNode.ts"
+import { isValidLeaf, Kind, type Node } from "./PlainNode.ts"
 import { codecBytes, headerBytes } from "./ValueCodec.ts"
 import { codecByteOf, contentEnd } from "./ValueMetadata.ts"
 
@@ -21,6 +21,17 @@ export const readStruct = (node: Node, bytes: Uint8Array): unknown => {
   return reader.struct(node, end)
 }
 
+/** The parts of a struct or an array were validated when they were read. */
+const isValid = (node: Node, value: unknown): boolean =>
+  node.kind === Kind.literal ? Object.is(value, node.literal) : typeof value === "object" || isValidLeaf(node, value)
+
+/** A struct with optional fields has no template that gives them the order of the Schema. */
+const inOrder = (declared: Node["fields"], found: Record<string, unknown>): Record<string, unknown> => {
+  const ordered: Record<string, unknown> = {}
+  for (const { name } of declared) if (found[name] !== undefined) ordered[name] = found[name]
+  return ordered
+}
+
 /** Each method returns `undefined` or NaN if it declines. */
 class Reader {
   readonly #bytes: Uint8Array
@@ -36,7 +47,7 @@ class Reader {
     return this.at + size
   }
 
-  struct({ byId, template }: Node, end: number): unknown {
+  struct({ byId, fields: declared, template }: Node, end: number): unknown {
     const bytes = this.#bytes
     const fields: Record<string, unknown> = { ...template }
     for (const { isOptional, name, node, tag } of byId) {
@@ -47,10 +58,11 @@ class Reader {
       if (!isThere) return undefined
       this.at += tag.length
       const value = this.#field(node, bytes[at]! & 7)
-      if (value === undefined || Number.isNaN(value)) return undefined
+      if (value === undefined || Number.isNaN(value) || !isValid(node, value)) return undefined
       fields[name] = value
     }
-    return this.at === end ? fields : undefined
+    if (this.at !== end) return undefined
+    return Object.freeze(declared.some(({ isOptional }) => isOptional) ? inOrder(declared, fields) : fields)
   }
 
   #field(node: Node, payload: number): unknown {
@@ -73,14 +85,15 @@ class Reader {
     }
   }
 
-  #array({ kind }: Node, end: number): unknown {
+  #array(element: Node, end: number): unknown {
+    const { kind } = element
     const length = this.#uvarint()
     // Each element has at least one byte.
     if (!(end <= this.#bytes.length && length <= end - this.at)) return undefined
     const items: Array<unknown> = []
     while (items.length < length) {
       const item = kind === Kind.string ? this.#string() : kind === Kind.int ? this.#integer() : this.#boolean()
-      if (item === undefined || Number.isNaN(item)) return undefined
+      if (item === undefined || Number.isNaN(item) || !isValidLeaf(element, item)) return undefined
       items.push(item)
     }
     return this.at === end ? Object.freeze(items) : undefined
