@@ -102,12 +102,13 @@ export class StoreClock {
    * Whether the process's wall clock has jumped since the last response. That may have been a sleep of the machine,
    * during which the monotonic clock stands still. Only the store can tell.
    */
-  hasJumped(): boolean {
-    return Math.abs(this.#own.currentTimeMillisUnsafe() - this.mark() - this.#ownOffset) > jumpMillis
+  hasJumped(mark = this.mark()): boolean {
+    return Math.abs(this.#own.currentTimeMillisUnsafe() - mark - this.#ownOffset) > jumpMillis
   }
 
   /** Whether the estimate needs a new response. */
   isInDoubt(): boolean {
-    return this.hasJumped() || this.mark() - this.#observedMillis > maxAgeMillis
+    const mark = this.mark()
+    return this.hasJumped(mark) || mark - this.#observedMillis > maxAgeMillis
   }
 }

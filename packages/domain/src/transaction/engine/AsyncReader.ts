@@ -7,7 +7,7 @@
  * of this process writes, the stored value would lead to a conflict. So the attempt switches to speculative reads, and
  * sees the writes of all pending commits from then on. docs/internals/READS.md has the whole picture.
  */
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { ReadCache } from "../../backend/Backend.ts"
 import { rangeName } from "../../backend/rangeName.ts"
@@ -410,20 +410,24 @@ export class AsyncReader implements Reader {
    * Like `prefetch`, before the only operation of a transaction has run. Leaves to the operation what may need no call:
    * a key that a pending commit writes, and all reads of a store on this host.
    */
-  fetchFirst(attempt: AttemptState, reads: Reads): Effect.Effect<void, StoreError> | undefined {
+  fetchFirst<A>(
+    attempt: AttemptState,
+    reads: Reads,
+    next: () => Effect.Effect<A, StoreError>
+  ): Effect.Effect<A, StoreError> {
     const { keys, ranges } = reads
     const first = keys[0] ?? ranges[0]?.start
-    if (first === undefined || this.engine.backend.capabilities.reach === "host") return undefined
+    if (first === undefined || this.engine.backend.capabilities.reach === "host") return next()
     const { unacknowledged } = this.speculativeReads
     if (keys.some((key) => (unacknowledged.get(key) ?? unacknowledged.deletesRangeWith(key)) !== undefined))
-      return undefined
+      return next()
     const queued = this.keyQueues.takeFirst(first, attempt.transaction)
-    if (queued !== undefined) return queued
+    if (queued !== undefined) return Effect.flatMap(queued, next)
     const version = this.cacheVersion(attempt)
     const isCached =
       keys.every((key) => this.cachedCell(attempt, key, version) !== "unknown") &&
       ranges.every((range) => this.cachedRange(attempt, range, version) !== undefined)
-    return isCached ? undefined : this.fetcher.readFirst(attempt, reads)
+    return isCached ? next() : this.fetcher.readFirst(attempt, reads, next)
   }
 
   /** Fetches in one round trip those of the keys and ranges that are not in memory yet. */

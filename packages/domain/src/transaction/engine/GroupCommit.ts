@@ -48,11 +48,10 @@ const overloadBackoffMillis = 50
 /** Half of the usual company is worth a call of its own from so many commits on. */
 const minHalfLength = 4
 
-const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
+/** If a batch has depended on one in flight, the next so many batches are not halved. */
+const wholeBatches = 256
 
-/** Whether a commit has only writes that may pass those of another batch (`BatchFootprint.ts`). */
-const mayPass = ({ writes }: PendingCommit): boolean =>
-  writes.every(({ _tag }) => _tag === "Add" || _tag === "Append" || _tag === "Take")
+const hasId = ({ sequence }: PendingCommit): boolean => sequence >= 0
 
 export class GroupCommit {
   private readonly engine: StoreClient
@@ -66,6 +65,8 @@ export class GroupCommit {
   private noticedVersion: Version = -1
   private isRecording = false
   private mustBackOff = false
+  /** No batch is halved until `stats.batches` has reached this. */
+  private halvesFrom = 0
   /** Whether the running code is inside `flush`, in the middle of a transaction's step. */
   private isCallerSending = false
   private readonly calls: Calls
@@ -284,15 +285,17 @@ export class GroupCommit {
 
   /**
    * Whether the queue has a lone commit, or half of the usual company. If all callers shared one batch, the store and
-   * this process would work in turns. But a second batch only pays if it needs no sync, and need not wait for the first.
+   * this process would work in turns. But a second batch only pays if it needs no sync, need not wait for the first,
+   * and no other process keeps the store busy.
    */
   private get isComplete(): boolean {
     const { company } = this.calls
     if (company === 1) return this.openCount === 1
     const { length } = this.queue
     if (length < minHalfLength || length !== Math.ceil(company / 2)) return false
-    const { capabilities, hasTurn } = this.engine.backend
-    return capabilities.durability === "memory" && hasTurn === undefined && this.queue.every(mayPass)
+    const { backend, foreignVersion, lastVersion, stats } = this.engine
+    const isCallCheap = backend.capabilities.durability === "memory" && backend.hasTurn === undefined
+    return isCallCheap && stats.batches >= this.halvesFrom && lastVersion - foreignVersion > 2 * company
   }
 
   /** Sends the batches that no caller sends, as long as the store is open. */
@@ -357,6 +360,7 @@ export class GroupCommit {
     const earlier = this.inFlight.findLast((batch) => footprint!.dependsOn(batch.footprint))
     if (earlier !== undefined) {
       earlier.blocksQueue = true
+      this.halvesFrom = this.engine.stats.batches + wholeBatches
       return
     }
     const { commits, refused, requests } = this.makeRequests(this.queue.slice(0, length))

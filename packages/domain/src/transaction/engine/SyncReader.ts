@@ -15,8 +15,12 @@ import type { KeyQueues } from "./KeyQueues.ts"
 import { typeId } from "../../core/typeId.ts"
 
 export interface Reader {
-  /** Returns what an attempt that has read nothing must wait for before it makes these reads, if anything. */
-  fetchFirst?(attempt: AttemptState, reads: Reads): Effect.Effect<void, StoreError> | undefined
+  /** Fetches the first reads of an attempt, and then calls `next`. */
+  fetchFirst?<A>(
+    attempt: AttemptState,
+    reads: Reads,
+    next: () => Effect.Effect<A, StoreError>
+  ): Effect.Effect<A, StoreError>
   /** Loads `entry.base` from the attempt's snapshot, or throws `suspend` or `restart`. */
   readonly cell: (attempt: AttemptState, entry: JournalEntry) => void
   /** Returns the stored entries of a range in the attempt's snapshot, or throws `suspend` or `restart`. */

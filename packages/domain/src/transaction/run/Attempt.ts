@@ -41,7 +41,7 @@ import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, value
 import { hasEndedBySignal, hasSignal, restart, restartExit, suspend, TransactionSignal } from "../engine/signals.ts"
 import { concat } from "../engine/reads/Fetched.ts"
 import { IsReleasing, type WriteFence } from "../engine/writeFences.ts"
-import type { FirstReads, Opening, OperationSpec } from "./OperationSpec.ts"
+import type { Opening, OperationSpec } from "./OperationSpec.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { type Item, retry, type TxView } from "./TxView.ts"
 
@@ -217,16 +217,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   /** Runs the only operation of a transaction, once its first reads are in memory. */
   performAlone<A>({ firstReads, opening, run }: OperationSpec<A>): Effect.Effect<A, StoreError> {
-    const { fiber } = this.transaction
-    const fetched = firstReads && this.fetchFirst(firstReads)
-    if (fetched === undefined) return this.perform(run, fiber, opening)
-    return Effect.flatMap(fetched, () => this.perform(run, fiber, opening))
-  }
-
-  private fetchFirst(firstReads: FirstReads): Effect.Effect<void, StoreError> | undefined {
+    const perform = () => this.perform(run, this.transaction.fiber, opening)
+    if (firstReads === undefined || this.reader.fetchFirst === undefined) return perform()
     try {
       this.begin()
-      return this.reader.fetchFirst?.(this, firstReads(this))
+      return this.reader.fetchFirst(this, firstReads(this), perform)
     } catch (thrown) {
       return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }

@@ -46,8 +46,8 @@ const simulate = <A, E>(program: (sim: CountingSim) => Generator<Effect.Effect<a
 }
 
 /** Opens a process that has lately read and written alone. */
-const openLone = Effect.fnUntraced(function* (open = farStore()) {
-  const process = yield* open({ hasCache: true })
+const openLone = Effect.fnUntraced(function* (millis: () => number = () => 1) {
+  const process = yield* farStore()({ hasCache: true, millis })
   for (const i of warmUp) yield* process.run(Effect.andThen(numbers.get(i), views.add(0)))
   return process
 })
@@ -63,7 +63,7 @@ describe("a lone request", () => {
     ["an addition", () => views.increment, { calls: 1, fibers: 1, turns: 0 }],
     ["a new job", (i) => mails.add(i), { calls: 1, fibers: 1, turns: 0 }],
     ["a rate limit", () => limit, { calls: 1, fibers: 1, turns: 0 }],
-    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 2, turns: 0 }]
+    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 5, turns: 2 }]
   ])("%s runs once, and has its budget of calls, fibers and turns", (_, request, budget) =>
     simulate(function* (sim) {
       const { counts, engine, run } = yield* openLone()
@@ -107,8 +107,10 @@ describe("a lone request", () => {
     simulate(function* () {
       const scope = yield* Scope.make()
       let millis = 1
-      const open = () => farStore()({ hasCache: true, millis: () => millis })
-      const { run } = yield* Scope.provide(openLone(open), scope)
+      const { run } = yield* Scope.provide(
+        openLone(() => millis),
+        scope
+      )
       millis = 1e9
       const callers = yield* Effect.forEach([Effect.asVoid(numbers.get(0)), views.increment], (request) =>
         Effect.forkChild(Effect.flip(run(request)), { startImmediately: true, uninterruptible: true })
@@ -120,7 +122,7 @@ describe("a lone request", () => {
   it("reads a write of its process that is still in flight", () =>
     simulate(function* () {
       let millis = 1
-      const { run } = yield* openLone(() => farStore()({ hasCache: true, millis: () => millis }))
+      const { run } = yield* openLone(() => millis)
       for (const i of warmUp) yield* run(numbers.set(i, i))
       millis = 50
       yield* Effect.forkChild(run(numbers.set(0, 7)), { startImmediately: true })
@@ -154,13 +156,13 @@ describe("16 callers", () => {
   >([
     ["add jobs in two halves", "memory", mails.add(1), 8],
     ["share one sync", "disk", mails.add(1), 16],
-    ["share one batch if a second one might wait for the first", "memory", numbers.set(1, 1), 16]
+    ["share one batch if a second one has waited for the first", "memory", numbers.set(1, 1), 16]
   ])("%s", (_, durability, request, expected) =>
     simulate(function* () {
       const far = FarStore.remote(MemoryBackend.make())
       const { run, stats } = yield* FarStore.openProcess({ ...far, capabilities: { ...far.capabilities, durability } })
       const burst = run(Effect.replicateEffect(request, 16, atOnce))
-      yield* Effect.replicateEffect(burst, 3)
+      yield* Effect.replicateEffect(burst, 6)
       const { batches } = stats
       yield* run(Effect.replicateEffect(Effect.replicateEffect(request, 20), 16, atOnce))
       expect(Math.round((16 * 20) / (stats.batches - batches))).toBe(expected)

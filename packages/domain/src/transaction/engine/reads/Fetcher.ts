@@ -127,15 +127,20 @@ export class Fetcher {
   }
 
   /** Fixes an empty snapshot by these reads, and adds their keys to the read set. The attempt must have only one fiber. */
-  readFirst(attempt: AttemptState, reads: Reads): Effect.Effect<void, StoreError> {
+  readFirst<A>(
+    attempt: AttemptState,
+    reads: Reads,
+    next: () => Effect.Effect<A, StoreError>
+  ): Effect.Effect<A, StoreError> {
     const { keys, ranges } = reads
     const position = this.groupCommit.settledPosition
-    return Effect.map(this.request(attempt, reads), (reply) => {
+    return Effect.flatMap(this.request(attempt, reads), (reply) => {
       this.groupCommit.noticeVersion(reply.version)
       attempt.snapshot.moveToStored(reply.version, position)
       this.leaveOldEpoch(attempt, reply.version)
       for (let i = 0; i < keys.length; i++) attempt.journal.addRead(keys[i]!, reply.cells[i])
       if (ranges.length > 0) this.keep(attempt, { keys: [], ranges }, noReads, reply, noReads, position)
+      return next()
     })
   }
 
