@@ -276,12 +276,19 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
 
   /**
    * Returns the ranges that a request must read to know that its lock is free. Most locks are free, so the request
-   * usually reads none, and lets its commit check that they are empty. If the lock is taken, that commit is rejected,
-   * which costs the store more than a read. So while locks of this tree are found taken, requests read first.
+   * usually reads nothing. Its commit checks that the ranges are empty, and that the session exists. If the lock is
+   * taken, that commit is rejected, which costs the store more than a read. So while locks of this tree are found taken,
+   * requests read first.
    */
-  private rangesToRead(tx: TxView, { client, engine }: Requester, ranges: ReadonlyArray<Range>): ReadonlyArray<Range> {
+  private rangesToRead(
+    tx: TxView,
+    { client, engine, session }: Requester,
+    ranges: ReadonlyArray<Range>
+  ): ReadonlyArray<Range> {
     // For a client, the server has fetched the ranges already, together with the client's earlier requests.
-    return client === undefined && !this.contended.has(engine) && tx.assumeEmpty(ranges) ? [] : ranges
+    if (client !== undefined || this.contended.has(engine) || !tx.assumeEmpty(ranges)) return ranges
+    if (session.existsCell !== undefined) tx.assume(session.existsKey, session.existsCell)
+    return []
   }
 
   private noteContention({ engine }: Requester, isTaken: boolean): void {

@@ -81,13 +81,21 @@ const monotonicMillis: Effect.Effect<number> = Effect.map(Clock.monotonicTimeNan
 class OpenSession extends SessionEnd implements Session {
   readonly leaseMillis: number
   readonly existsKey: Key
+  readonly existsCell: Cell
   readonly renewals: Renewals
   readonly epoch: number
   readonly firstToken: number
   readonly #engine: Engine
   readonly #origin: TokenOrigin
 
-  constructor(id: string, leaseMillis: number, engine: Engine, origin: TokenOrigin, renewals: Renewals) {
+  constructor(
+    id: string,
+    leaseMillis: number,
+    engine: Engine,
+    origin: TokenOrigin,
+    renewals: Renewals,
+    existsCell: Cell
+  ) {
     super(id)
     this.renewals = renewals
     this.epoch = epochOf(origin.version)
@@ -96,6 +104,7 @@ class OpenSession extends SessionEnd implements Session {
     this.#origin = origin
     this.leaseMillis = leaseMillis
     this.existsKey = Cells.existsKey(id)
+    this.existsCell = existsCell
   }
 
   #slots = 0
@@ -151,13 +160,13 @@ const openSession = <Id>(
       return origin
     })
     const renewals = new Renewals({ clock, leaseMillis, sinceMillis, asksAfterPause: true })
-    const session = new OpenSession(id, leaseMillis, engine, origin, renewals)
     const existsCell = { value: Cells.existsValue(leaseMillis, name), version }
+    const session = new OpenSession(id, leaseMillis, engine, origin, renewals, existsCell)
     // Closing waits only so long for the store. If the session stays behind, another process removes it after its
     // lease.
     const patienceMillis = Math.min(leaseMillis, engine.options.commitGraceMillis)
     yield* Effect.addFinalizer(() => Effect.ignore(Effect.timeoutOption(close(store, session), patienceMillis)))
-    yield* Effect.forkScoped(inBackground(sendHeartbeats(store, session, existsCell)))
+    yield* Effect.forkScoped(inBackground(sendHeartbeats(store, session)))
     yield* Effect.forkScoped(inBackground(outsideTurns(observeOthers(store, session))))
     yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
     return session
@@ -187,16 +196,12 @@ const closeInNewEpoch = <Id>(store: StoreKey<Id>, engine: Engine, session: OpenS
  * Sends heartbeats until the session ends, or none is acknowledged for a lease. A heartbeat assumes the session's cell
  * instead of reading it, so it needs one round trip.
  */
-const sendHeartbeats = <Id>(
-  store: StoreKey<Id>,
-  session: OpenSession,
-  existsCell: Cell
-): Effect.Effect<void, never, Id> => {
+const sendHeartbeats = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, never, Id> => {
   let sent = 0
   const heartbeat = Effect.suspend(() => {
     const count = ++sent
     return Operation.make(store, "session.heartbeat", (tx) => {
-      tx.assume(session.existsKey, existsCell)
+      tx.assume(session.existsKey, session.existsCell)
       return sessionOps.heartbeat(tx, session.id, count)
     })
   })

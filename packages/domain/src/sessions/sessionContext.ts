@@ -4,6 +4,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import type { Cell } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { leaseProblem, timeoutsOf } from "../core/sessions/Timeouts.ts"
@@ -18,6 +19,8 @@ export interface Session {
   readonly leaseMillis: number
   /** Every transaction under the session must read this key. If it is missing, the session has ended. */
   readonly existsKey: Key
+  /** The cell at `existsKey`, if this process has written it. It never changes, so a write may assume it. */
+  readonly existsCell?: Cell
   readonly isLost: () => boolean
   /** Returns whether the session is lost because the store has begun a new epoch, and so may have lost commits. */
   readonly isOutdated: () => boolean

@@ -48,7 +48,7 @@ it("with 8 processes on one key, a token costs one round trip, a refusal writes 
       keys: [],
       ranges: [{ start: name, end: prefixEnd(name) }]
     })
-    expect(ranges[0]!.filter(({ key }) => key.includes("api") || key.includes("aside"))).toEqual([])
+    expect(ranges[0]!.filter(({ key }) => key.includes("api"))).toEqual([])
   }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program)))
 
 it("lost replies let no more tokens pass than the limit", () =>
@@ -67,8 +67,8 @@ it("a token whose reply lacks the sum counts the tokens that another process has
     const takeSeven = yield* limiterOf((yield* FarStore.openProcess(FarStore.remote(server))).store, 10, 7)
     const commit: typeof server.commit = Effect.fnUntraced(function* (requests) {
       const replies = yield* server.commit(requests)
-      if (replies.some((reply) => "taken" in reply)) yield* Effect.orDie(takeSeven)
-      return replies.map((reply) => ("taken" in reply ? { ...reply, taken: undefined } : reply))
+      if (replies.some((reply) => "sums" in reply) && requests[0]!.writes.length === 1) yield* Effect.orDie(takeSeven)
+      return replies.map((reply) => ("sums" in reply ? { ...reply, sums: undefined } : reply))
     })
     const take = yield* limiterOf((yield* FarStore.openProcess(FarStore.remote({ ...server, commit }))).store, 10)
     expect([yield* take, yield* take]).toEqual([1, 9])

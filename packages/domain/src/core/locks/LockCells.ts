@@ -11,6 +11,7 @@
  * Every transaction under the lock reads the record, so it can't commit once the lock is gone.
  * The record is also a cleanup action (`SessionCells.ts`): the lock is released when its session ends.
  */
+import type { Version } from "../commits/Version.ts"
 import type { Key } from "../keys/Key.ts"
 import { encodePart, stampLength } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
@@ -54,6 +55,9 @@ export const recordPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePar
 
 /** Returns the stamp of a request from the key of its record. */
 export const stampOf = (recordKey: Key): Key => recordKey.slice(-stampLength)
+
+/** Returns the version of the commit that has made a request. */
+export const versionOf = (stamp: Key): Version => (decodePart(stamp, 0).part as { readonly version: Version }).version
 
 /** Keys of a request's tickets without their stamp. Cached, since most locks are used many times. */
 export const ticketPrefixesOf = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> => {

@@ -56,7 +56,7 @@ export abstract class Guard<R> {
     return !this.released && !this.isLost
   }
 
-  private get isLost(): boolean {
+  protected get isLost(): boolean {
     return this.isGone || this.session.isLost()
   }
 

@@ -7,7 +7,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { NodeMode } from "../../core/locks/LockRules.ts"
-import type { Unlock } from "../../core/sessions/SessionCells.ts"
+import { cleanupValue, type Unlock } from "../../core/sessions/SessionCells.ts"
 import type * as Lock from "../LockTree.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import { enqueue, type Requester } from "./requestUnderSession.ts"
@@ -40,6 +40,8 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   static readonly is = typeId(this, "HeldLock")
   readonly target: LockTarget<Id>
   nodes: ReadonlyArray<NodeMode>
+  /** The record as the request has written it. */
+  private readonly requested: Unlock
   /** Nonce of the latest upgrade. */
   private latestUpgrade = ""
 
@@ -50,6 +52,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       Cells.recordPrefix(session.id)
     )
     this.target = target
+    this.requested = cleanup
     this.nodes = cleanup.nodes
   }
 
@@ -90,7 +93,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       if (ticket !== undefined && lockOps.mustWaitFor(tx, this.recordKey, ticket)) throw retry
       return lockOps.stateOf(tx, this.recordKey, prefix, this.nodes)
     }
-    const check = versioned(store, `lock.${tree}.look`, look, (state) => state !== "gone")
+    const check = versioned(store, `lock.${tree}.look`, look, { isFinal: (state) => state !== "gone" })
     return Effect.flatMap(check, ({ value, version }) => {
       if (value === "gone") return this.failAsLost()
       if (value !== "granted") return Effect.succeed(value.behind)
@@ -117,7 +120,11 @@ export class HeldLock<Id> extends HeldRecord<Id> {
 
   /** Releases the lock. [12] */
   protected deleteRecord(tx: TxView): void {
-    lockOps.release(tx, this.recordKey)
+    const { recordKey, requested, stamp } = this
+    // Only an upgrade or a downgrade writes the record again. Until then it has the version of its stamp, and needs no read.
+    if (this.nodes === requested.nodes && !this.isLost)
+      tx.assume(recordKey, { value: cleanupValue(requested), version: Cells.versionOf(stamp) })
+    lockOps.release(tx, recordKey)
   }
 
   /** Gives up a part of the lock. [13] */

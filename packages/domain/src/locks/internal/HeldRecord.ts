@@ -14,10 +14,11 @@ import type { LockError } from "../LockTree.ts"
 import type { Queued } from "./requestUnderSession.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { transact } from "../../transaction/run/runTransaction.ts"
+import { runAlone } from "../../transaction/run/runTransaction.ts"
 import { eventually, outsideLocks, releaseInBackground } from "../../transaction/run/eventually.ts"
 import { type Fence, Fences } from "../../transaction/run/LockFences.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
+import type { OperationEffect } from "../../transaction/run/OperationSpec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { Guard } from "./Guard.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
@@ -33,7 +34,8 @@ export interface HeldRecordOptions<Id> {
 }
 
 /** In one turn of the event loop the engine passes its queued commits to the store's client, which writes them in the next. */
-const untilSent = Effect.andThen(Effect.yieldNow, Effect.yieldNow)
+const untilSent = ({ groupCommit }: Engine): Effect.Effect<void> =>
+  groupCommit!.hasUnsent ? Effect.andThen(Effect.yieldNow, Effect.yieldNow) : Effect.yieldNow
 
 export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   readonly engine: Engine
@@ -71,6 +73,10 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   /** Deletes the record and its tickets. */
   protected abstract deleteRecord(tx: TxView): void
 
+  private get deletion(): Effect.Effect<void, StoreError, Id> {
+    return Operation.makeRelaxed(this.store, `${this.label}.release`, (tx) => this.deleteRecord(tx))
+  }
+
   /**
    * Releases the lock. Never fails: if the store doesn't answer, the release is retried in the background until the
    * session ends. A lock that a server has taken for a client stays until the client releases it.
@@ -79,8 +85,7 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
     return Effect.withFiber((fiber) => {
       this.released = true
       if (fiber.getRef(ClientRequests.Current) !== undefined) return Effect.void
-      const deleted = Operation.makeRelaxed(this.store, `${this.label}.release`, (tx) => this.deleteRecord(tx))
-      return releaseInBackground(this.store, deleted)
+      return releaseInBackground(this.store, this.deletion)
     })
   }
 
@@ -97,14 +102,12 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
       if (isForClient || isNear) return this.release
       this.released = true
       const queued = Deferred.makeUnsafe<void>()
-      const label = `${this.label}.release`
-      const deleted = Operation.make(store, label, (tx) => this.deleteRecord(tx))
       const onQueued = () => void Deferred.doneUnsafe(queued, Effect.void)
-      const release = outsideLocks(
-        transact(deleted, store, { label, isOwn: true, onQueued, durability: "relaxed" }) as typeof deleted
-      )
+      // The cast is right, because `makeRelaxed` makes an operation.
+      const deletion = this.deletion as OperationEffect<void>
+      const release = Effect.withFiber((fiber) => runAlone(deletion, engine, fiber, { onQueued }))
       const storeOnly = Context.make(store, Context.getUnsafe(context, store))
-      return Effect.andThen(eventually(engine, release, storeOnly, queued), untilSent)
+      return Effect.flatMap(eventually(engine, outsideLocks(release), storeOnly, queued), () => untilSent(engine))
     })
   }
 }

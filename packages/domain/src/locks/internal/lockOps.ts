@@ -320,7 +320,7 @@ export const list = (tx: TxView, tree: Key) => {
         state: holds ? "holds" : "waits"
       })
     }
-    const { version } = KeyDecode.decodePart(stamp, 0).part as { readonly version: number }
+    const version = Cells.versionOf(stamp)
     return { path: KeyDecode.decode(node), mode: Rules.modeNames[mode], ...known.get(stamp)!, stamp: version }
   })
 }

@@ -5,7 +5,7 @@
 import type * as Effect from "effect/Effect"
 import type { ReadReply } from "../../backend/Backend.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Cell, Durability, Entry, Range, Taken } from "../../core/commits/Commit.ts"
+import type { Cell, Durability, Entry, Range, Committed } from "../../core/commits/Commit.ts"
 import { Journal, type JournalEntry, type RangeRead } from "../../core/commits/Journal.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -36,7 +36,7 @@ export interface TransactionState extends QueuedTransaction {
   readonly isPrioritized: boolean
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version
-  taken: Taken | undefined
+  reply: Committed | undefined
   /** The reads and commits that all its attempts have sent to the store. */
   roundTrips: number
   /** Releases the keys that this transaction holds in `KeyQueues`, so that the next transactions can run. */

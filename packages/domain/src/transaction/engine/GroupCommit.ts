@@ -252,6 +252,11 @@ export class GroupCommit {
     })
   }
 
+  /** Whether commits wait in the queue. */
+  get hasUnsent(): boolean {
+    return this.queue.length > 0
+  }
+
   /** Number of commits without an outcome. */
   get openCount(): number {
     return this.queue.length + this.sentCount

@@ -8,6 +8,7 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import type { Backend, SyncLane } from "../../backend/Backend.ts"
 import { askForTime, storeMillis } from "../../backend/storeTime.ts"
@@ -168,6 +169,11 @@ export class StoreClient {
   /** Runs an effect in the background until the store is closed, so it doesn't end with the caller. */
   fork(effect: Effect.Effect<unknown, StoreError>, startImmediately = false): void {
     Effect.runForkWith(this.context)(Effect.forkIn(effect, this.background, { startImmediately }))
+  }
+
+  /** Like `fork`, with the services of a caller instead of the engine's. The fiber starts at once. */
+  forkWith<R>(context: Context.Context<R>, effect: Effect.Effect<unknown, never, R>): void {
+    Fiber.runIn(Effect.runForkWith(context)(effect), this.background)
   }
 
   /** Ends the engine's own fibers. */

@@ -55,7 +55,7 @@ export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreErr
     engine.stats.commits++
     engine.metrics.counted()
     attempt.transaction.committedAt = reply.version
-    attempt.transaction.taken = reply.taken
+    attempt.transaction.reply = reply
     return undefined
   }
   if (reply._tag === "Refused") return refusedError(reply)

@@ -54,5 +54,5 @@ export interface OperationSpec<A> {
 export interface OperationEffect<A> extends Effect.Effect<A, StoreError, unknown>, OperationSpec<A> {}
 
 /** Returns the full name for spans and messages, like `users.get`. It is only built when needed. */
-export const labelOf = ({ label, opening }: OperationSpec<unknown>): string =>
+export const labelOf = ({ label, opening }: Pick<OperationSpec<unknown>, "label" | "opening">): string =>
   opening === undefined ? label : `${opening.name}.${label}`

@@ -139,7 +139,7 @@ export class RunLoop<A, E, R> {
         case "Committed":
           if (writes.length === 0) engine.stats.readOnly++
           transaction.committedAt = resolution.version
-          transaction.taken = resolution.taken
+          transaction.reply = resolution
           return this.finish(attempt, exit)
         case "HeldBack":
           return Effect.flatMap(engine.localPriority.changed, () => this.commitToAsyncStore(attempt, exit))

@@ -10,7 +10,7 @@ import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { Footprint } from "../../core/commits/Footprint.ts"
-import type { Durability, Taken } from "../../core/commits/Commit.ts"
+import type { Committed, Durability } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Policy } from "../RetryPolicy.ts"
@@ -45,7 +45,6 @@ export interface TransactOptions {
   readonly locked?: true | undefined
   /** Set only by `transactExternally`, for a transaction that commits together with the user's SQL. */
   readonly external?: ExternalOptions | undefined
-  readonly durability?: Durability | undefined
   /** Called when a commit has joined the queue of this process. Later transactions of the process see its writes. */
   readonly onQueued?: (() => void) | undefined
   /** Called before each operation, with the context of its fiber. An operation for which it returns a defect does not run. */
@@ -129,8 +128,8 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   interruptedCommit: InterruptedCommit | undefined = undefined
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version = -1
-  /** What the takes of the commit have moved, if its reply tells. */
-  taken: Taken | undefined = undefined
+  /** The reply to the commit, with its sums and the cells that it has taken. */
+  reply: Committed | undefined = undefined
   conflicts: Conflicts | undefined = undefined
   /** What the transaction has read in failed attempts. While it has priority, this also grows with each new read. */
   footprint: Footprint | undefined = undefined
@@ -207,10 +206,10 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return typeof operationOrLabel === "object" ? labelOf(operationOrLabel) : operationOrLabel
   }
 
-  /** If this transaction consists of a single operation, the durability that this operation asks for. Else that of the options. */
+  /** If this transaction consists of a single operation, the durability that this operation asks for. */
   get durability(): Durability | undefined {
     const { operationOrLabel } = this
-    return typeof operationOrLabel === "object" ? operationOrLabel.durability : this.options.durability
+    return typeof operationOrLabel === "object" ? operationOrLabel.durability : undefined
   }
 
   get isOneOperation(): boolean {

@@ -43,10 +43,9 @@ export const eventually = <R>(
       if (engine.isClosed) return Effect.void
       const waited = ended ?? Deferred.makeUnsafe<void>()
       // The caller's context has what `run` needs, and the caller's clock.
-      const first = Effect.provideContext(run, fiber.context as Context.Context<R>)
-      engine.fork(
-        Effect.onExit(first, () => Deferred.succeed(waited, undefined)),
-        true
+      engine.forkWith(
+        fiber.context as Context.Context<R>,
+        Effect.onExit(run, () => Deferred.succeed(waited, undefined))
       )
       if (Deferred.isDoneUnsafe(waited)) return Effect.void
       const inGrace = Effect.timeoutOption(Deferred.await(waited), engine.options.commitGraceMillis)

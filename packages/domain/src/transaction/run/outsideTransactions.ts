@@ -8,9 +8,13 @@ import { Transaction } from "../Transaction.ts"
 /** Whether an effect is meant to be outside the transactions of its callers, so that it may be shared work. */
 export const IsOutside = Context.Reference<boolean>("@weft/domain/IsOutside", { defaultValue: () => false })
 
-/** Returns the context of a body without its transaction. */
+/** Returns the context of a body without its transaction. `omit` would copy even a context that has none. */
 export const withoutTransaction = <R>(context: Context.Context<R>): Context.Context<R> =>
-  withoutEffectTx(Context.omit(Transaction)(context)) as Context.Context<R>
+  withoutEffectTx(
+    Context.getOrUndefined(context, Transaction) === undefined
+      ? context
+      : (Context.omit(Transaction)(context) as Context.Context<R>)
+  )
 
 /**
  * Runs an effect in transactions of its own, even if the caller is inside one. That is for reads and for Weft's upkeep,

@@ -8,7 +8,7 @@ import type { Engine } from "../engine/Engine.ts"
 import { fencesOf } from "./LockFences.ts"
 import type { OperationEffect } from "./OperationSpec.ts"
 import { commitSync } from "../engine/commitSync.ts"
-import { restart } from "../engine/signals.ts"
+import { restart, suspend } from "../engine/signals.ts"
 import { RunningTransaction } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
@@ -44,7 +44,7 @@ export const runInOneStep = <A>(
     engine.stats.attempts++
     return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
   } catch (thrown) {
-    if (thrown === retry || thrown === restart) return undefined
+    if (thrown === retry || thrown === restart || thrown === suspend) return undefined
     if (StoreError.is(thrown)) return Exit.fail(thrown)
     throw thrown
   } finally {

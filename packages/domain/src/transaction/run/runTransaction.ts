@@ -55,9 +55,14 @@ const withLockCheck = (self: AnyEffect, fences: ReadonlyArray<Fence>): AnyEffect
  * Runs a single operation as a transaction of its own. On a store in memory this is usually one synchronous call,
  * which needs no new context.
  */
-export const runAlone = (spec: OperationEffect<unknown>, engine: Engine, fiber: AnyFiber): AnyEffect =>
+export const runAlone = (
+  spec: OperationEffect<unknown>,
+  engine: Engine,
+  fiber: AnyFiber,
+  options: TransactOptions = {}
+): AnyEffect =>
   (engine.sync === undefined ? undefined : runInOneStep(spec, engine, fiber)) ??
-  transactOn(spec, engine, fiber, spec, {})
+  transactOn(spec, engine, fiber, spec, options)
 
 /** Runs `self` as a transaction, or as a part of the current one. */
 export const transact = (self: AnyEffect, store: StoreKey<any>, options: TransactOptions): AnyEffect =>
@@ -81,7 +86,7 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
  * Whether a tracer collects spans. Without a tracer no span is made, because a span costs more than a transaction in
  * memory.
  */
-const isTraced = (fiber: AnyFiber): boolean => fiber.cache.tracer !== undefined && fiber.cache.tracerEnabled
+export const isTraced = (fiber: AnyFiber): boolean => fiber.cache.tracer !== undefined && fiber.cache.tracerEnabled
 
 const start = (self: AnyEffect, engine: Engine, fiber: AnyFiber, options: TransactOptions): AnyEffect =>
   options.timeout === undefined

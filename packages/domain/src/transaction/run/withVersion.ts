@@ -4,10 +4,12 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Taken } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { startOf } from "../engine/ChangeFeed.ts"
+import type { Attempt } from "./Attempt.ts"
+import { labelOf, type Opening } from "./OperationSpec.ts"
 import * as Operation from "./Operation.ts"
-import { attemptOf, transact } from "./runTransaction.ts"
+import { attemptOf, isTraced, transact } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
-import type { TransactOptions } from "./RunningTransaction.ts"
+import type { RunningTransaction, TransactOptions } from "./RunningTransaction.ts"
 import type { TxView } from "./TxView.ts"
 
 /** The result of a transaction, with its versions. */
@@ -22,31 +24,51 @@ export interface Versioned<A> {
    * new keys.
    */
   readonly taken: Taken | undefined
+  /** The counter after each addition of the commit. `undefined` if the reply did not say. */
+  readonly sums: ReadonlyArray<number> | undefined
 }
 
-/**
- * Runs one operation as a transaction, and returns its result with the version.
- *
- * A result without writes that was read from the cache is normally checked with the store. `isFinal` says which results
- * stay right whatever others have committed since. These are returned without that round trip.
- */
+interface Options<Id, A> {
+  readonly opening?: Opening<Id>
+  /**
+   * A result without writes that was read from the cache is normally checked with the store. This says which results
+   * stay right whatever others have committed since. These are returned without that round trip.
+   */
+  readonly isFinal?: (value: A) => boolean
+}
+
+/** What the body of a transaction hands on, so that its version can be found after the commit. */
+interface BodyResult<A> {
+  readonly value: A
+  readonly transaction: RunningTransaction
+  readonly snapshot: Version
+}
+
+/** Runs one operation as a transaction, and returns its result with the version. */
 export const versioned = <Id, A>(
   store: StoreKey<Id>,
   label: string,
   run: (tx: TxView) => A,
-  isFinal?: (value: A) => boolean
+  { isFinal, opening }: Options<Id, A> = {}
 ): Effect.Effect<Versioned<A>, StoreError, Id> => {
-  const operation = Operation.make(store, label, run)
-  if (isFinal === undefined) return versionedOf(store, label, operation)
-  const unchecked = Effect.tap(operation, (value) =>
-    Effect.withFiber((fiber) => {
-      // `confirm` spares the round trip that checks the snapshot. It has no effect on a speculative snapshot, whose
-      // pending commits could still fail.
-      if (isFinal(value)) attemptOf(fiber)!.snapshot.confirm()
-      return Effect.void
-    })
-  )
-  return versionedOf(store, label, unchecked)
+  const body = (tx: TxView): BodyResult<A> => {
+    const value = run(tx)
+    // The cast is right, because the engine calls an operation with its attempt.
+    const { snapshot, transaction, version } = tx as Attempt
+    // `confirm` spares the round trip that checks the snapshot. It has no effect on a speculative snapshot, whose
+    // pending commits could still fail.
+    if (isFinal?.(value) === true) snapshot.confirm()
+    return { value, transaction, snapshot: version }
+  }
+  const operation = Operation.make(store, label, body, opening)
+  return Effect.withFiber((fiber) => {
+    if (attemptOf(fiber) !== undefined) return insideTransaction(label)
+    // An operation by itself is cheaper than a transaction around it, but has no span.
+    const ended: typeof operation = isTraced(fiber)
+      ? transact(operation, store, { label: labelOf({ label, opening }), isOwn: true })
+      : operation
+    return Effect.flatMap(ended, addVersion)
+  })
 }
 
 /** Can't be used inside another transaction, because the version is known only at its end. */
@@ -57,8 +79,7 @@ export const versionedOf = <Id, A, E, R>(
   options: TransactOptions = {}
 ): Effect.Effect<Versioned<A>, E | StoreError, R | Id> =>
   Effect.withFiber((fiber): Effect.Effect<Versioned<A>, E | StoreError, any> => {
-    if (attemptOf(fiber) !== undefined)
-      return Effect.die(new Error(`${label} can't run inside a transaction. Call it outside.`))
+    if (attemptOf(fiber) !== undefined) return insideTransaction(label)
     const body = Effect.flatMap(self, (value) =>
       Effect.withFiber((inner) => {
         const { transaction, version } = attemptOf(inner)!
@@ -67,12 +88,17 @@ export const versionedOf = <Id, A, E, R>(
     )
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, { label, isOwn: options.label === undefined, ...options }) as typeof body
-    return Effect.flatMap(ended, ({ snapshot, transaction: { committedAt, engine, taken }, value }) => {
-      // `committedAt` is set if the transaction wrote, or if a commit has checked its speculative reads. Any other
-      // transaction has read at its snapshot's version, or has read nothing.
-      const version = committedAt >= 0 ? committedAt : snapshot
-      return version >= 0
-        ? Effect.succeed({ value, snapshot, taken, version })
-        : Effect.map(startOf(engine.backend, undefined), (present) => ({ value, snapshot, taken, version: present }))
-    })
+    return Effect.flatMap(ended, addVersion)
   })
+
+const insideTransaction = (label: string): Effect.Effect<never> =>
+  Effect.die(new Error(`${label} can't run inside a transaction. Call it outside.`))
+
+const addVersion = <A>({ snapshot, transaction, value }: BodyResult<A>): Effect.Effect<Versioned<A>, StoreError> => {
+  const { committedAt, engine, reply } = transaction
+  const at = (version: Version) => ({ value, version, snapshot, taken: reply?.taken, sums: reply?.sums })
+  // `committedAt` is set if the transaction wrote, or if a commit has checked its speculative reads. Any other
+  // transaction has read at its snapshot's version, or has read nothing.
+  const version = committedAt >= 0 ? committedAt : snapshot
+  return version >= 0 ? Effect.succeed(at(version)) : Effect.map(startOf(engine.backend, undefined), at)
+}
