@@ -71,6 +71,8 @@ class Batcher {
   private readonly queue = new Set<QueuedRead>()
   private callsInFlight = 0
   private readsInFlight = 0
+  /** Those of them that are contended. No other read must wait for these. */
+  private contendedInFlight = 0
   /** Runs while reads wait to share a call. */
   private timer: Fiber.Fiber<void> | undefined = undefined
   private isScheduled = false
@@ -115,7 +117,8 @@ class Batcher {
     const { maxCalls } = this.options
     if (this.isScheduled || this.isClosed || queue.size === 0 || callsInFlight >= maxCalls) return
     const isDue =
-      deservesCall(queue.size, this.readsInFlight, maxCalls) && (callsInFlight === 0 || !areAllContended(queue))
+      deservesCall(queue.size, this.readsInFlight - this.contendedInFlight, maxCalls) &&
+      (callsInFlight === 0 || !areAllContended(queue))
     if (!isOverdue && !isDue) return void (this.timer ??= calls.start(this.scheduleLater))
     this.timer?.interruptUnsafe()
     this.timer = undefined
@@ -142,8 +145,10 @@ class Batcher {
     const { cache, send } = this.options
     const sentMillis = this.throttle?.now() ?? 0
     const { indexes, joined } = join(reads)
+    const contended = reads.reduce((count, { request }) => (request.isContended === true ? count + 1 : count), 0)
     this.callsInFlight++
     this.readsInFlight += reads.length
+    this.contendedInFlight += contended
     const call = Effect.suspend(() => {
       const asked = cache.ask(joined)
       // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first is
@@ -157,6 +162,7 @@ class Batcher {
       this.calls.observe(this.readsInFlight + this.queue.size)
       this.callsInFlight--
       this.readsInFlight -= reads.length
+      this.contendedInFlight -= contended
       if (Exit.isFailure(exit)) this.fail(reads, exit.cause, sentMillis)
       else {
         this.throttle?.answered(reads.length, sentMillis, this.oldestSince)

@@ -1,7 +1,7 @@
 /** What a request without company costs, and when batching begins. The store is 1 ms away, in simulated time. */
 import { Array, Effect, Exit, Fiber, Layer, Metric, Option, Schema, Scope } from "effect"
 import { RateLimiter } from "effect/persistence"
-import { describe, expect, it } from "vitest"
+import { describe, expect, it, vi } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as WeftRateLimiter from "../../../src/effect/WeftRateLimiter.ts"
@@ -63,7 +63,7 @@ describe("a lone request", () => {
     ["an addition", () => views.increment, { calls: 1, fibers: 1, turns: 0 }],
     ["a new job", (i) => mails.add(i), { calls: 1, fibers: 1, turns: 0 }],
     ["a rate limit", () => limit, { calls: 1, fibers: 1, turns: 0 }],
-    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 5, turns: 2 }]
+    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 4, turns: 1 }]
   ])("%s runs once, and has its budget of calls, fibers and turns", (_, request, budget) =>
     simulate(function* (sim) {
       const { counts, engine, run } = yield* openLone()
@@ -72,11 +72,12 @@ describe("a lone request", () => {
       const once = (i: number) => Effect.andThen(run(Effect.provideContext(request(i), limiter)), Effect.sleep(5))
       yield* run(indexed.setMany(warmUp.map((i) => [i, i])))
       yield* Effect.forEach(warmUp, once)
-      ;(engine.reader as AsyncReader).fetcher.fetch = () => expect.fail("The operation was stopped for a fetch.")
+      const stopped = vi.spyOn((engine.reader as AsyncReader).fetcher, "fetch")
       const [calls, turns, fiberId] = [counts.calls, sim.turns, Effect.runFork(Effect.void).id]
       yield* once(0)
       const fibers = Effect.runFork(Effect.void).id - fiberId - 1
       expect({ calls: counts.calls - calls, fibers, turns: sim.turns - turns }).toEqual(budget)
+      expect(stopped.mock.calls.length).toBe(0)
     })
   )
 
@@ -90,14 +91,15 @@ describe("a lone request", () => {
   it("requeues the item of a caller that is interrupted while the store answers synchronously", () =>
     simulate(function* () {
       const near = FarStore.remote(MemoryBackend.make(), { there: Effect.void, back: Effect.void })
-      let taker: Fiber.Fiber<unknown, unknown> | undefined
+      const takers: Array<Fiber.Fiber<unknown, unknown>> = []
       const commit: typeof near.commit = (requests) => {
-        taker?.interruptUnsafe()
+        takers.pop()?.interruptUnsafe()
         return near.commit(requests)
       }
       const { run } = yield* FarStore.openProcess({ ...near, commit })
       for (const i of warmUp) yield* run(queue.offer(i))
-      taker = yield* Effect.forkChild(run(queue.poll))
+      const taker = yield* Effect.forkChild(run(queue.poll))
+      takers.push(taker)
       expect(Exit.hasInterrupts(yield* Fiber.await(taker))).toBe(true)
       yield* Effect.sleep(10)
       expect(yield* run(queue.size)).toBe(warmUp.length)
