@@ -13,7 +13,7 @@ import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { farStore } from "../transaction/verify/support/farStore.ts"
+import { farStore, openWatched } from "../transaction/verify/support/farStore.ts"
 
 /** Returns a function that takes tokens from a window of a minute, and returns the count. */
 const limiterOf = Effect.fnUntraced(function* (store: Store["Service"], limit: number, tokens = 1) {
@@ -50,6 +50,27 @@ it("with 8 processes on one key, a token costs one round trip, a refusal writes 
     })
     expect(ranges[0]!.filter(({ key }) => key.includes("api"))).toEqual([])
   }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program)))
+
+it("a token from a known window is one commit of one addition, even without a read cache", () =>
+  Effect.gen(function* () {
+    const { calls, store } = yield* openWatched(MemoryBackend.make())
+    const take = yield* limiterOf(store, 10)
+    yield* Effect.andThen(take, Effect.sleep(10))
+    yield* take
+    calls.length = 0
+    expect([yield* take, yield* take]).toEqual([3, 4])
+    expect(calls).toEqual(["Add", "Add"])
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
+it("a process notices that another one has replaced the window that it knows", () =>
+  Effect.gen(function* () {
+    const open = farStore()
+    const take = yield* limiterOf((yield* open()).store, 10)
+    const takeSeven = yield* limiterOf((yield* open()).store, 10, 7)
+    expect(yield* Effect.all([take, take, takeSeven, take, take])).toEqual([1, 2, 9, 10, 11])
+    yield* Effect.sleep("61 seconds")
+    expect(yield* Effect.all([takeSeven, take])).toEqual([7, 8])
+  }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
 it("lost replies let no more tokens pass than the limit", () =>
   Effect.gen(function* () {

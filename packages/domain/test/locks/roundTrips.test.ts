@@ -7,9 +7,11 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
-import { DMap, Lock } from "../../src/index.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { DMap, Lock, Store } from "../../src/index.ts"
+import * as Sessions from "../../src/sessions/Sessions.ts"
 import { Sim } from "../../testing/Sim.ts"
-import { farStore } from "../transaction/verify/support/farStore.ts"
+import { farStore, openWatched } from "../transaction/verify/support/farStore.ts"
 
 const balances = DMap.make("balances", { key: Schema.Int, value: Schema.Int })
 const accounts = Lock.make("accounts")
@@ -47,6 +49,32 @@ it("a free lock around a get and a set takes three round trips, also after anoth
       expect(yield* one(roundTripsOf(deposit(2)))).toBe(3)
       yield* Effect.sleep(10)
       expect(yield* one(roundTripsOf(lockOf(3).withLockIfFree(Effect.void)))).toBe(1)
+    })
+  ))
+
+it("a free lock is one commit to take and one to release, even without a read cache", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { calls, run } = yield* openWatched(MemoryBackend.make())
+      yield* run(Sessions.current(Store))
+      const lock = accounts.write("/all")
+      for (const use of [lock.withLock(Effect.void), lock.withLockIfFree(Effect.void), Effect.scoped(lock.scoped)]) {
+        calls.length = 0
+        yield* run(Effect.asVoid<unknown, unknown, Store>(use))
+        yield* Effect.sleep(10)
+        expect(calls).toEqual(["Append Append Append", "Delete Delete Delete"])
+      }
+    })
+  ))
+
+it("a lock is not granted to a session that another process has removed unnoticed", () =>
+  simulated(
+    Effect.gen(function* () {
+      const [one, other] = yield* twoProcesses
+      const removed = yield* one(Sessions.current(Store))
+      yield* other(Sessions.remove(Store, removed.id, 0))
+      const holder = yield* one(lockOf(1).withLock(Sessions.current(Store)))
+      expect(holder.id).not.toBe(removed.id)
     })
   ))
 

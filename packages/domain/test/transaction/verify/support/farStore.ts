@@ -30,6 +30,23 @@ const bytesOf = (part: unknown): number => {
     : 8
 }
 
+/** Opens a process without a read cache. `calls` gets "read" for each read of keys, and the kinds of writes of each commit. */
+export const openWatched = Effect.fnUntraced(function* (server: Backend["Service"]) {
+  const calls: Array<string> = []
+  const watched = Backend.of({
+    ...server,
+    read: (request) => {
+      if (request.keys.length > 0) calls.push("read")
+      return server.read(request)
+    },
+    commit: (requests) => {
+      for (const { writes } of requests) calls.push(writes.map(({ _tag }) => _tag).join(" "))
+      return server.commit(requests)
+    }
+  })
+  return { ...(yield* FarStore.openProcess(FarStore.remote(watched))), calls }
+})
+
 /** Makes a store. The result opens a process. */
 export const farStore = (server = MemoryBackend.make()) =>
   Effect.fnUntraced(function* ({ faults, hasCache = false, millis = () => 1 }: Link = {}) {
