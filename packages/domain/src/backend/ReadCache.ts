@@ -26,6 +26,7 @@ import { type Channel, channelOf, everything, prefixOf } from "../core/keys/Chan
 import { type Key, successor } from "../core/keys/Key.ts"
 import { CellCache } from "../core/machine/CellCache.ts"
 import { KeyLog } from "../core/machine/KeyLog.ts"
+import * as SystemKeys from "../core/SystemKeys.ts"
 import { fromCounter, toCounter, Value } from "../core/values/Value.ts"
 import type * as Backend from "./Backend.ts"
 import { CacheInterest } from "./CacheInterest.ts"
@@ -252,8 +253,11 @@ export class ReadCache implements Backend.ReadCache {
     for (const write of writes) {
       if (write._tag === "Set") written.set(write.key, { value: write.value, version })
       else if (write._tag === "Delete") written.set(write.key, { value: absent, version })
-      else if (write._tag === "Append") written.set(appendKey(write, version), { value: write.value, version })
-      else if (write._tag === "Count") written.set(write.key, outdated)
+      else if (write._tag === "Append") {
+        // The tickets of locks are read as ranges. Each would leave a deleted key here, and push out a useful cell.
+        if (!write.prefix.startsWith(SystemKeys.shared.locks))
+          written.set(appendKey(write, version), { value: write.value, version })
+      } else if (write._tag === "Count") written.set(write.key, outdated)
       else if (write._tag === "Add") {
         const { value } = written.get(write.key) ?? this.peekCell(write.key)
         const sum = value === absent ? 0 : toCounter(value)

@@ -400,9 +400,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
 
   readonly remove = (key: K) =>
-    this.base.operation("remove", (tx) => {
-      const cellKey = this.cellKey(key)
-      const stored = this.#indexes.readToWrite(tx, cellKey)
+    this.#change("remove", key, (tx, cellKey, stored) => {
       const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
       if (stored !== undefined) this.base.remove(tx, cellKey, stored)
       return before
@@ -413,10 +411,19 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   readonly modify = (key: K, f: (value: V) => V, options?: SetOptions) => this.#modify("modify", key, f, options)
 
-  #modify(label: string, key: K, f: (value: V) => V, options: SetOptions | undefined) {
-    return this.base.operation(label, (tx): Option.Option<V> => {
+  /** Makes an operation that reads one entry in order to write it. `stored` may have expired. */
+  #change<A>(label: string, key: K, change: (tx: TxView, cellKey: Key, stored: Value | undefined) => A) {
+    const run = (tx: TxView) => {
       const cellKey = this.cellKey(key)
-      const stored = this.#indexes.readToWrite(tx, cellKey)
+      return change(tx, cellKey, this.#indexes.readToWrite(tx, cellKey))
+    }
+    // With indexes, `readToWrite` fetches further keys in the same round trip.
+    const firstReads = this.#indexes.declared.length > 0 ? undefined : () => ({ keys: [this.cellKey(key)], ranges: [] })
+    return this.base.operation(label, run, this.base.opening, firstReads)
+  }
+
+  #modify(label: string, key: K, f: (value: V) => V, options: SetOptions | undefined) {
+    return this.#change(label, key, (tx, cellKey, stored): Option.Option<V> => {
       const current = this.base.unlessExpired(tx, stored)
       if (current === undefined) return Option.none()
       const before = this.base.values.decode(tx, current, cellKey)
@@ -428,9 +435,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   }
 
   readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) =>
-    this.base.operation("modifyAt", (tx) => {
-      const cellKey = this.cellKey(key)
-      const stored = this.#indexes.readToWrite(tx, cellKey)
+    this.#change("modifyAt", key, (tx, cellKey, stored) => {
       const current = this.base.unlessExpired(tx, stored)
       const before = this.#decodeOption(tx, current, cellKey)
       const after = this.base.values.callOnce(f, before)

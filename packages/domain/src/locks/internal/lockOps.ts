@@ -74,13 +74,11 @@ export const request = (
  */
 export const conflictRanges = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Range> => {
   const prefixOf = Cells.ticketPrefixes(tree)
-  return nodes.flatMap(({ mode, node }) =>
-    Rules.conflictingModeRuns[mode]!.map(([first, last]) => ({
-      start: prefixOf(node, first),
-      end: prefixEnd(prefixOf(node, last)),
-      limit: 1
-    }))
-  )
+  const ranges: Array<Range> = []
+  for (const { mode, node } of nodes)
+    for (const [first, last] of Rules.conflictingModeRuns[mode]!)
+      ranges.push({ start: prefixOf(node, first), end: prefixEnd(prefixOf(node, last)), limit: 1 })
+  return ranges
 }
 
 /** Returns whether the ranges are empty. Fetches `key` in the same trip. */

@@ -216,7 +216,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   }
 
   /** Runs the only operation of a transaction, once its first reads are in memory. */
-  performAlone<A>({ firstReads, opening, run }: OperationSpec<A>): Effect.Effect<A, StoreError> {
+  performAlone<A>({
+    firstReads,
+    opening,
+    run
+  }: Pick<OperationSpec<A>, "firstReads" | "opening" | "run">): Effect.Effect<A, StoreError> {
     const perform = () => this.perform(run, this.transaction.fiber, opening)
     if (firstReads === undefined || this.reader.fetchFirst === undefined) return perform()
     try {

@@ -29,9 +29,6 @@ export interface Opening<Id> {
 /**
  * Returns what an operation reads first, without reading. If the operation is a transaction of its own, the engine
  * fetches that before it runs the operation. Otherwise the first read would throw, and the operation would run again.
- *
- * Don't name a key that the operation then writes. It would miss a commit of this process that is queued during the
- * fetch, and conflict with that.
  */
 export type FirstReads = (tx: TxView) => Reads
 

@@ -8,6 +8,8 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { requeueTaken, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Attempt } from "./Attempt.ts"
+import { concat } from "../engine/reads/Fetched.ts"
 import { nestedTransaction } from "./branch.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { type Fence, Fences, fencesOf, firstLost } from "./LockFences.ts"
@@ -35,7 +37,7 @@ type AnyEffect = Effect.Effect<any, any, any>
  */
 const withLockCheck = (self: AnyEffect, fences: ReadonlyArray<Fence>): AnyEffect =>
   Effect.flatMap(
-    inAttempt((tx) => firstLost(tx, fences)),
+    Effect.withFiber((fiber) => findLostLock(attemptOf(fiber)!, fences)),
     (lost): AnyEffect => {
       if (lost === undefined) return self
       if (lost.isReleased())
@@ -50,6 +52,17 @@ const withLockCheck = (self: AnyEffect, fences: ReadonlyArray<Fence>): AnyEffect
       return Effect.interrupt
     }
   )
+
+/** If the body is one operation that names its first reads, a single round trip fetches these and the records. */
+const findLostLock = (attempt: Attempt, fences: ReadonlyArray<Fence>): Effect.Effect<Fence | undefined, StoreError> => {
+  const { number, operationOrLabel } = attempt.transaction
+  const ofBody = number === 1 && typeof operationOrLabel === "object" ? operationOrLabel.firstReads : undefined
+  return attempt.performAlone({
+    firstReads: ofBody && ((tx) => concat(ofBody(tx), { keys: fences.map(({ recordKey }) => recordKey), ranges: [] })),
+    opening: undefined,
+    run: (tx) => firstLost(tx, fences)
+  })
+}
 
 /**
  * Runs a single operation as a transaction of its own. On a store in memory this is usually one synchronous call,

@@ -54,6 +54,7 @@ const openLone = Effect.fnUntraced(function* (millis: () => number = () => 1) {
 
 describe("a lone request", () => {
   const limit = RateLimiter.RateLimiter.use((limiter) => limiter.consume({ key: "a", limit: 100, window: "100 hours" }))
+  const update = (i: number) => numbers.modifyAt(100 + i, () => Option.some(i))
 
   // Each call of the store has one fiber (`Calls.ts`).
   it.each<readonly [string, Request, { calls: number; fibers: number; turns: number }]>([
@@ -63,7 +64,9 @@ describe("a lone request", () => {
     ["an addition", () => views.increment, { calls: 1, fibers: 1, turns: 0 }],
     ["a new job", (i) => mails.add(i), { calls: 1, fibers: 1, turns: 0 }],
     ["a rate limit", () => limit, { calls: 1, fibers: 1, turns: 0 }],
-    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 4, turns: 1 }]
+    ["a lock", (i) => Lock.write(`/${i}`).withLock(Effect.void), { calls: 2, fibers: 4, turns: 1 }],
+    ["an update", update, { calls: 2, fibers: 2, turns: 0 }],
+    ["an update under a lock", (i) => Lock.write(`/${i}`).withLock(update(i)), { calls: 4, fibers: 6, turns: 1 }]
   ])("%s runs once, and has its budget of calls, fibers and turns", (_, request, budget) =>
     simulate(function* (sim) {
       const { counts, engine, run } = yield* openLone()
@@ -130,6 +133,17 @@ describe("a lone request", () => {
       yield* Effect.forkChild(run(numbers.set(0, 7)), { startImmediately: true })
       millis = 1
       expect(yield* run(numbers.get(0))).toEqual(Option.some(7))
+    }))
+
+  it("updates a key without a conflict although its process writes that key during the fetch", () =>
+    simulate(function* () {
+      const { run, stats } = yield* openLone()
+      for (const i of warmUp) yield* run(numbers.set(i, i))
+      const { attempts } = stats
+      const increment = numbers.modifyAt(100, (n) => Option.some(Option.getOrElse(n, () => 0) + 1))
+      yield* run(Effect.all([increment, increment], atOnce))
+      expect(stats.attempts - attempts).toBe(2)
+      expect(yield* run(numbers.get(100))).toEqual(Option.some(2))
     }))
 
   it("reaches the metrics at once in a quiet process", () =>

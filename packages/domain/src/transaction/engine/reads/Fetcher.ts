@@ -126,7 +126,7 @@ export class Fetcher {
     return this.engine.backend.read(isContended ? { ...request, isContended } : request)
   }
 
-  /** Fixes an empty snapshot by these reads, and adds their keys to the read set. The attempt must have only one fiber. */
+  /** Fixes an empty snapshot by these reads, and keeps their data. The attempt must have only one fiber. */
   readFirst<A>(
     attempt: AttemptState,
     reads: Reads,
@@ -134,10 +134,16 @@ export class Fetcher {
   ): Effect.Effect<A, StoreError> {
     const { keys, ranges } = reads
     const position = this.groupCommit.settledPosition
+    const lastQueued = this.speculativeReads.position
     return Effect.flatMap(this.request(attempt, reads), (reply) => {
       this.groupCommit.noticeVersion(reply.version)
       attempt.snapshot.moveToStored(reply.version, position)
       this.leaveOldEpoch(attempt, reply.version)
+      // A commit that was queued meanwhile may write these keys. An operation that missed it and wrote would conflict.
+      if (this.speculativeReads.position !== lastQueued) {
+        this.keep(attempt, reads, noReads, reply, noReads, position)
+        return next()
+      }
       for (let i = 0; i < keys.length; i++) attempt.journal.addRead(keys[i]!, reply.cells[i])
       if (ranges.length > 0) this.keep(attempt, { keys: [], ranges }, noReads, reply, noReads, position)
       return next()
