@@ -79,6 +79,8 @@ export class ReadCache implements Backend.ReadCache {
   private readonly cells: CellCache<CachedCell>
   private readonly interest = new CacheInterest()
   private readonly ranges = new Map<string, CachedRange>()
+  /** The engine looks up the range of the priority cells after each commit, and naming it costs more than finding it. */
+  private lastRange: { readonly range: Range; readonly name: string } | undefined = undefined
   /** Its version is that of the whole cache. */
   private readonly log: KeyLog
   private readonly maxValueBytes: number
@@ -106,8 +108,11 @@ export class ReadCache implements Backend.ReadCache {
 
   /** Returns what the next call must tell the store. `reads` are those of that call. */
   ask(reads?: ReadRequest): CacheRequest {
-    for (const key of reads?.keys ?? noKeys) this.interest.use(prefixOf(key))
-    for (const channel of reads?.ranges.map(channelOf) ?? noKeys) if (channel !== everything) this.interest.use(channel)
+    reads?.keys.forEach((key) => this.interest.use(prefixOf(key)))
+    reads?.ranges.forEach((range) => {
+      const channel = channelOf(range)
+      if (channel !== everything) this.interest.use(channel)
+    })
     return { since: this.log.version, channels: this.interest.ask() }
   }
 
@@ -220,6 +225,7 @@ export class ReadCache implements Backend.ReadCache {
     const { log } = this
     const { commits, from, missedUpTo } = recent ?? { from: version, missedUpTo: version, commits: [] }
     const before = log.version
+    if (version <= before) return
     if (from > before) this.restart(from)
     const news = commits.filter((commit) => commit.version > log.version)
     if (missedUpTo > before) {
@@ -282,7 +288,8 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   private currentRange(range: Range): CachedRange | undefined {
-    const cached = this.ranges.get(rangeName(range))
+    if (range !== this.lastRange?.range) this.lastRange = { range, name: rangeName(range) }
+    const cached = this.ranges.get(this.lastRange.name)
     if (cached === undefined) return undefined
     const { channel, version } = cached
     // A search for the next key often leaves its collection. That is no reason to hear all others.

@@ -1,9 +1,8 @@
 /** The few commands that a store sends to its primary in Redis, on connections that it shares with other stores. */
 import { createHash } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
-import { encodeHead } from "./clientInternals.ts"
+import { type Command, type Head, headOf } from "./clientInternals.ts"
 import { checkCommands, mayUseChannels } from "./commands.ts"
-import type { Args } from "./Endpoint.ts"
 import type { Health } from "./Health.ts"
 import { channelEnd, clusterHashes, keysBeforeHashes } from "./keys.ts"
 import type { Subscribe } from "./Link.ts"
@@ -83,7 +82,7 @@ export class Connection {
   /** The arguments of a script that declare its keys. */
   private readonly declared: ReadonlyArray<string>
   /** How each call of a script begins. */
-  private readonly heads = new Map<Script, Uint8Array>()
+  private readonly heads = new Map<Script, Head>()
   private readonly subscriptions = new Set<Subscription>()
   private isClosed = false
   /** Whether the user could publish and subscribe when the store was opened. */
@@ -111,10 +110,9 @@ export class Connection {
 
   /** Runs a script that the server already has, with the keys of the store. */
   run(script: Script, argument: Buffer): Promise<Buffer> {
-    const args: Args = ["EVALSHA", script.sha, ...this.declared, argument]
-    if (!this.heads.has(script)) this.heads.set(script, encodeHead(["EVALSHA", script.sha, ...this.declared]))
-    args.head = this.heads.get(script)!
-    return this.evaluate(args)
+    let head = this.heads.get(script)
+    if (head === undefined) this.heads.set(script, (head = headOf(["EVALSHA", script.sha, ...this.declared])))
+    return this.evaluate({ head, last: argument })
   }
 
   /** Sends the text of a script and runs it. The server keeps it from then on. */
@@ -166,11 +164,11 @@ export class Connection {
     for (const { lose } of this.subscriptions) lose()
   }
 
-  private send(args: Args, raw: boolean): Promise<unknown> {
+  private send(args: Command, raw: boolean): Promise<unknown> {
     return this.isClosed ? Promise.reject(new ClosedError()) : this.options.route.send(args, raw)
   }
 
-  private evaluate(args: Args): Promise<Buffer> {
+  private evaluate(args: Command): Promise<Buffer> {
     const { route } = this.options
     // A former primary may keep a subscription, and push nothing. A store that waits runs a script every few seconds.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()

@@ -1,11 +1,11 @@
 /** The address of one Redis server or Sentinel. Opens connections to it, under the rule of `Watchdog.ts`. */
 import type { Probe } from "../shared/Prober.ts"
 import { type Options, type Watch, Watchdog } from "../shared/Watchdog.ts"
-import { type Args, type SendAtOnce, sendingAtOnce, socketOf } from "./clientInternals.ts"
+import { type Args, type Command, type SendAtOnce, sendingAtOnce, socketOf } from "./clientInternals.ts"
 import { ignore, isResponse, NotSent } from "./redisError.ts"
 import type { Subscriber } from "./Subscriptions.ts"
 
-export type { Args }
+export type { Args, Command }
 
 /** What a store needs of a client of the package `redis`. */
 export interface NodeClient extends Subscriber {
@@ -114,11 +114,14 @@ export class WatchedClient {
   }
 
   /** Sends a command as `Client.send` does. The client must be ready. */
-  send(args: Args, raw: boolean, blockMillis: number): Promise<unknown> {
+  send(command: Command, raw: boolean, blockMillis: number): Promise<unknown> {
     const options = raw ? bytesAsBuffers : undefined
-    const sent = this.watch.calls < maxCallsAtOnce ? this.sendAtOnce(args, options) : undefined
     // Only the last argument of a command can be large.
-    return this.watched(sent ?? this.client.sendCommand(args, options), args.at(-1)!.length, blockMillis)
+    if (!("head" in command))
+      return this.watched(this.client.sendCommand(command, options), command.at(-1)!.length, blockMillis)
+    const { head, last } = command
+    const sent = this.watch.calls < maxCallsAtOnce ? this.sendAtOnce(command, options) : undefined
+    return this.watched(sent ?? this.client.sendCommand([...head.args, last], options), last.length, blockMillis)
   }
 
   /** Waits for the response to a call of about `bytes`. */

@@ -1,6 +1,6 @@
 /** One connection to one Redis server or Sentinel. The next call replaces a connection that was lost. */
 import type { Options } from "../shared/Watchdog.ts"
-import { type Args, Endpoint, type Target, type WatchedClient } from "./Endpoint.ts"
+import { type Args, type Command, Endpoint, type Target, type WatchedClient } from "./Endpoint.ts"
 import { ClosedError, failureOf, NotSent } from "./redisError.ts"
 import { Subscriptions } from "./Subscriptions.ts"
 
@@ -13,7 +13,7 @@ export type Subscribe = (channel: string, listener: (value: Buffer) => void, onL
 /** Sends commands to one primary. */
 export interface Client {
   /** With `raw`, byte strings in the reply come as buffers. `blockMillis`: for how long the command may block. */
-  readonly send: (args: Args, raw: boolean, blockMillis?: number) => Promise<unknown>
+  readonly send: (args: Command, raw: boolean, blockMillis?: number) => Promise<unknown>
   /** Sends a command that names no key. */
   readonly ask: (args: Args) => Promise<unknown>
   readonly subscribe: Subscribe
@@ -33,7 +33,7 @@ export class Link implements Client {
     this.endpoint = endpoint
   }
 
-  send(args: Args, raw: boolean, blockMillis = 0): Promise<unknown> {
+  send(args: Command, raw: boolean, blockMillis = 0): Promise<unknown> {
     const { current } = this
     if (current?.client.isReady === true) return current.send(args, raw, blockMillis)
     return this.connect().then((next) =>

@@ -4,13 +4,26 @@
  *
  * The client's `sendCommand` writes only in the next turn of the event loop. A lone call would wait for nothing, and the
  * server could not work on one batch while this process prepares the next. The client also encodes the keys of a store
- * anew for each call, and writes it in three parts. Together that costs about 30,000 instructions.
+ * anew for each call, and writes it in three parts. That alone costs about 15,000 instructions.
  */
 import type { EventEmitter } from "node:events"
 import { writeLatin1 } from "../shared/bytes.ts"
 
-/** A command. `head` is the result of `encodeHead` for all arguments but the last, which is then a buffer. */
-export type Args = ReadonlyArray<string | Buffer> & { head?: Uint8Array }
+export type Args = ReadonlyArray<string | Buffer>
+
+/** The arguments with which many commands begin, and their encoding up to the length of one more argument. */
+export interface Head {
+  readonly args: Args
+  readonly bytes: Uint8Array
+}
+
+/** A command whose beginning is encoded already. */
+interface Prepared {
+  readonly head: Head
+  readonly last: Buffer
+}
+
+export type Command = Args | Prepared
 
 interface Internals {
   _ejectSocket?: () => Socket
@@ -37,10 +50,9 @@ export const socketOf = (client: object & Internals): Socket | undefined => {
   return socket
 }
 
-/** Encodes a command with these arguments and one more, up to the length of that one. */
-export const encodeHead = (args: ReadonlyArray<string>): Uint8Array => {
+export const headOf = (args: ReadonlyArray<string>): Head => {
   const encoded = args.map((arg) => `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`)
-  return new TextEncoder().encode(`*${args.length + 1}\r\n${encoded.join("")}$`)
+  return { args, bytes: new TextEncoder().encode(`*${args.length + 1}\r\n${encoded.join("")}$`) }
 }
 
 const lineEnd = "\r\n"
@@ -56,16 +68,16 @@ const encode = (head: Uint8Array, last: Buffer): Buffer => {
 }
 
 /** Like `sendCommand` of a client that is ready, but writes at once. Returns `undefined` if it has sent nothing. */
-export type SendAtOnce = (args: Args, options?: object) => Promise<unknown> | undefined
+export type SendAtOnce = (command: Prepared, options?: object) => Promise<unknown> | undefined
 
 export const sendingAtOnce = (client: object & Internals, socket: Socket | undefined): SendAtOnce => {
   const queue = client._getQueue?.()
   const isKnown = queue?.isWaitingToWrite && queue.addCommand !== undefined && queue.commandsToWrite !== undefined
   if (!isKnown || socket?.write === undefined) return () => undefined
-  return (args, options) => {
+  return ({ head, last }, options) => {
     // Responses are matched by their order, so no command may pass one that waits.
-    if (args.head === undefined || queue.isWaitingToWrite()) return undefined
-    const bytes = encode(args.head, args.at(-1) as Buffer)
+    if (queue.isWaitingToWrite()) return undefined
+    const bytes = encode(head.bytes, last)
     // An empty command takes the place of this one in the queue. A queue with a limit may refuse it.
     const response = queue.addCommand([], options)
     if (queue.commandsToWrite().next().done !== true) socket.write([[bytes]])

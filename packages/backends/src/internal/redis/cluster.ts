@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import type { Options } from "../shared/Watchdog.ts"
 import type { ClusterClients } from "./clients.ts"
-import { type Args, Endpoint } from "./Endpoint.ts"
+import { type Args, type Command, Endpoint } from "./Endpoint.ts"
 import { slotCount, slotOf } from "./keys.ts"
 import { askOnce, Link } from "./Link.ts"
 import { Primary, type Route, type Topology } from "./Primary.ts"
@@ -77,7 +77,7 @@ class Cluster implements Topology {
     for (const node of this.nodes.values()) node.close()
   }
 
-  private send(address: string, args: Args, raw: boolean, redirections: number): Promise<unknown> {
+  private send(address: string, args: Command, raw: boolean, redirections: number): Promise<unknown> {
     const { link } = this.nodeAt(address)
     return link.send(args, raw).catch((error: unknown) => {
       const [, kind, slot, host, port] = /^(MOVED|ASK) (\d+) (.*):(\d+)$/.exec(textOf(error)) ?? []
