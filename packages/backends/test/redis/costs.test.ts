@@ -8,16 +8,15 @@ import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { defaults } from "@weft/domain/core/commits/Limits"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
 import { writeBatch } from "../../src/internal/redis/commitCodec.ts"
-import { connect, scriptOf } from "../../src/internal/redis/Connection.ts"
+import { scriptOf } from "../../src/internal/redis/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { commitScript } from "../../src/internal/redis/luaCommit.ts"
 import { readCacheUpdate } from "../../src/internal/redis/readCodec.ts"
 import { type Call, Server } from "../../src/internal/redis/Server.ts"
-import { discover } from "../../src/internal/redis/topology.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { value } from "../file/support.ts"
 import { onRedis } from "../services/onRedis.ts"
-import { ask, open, serverOf } from "./support.ts"
+import { ask, connectionTo, open, serverOf } from "./support.ts"
 
 const set = (key: string, text = "1"): Write => ({ _tag: "Set", key, value: value(text) })
 const take = (from: string, to?: string): Write => ({ _tag: "Take", from, limit: 1, to, suffix: "" })
@@ -110,13 +109,7 @@ onRedis("costs on Redis", ({ fresh, server: shared }) => {
     requests: ReadonlyArray<CommitRequest>,
     asked?: CacheRequest
   ) {
-    const topology = yield* Effect.acquireRelease(
-      Effect.promise(() =>
-        discover({ urls: [shared().url], replyMillis: 30_000, leaseMillis: 10_000, warn: () => {} })
-      ),
-      ({ close }) => Effect.sync(close)
-    )
-    const connection = yield* Effect.promise(() => connect(topology, keysOf(namespace)))
+    const { connection } = yield* connectionTo(shared().url, namespace)
     const empty: Call = { script: counting, write: (to) => writeBatch(to, [], []) }
     const learned = { cache: new ReadCache(), clock: yield* StoreClock.make("") }
     const settings = { storeLabel: "", failoverMillis: 60_000, patienceMillis: 60_000, ...learned }

@@ -6,6 +6,9 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
+import { connect } from "../../src/internal/redis/Connection.ts"
+import { keysOf } from "../../src/internal/redis/keys.ts"
+import { discover } from "../../src/internal/redis/topology.ts"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { until } from "../services/kit.ts"
 import { type RedisServer, startRedis } from "../services/redis.ts"
@@ -53,6 +56,15 @@ export class Client {
 /** Opens a store for the scope. */
 export const open = (options: RedisBackend.Options): Effect.Effect<Client, StoreError, Scope.Scope> =>
   Effect.map(RedisBackend.make(options), (store) => new Client(store))
+
+/** Connects to the keys of a store for the scope, without opening the store. */
+export const connectionTo = Effect.fnUntraced(function* (url: string, namespace: string, keyPrefix = "") {
+  const topology = yield* Effect.acquireRelease(
+    Effect.promise(() => discover({ urls: [url], replyMillis: 30_000, leaseMillis: 10_000, warn: () => {} })),
+    ({ close }) => Effect.sync(close)
+  )
+  return { topology, connection: yield* Effect.promise(() => connect(topology, keysOf(namespace, keyPrefix))) }
+})
 
 /** The next change after a version. */
 export const nextChange = ({ store }: Client, from: Version.Version): Effect.Effect<Change, unknown> =>
