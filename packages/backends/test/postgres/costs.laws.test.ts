@@ -80,6 +80,31 @@ withPostgres("what PostgreSQL does for Weft", () => {
     )
   )
 
+  it.live("a lone read or commit beside another process is a few statements", () =>
+    Effect.gen(function* () {
+      const { costOf, server } = yield* counting
+      const [client, other] = [yield* open(server.url), yield* open(server.url)]
+      const base = yield* client.version
+      let resolvedBelow = 0
+      const add = Effect.suspend(() =>
+        client.store.commit([
+          client.request(base, [{ _tag: "Add", key: "a", delta: 1 }], { resolvedBelow: resolvedBelow++ })
+        ])
+      )
+      // Any one commit may trim the log.
+      const statementsOf = <E>(call: Effect.Effect<unknown, E>) =>
+        Effect.map(Effect.replicateEffect(Effect.andThen(other.set("b", "1"), costOf(call)), 4), (costs) =>
+          Math.min(...costs.map(({ statements }) => statements))
+        )
+      // Only the head. An empty cache hears no channel, so nobody searches the log.
+      assert.strictEqual(yield* statementsOf(client.version), 1)
+      // The head, the cell and the client's row, updates of these two, the log, and a receipt unless the machine is slow.
+      assert.isAtMost(yield* statementsOf(add), 7)
+      // The head, the keys for the read cache, and the cell.
+      assert.strictEqual(yield* statementsOf(client.get("b")), 3)
+    })
+  )
+
   it.live("a round of 200 cells is a few statements, and the pages of a take don't grow with its batch", () =>
     Effect.gen(function* () {
       const { costOf, server } = yield* counting

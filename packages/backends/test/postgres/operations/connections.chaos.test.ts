@@ -2,6 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Stream } from "effect"
 import type { Write } from "@weft/domain/core/commits/Commit"
+import { QuietCalls } from "../../../src/internal/postgres/QuietCalls.ts"
 import type { Client } from "../../redis/support.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
@@ -60,6 +61,19 @@ withPostgres("cut connections to PostgreSQL", () => {
       assert.deepStrictEqual(yield* client.commit(increment), { _tag: "Committed", version: before + 1 })
       assert.isAbove(cuts, 5)
       assert.strictEqual(yield* client.version, before + 1)
+    })
+  )
+
+  it.effect("a TestClock holds up neither the retry of a call, nor a call behind one that is lost", () =>
+    Effect.gen(function* () {
+      const network = yield* networkTo(yield* serverOf())
+      const client = yield* open(network.url)
+      let responses = 0
+      network.cutsAt = () => responses++ === 0
+      assert.isUndefined(yield* client.get("a"))
+      const calls = new QuietCalls()
+      yield* Effect.forkChild(calls.inTurn(Effect.never))
+      yield* calls.inTurn(Effect.void)
     })
   )
 
