@@ -109,7 +109,7 @@ describe("a lone request", () => {
     }))
 
   it("ends when the store closes, even if its caller is uninterruptible and the store is silent", () =>
-    simulate(function* () {
+    simulate(function* (sim) {
       const scope = yield* Scope.make()
       let millis = 1
       const { run } = yield* Scope.provide(
@@ -122,6 +122,7 @@ describe("a lone request", () => {
       )
       yield* Scope.close(scope, Exit.void)
       expect((yield* Fiber.joinAll(callers)).map(({ reason }) => reason._tag)).toEqual(["Closed", "CommitUnknown"])
+      expect(sim.elapsedMillis).toBeLessThan(millis)
     }))
 
   it("reads a write of its process that is still in flight", () =>
