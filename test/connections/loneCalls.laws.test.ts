@@ -12,16 +12,18 @@ import { serve } from "../../packages/server/test/support/served.ts"
 
 const nextFiberId = () => Effect.runFork(Effect.void).id
 
-/** `deferrals` are turns of the event loop, timers and promises. */
+/** `deferrals` are turns of the event loop, timers, promises, and writes that wait for others. */
 const costOf = Effect.fnUntraced(function* <E>(call: Effect.Effect<unknown, E>) {
   let deferrals = 0
   const init = (_: number, type: string) =>
     void (deferrals += Number(["Immediate", "Timeout", "PROMISE"].includes(type)))
   const write = vi.spyOn(Socket.prototype, "write")
+  const cork = vi.spyOn(Socket.prototype, "cork")
   const hook = createHook({ init }).enable()
-  yield* Effect.addFinalizer(() => Effect.sync(() => [hook.disable(), write.mockRestore()]))
+  yield* Effect.addFinalizer(() => Effect.sync(() => [hook.disable(), vi.restoreAllMocks()]))
   const fiberId = nextFiberId()
   yield* call
+  deferrals += cork.mock.calls.length
   return { messages: write.mock.calls.length, fibers: nextFiberId() - fiberId - 1, deferrals }
 }, Effect.scoped)
 
@@ -50,13 +52,29 @@ onPostgres("a lone call of PostgreSQL", ({ fresh, url }) => {
   )
 })
 
+const openServed = Effect.gen(function* () {
+  const remote = yield* Layer.build(RemoteStore.layer({ url: `weft://127.0.0.1:${yield* serve({})}` }))
+  return new Client(Context.get(remote, Backend))
+})
+
 // The counts include the server. `effect/rpc` has one fiber on each side.
 it.live("a lone call of a server is one message each way, and neither side waits for anything else", () =>
   Effect.gen(function* () {
-    const remote = yield* Layer.build(RemoteStore.layer({ url: `weft://127.0.0.1:${yield* serve({})}` }))
-    assert.deepStrictEqual(yield* costsOf(new Client(Context.get(remote, Backend))), {
+    assert.deepStrictEqual(yield* costsOf(yield* openServed), {
       read: { messages: 2, fibers: 3, deferrals: 0 },
       commit: { messages: 2, fibers: 2, deferrals: 0 }
     })
+  })
+)
+
+it.live("concurrent calls of a server are written together, except the first after lone calls", () =>
+  Effect.gen(function* () {
+    const client = yield* openServed
+    const outcome = client.store.outcome({ client: "a", sequence: 1 })
+    yield* Effect.replicateEffect(outcome, 3)
+    const writev = vi.spyOn(Socket.prototype, "_writev")
+    yield* Effect.addFinalizer(() => Effect.sync(() => writev.mockRestore()))
+    yield* Effect.replicateEffect(outcome, 8, { concurrency: "unbounded" })
+    assert.isAtLeast(writev.mock.calls[0]![0].length, 7)
   })
 )

@@ -1,14 +1,29 @@
-/** Makes a socket faster: all messages of one turn of the event loop are sent together. */
+/**
+ * Makes a socket faster: all messages of one turn of the event loop are sent together. While the two sides exchange single
+ * messages, there is nothing to wait for, so each is sent at once.
+ */
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
 import * as Socket from "effect/socket/Socket"
 
+/** A WebSocket does not count its bytes, so its messages always wait. */
+type Connection = Duplex & { readonly bytesRead?: number }
+
 /** `stream` returns the current connection, if there is one. */
-export const batchWrites = (socket: Socket.Socket, stream: () => Duplex | undefined): Socket.Socket => {
+export const batchWrites = (socket: Socket.Socket, stream: () => Connection | undefined): Socket.Socket => {
   let corked: Duplex | undefined
+  let lastBytesRead: number | undefined
+  let sentSinceRead = 0
+  /** Counts a message. Returns whether it is the first since bytes have arrived, and the one before was the only one, too. */
+  const isAlone = ({ bytesRead }: Connection): boolean => {
+    const sentBefore = sentSinceRead
+    sentSinceRead = bytesRead === lastBytesRead ? sentBefore + 1 : 1
+    lastBytesRead = bytesRead
+    return sentSinceRead === 1 && sentBefore === 1
+  }
   const cork = (): void => {
     const current = stream()
-    if (current === undefined || current === corked) return
+    if (current === undefined || isAlone(current) || current === corked) return
     corked = current
     current.cork()
     process.nextTick(() => {
