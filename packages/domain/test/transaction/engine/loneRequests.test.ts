@@ -1,7 +1,7 @@
 /** What a request without company costs, and when batching begins. The store is 1 ms away, in simulated time. */
 import { Array, Effect, Exit, Fiber, Layer, Metric, Option, Schema, Scope } from "effect"
 import { RateLimiter } from "effect/persistence"
-import { describe, expect, it, vi } from "vitest"
+import { describe, expect, it } from "vitest"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as WeftRateLimiter from "../../../src/effect/WeftRateLimiter.ts"
@@ -75,12 +75,18 @@ describe("a lone request", () => {
       const once = (i: number) => Effect.andThen(run(Effect.provideContext(request(i), limiter)), Effect.sleep(5))
       yield* run(indexed.setMany(warmUp.map((i) => [i, i])))
       yield* Effect.forEach(warmUp, once)
-      const stopped = vi.spyOn((engine.reader as AsyncReader).fetcher, "fetch")
+      const { fetcher } = engine.reader as AsyncReader
+      const fetch = fetcher.fetch.bind(fetcher)
+      let stops = 0
+      fetcher.fetch = (...args) => {
+        stops++
+        return fetch(...args)
+      }
       const [calls, turns, fiberId] = [counts.calls, sim.turns, Effect.runFork(Effect.void).id]
       yield* once(0)
       const fibers = Effect.runFork(Effect.void).id - fiberId - 1
       expect({ calls: counts.calls - calls, fibers, turns: sim.turns - turns }).toEqual(budget)
-      expect(stopped.mock.calls.length).toBe(0)
+      expect(stops).toBe(0)
     })
   )
 
