@@ -1,7 +1,8 @@
 /** What a read or a commit without company costs below `Backend`, on real connections. */
 import { createHook } from "node:async_hooks"
-import { Socket } from "node:net"
-import { assert, it, vi } from "@effect/vitest"
+import { subscribe, unsubscribe } from "node:diagnostics_channel"
+import type { Socket } from "node:net"
+import { assert, it } from "@effect/vitest"
 import { Context, Effect, Layer } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as RemoteStore from "@weft/server/RemoteStore"
@@ -12,39 +13,64 @@ import { serve } from "../../packages/server/test/support/served.ts"
 
 const nextFiberId = () => Effect.runFork(Effect.void).id
 
-/** `deferrals` are turns of the event loop, timers, promises, and writes that wait for others. */
-const costOf = Effect.fnUntraced(function* <E>(call: Effect.Effect<unknown, E>) {
+/** For each message, whether it has waited in its socket for others. */
+type Writes = Array<boolean>
+
+/** Records the writes to the sockets that are opened until the scope closes. */
+const recordWrites = Effect.gen(function* () {
+  const writes: Writes = []
+  const onSocket = (event: unknown) => {
+    const { socket } = event as { readonly socket: Socket }
+    const write = socket.write.bind(socket)
+    const recorded = (bytes: Uint8Array) => {
+      writes.push(socket.writableCorked > 0)
+      return write(bytes)
+    }
+    // `connect` puts Node's own method back.
+    queueMicrotask(() => (socket.write = recorded))
+  }
+  for (const channel of ["net.client.socket", "net.server.socket"]) {
+    subscribe(channel, onSocket)
+    yield* Effect.addFinalizer(() => Effect.sync(() => unsubscribe(channel, onSocket)))
+  }
+  return writes
+})
+
+/** `deferrals` are turns of the event loop, timers, promises, and messages that wait for others. */
+const costOf = Effect.fnUntraced(function* <E>(writes: Writes, call: Effect.Effect<unknown, E>) {
   let deferrals = 0
-  const init = (_: number, type: string) =>
-    void (deferrals += Number(["Immediate", "Timeout", "PROMISE"].includes(type)))
-  const write = vi.spyOn(Socket.prototype, "write")
-  const cork = vi.spyOn(Socket.prototype, "cork")
+  const init = (_: number, type: string) => {
+    if (["Immediate", "Timeout", "PROMISE"].includes(type)) deferrals++
+  }
   const hook = createHook({ init }).enable()
-  yield* Effect.addFinalizer(() => Effect.sync(() => [hook.disable(), vi.restoreAllMocks()]))
   const fiberId = nextFiberId()
-  yield* call
-  deferrals += cork.mock.calls.length
-  return { messages: write.mock.calls.length, fibers: nextFiberId() - fiberId - 1, deferrals }
-}, Effect.scoped)
+  writes.length = 0
+  yield* Effect.ensuring(
+    call,
+    Effect.sync(() => hook.disable())
+  )
+  deferrals += writes.filter(Boolean).length
+  return { messages: writes.length, fibers: nextFiberId() - fiberId - 1, deferrals }
+})
 
 /** The first calls expect company, and any call may meet a ping or a check of its connection. So the least counts. */
-const leastCostOf = <E>(call: Effect.Effect<unknown, E>) =>
-  Effect.map(Effect.replicateEffect(costOf(call), 30), (costs) => {
+const leastCostOf = <E>(writes: Writes, call: Effect.Effect<unknown, E>) =>
+  Effect.map(Effect.replicateEffect(costOf(writes, call), 30), (costs) => {
     const least = (name: keyof (typeof costs)[number]) => Math.min(...costs.map((cost) => cost[name]))
     return { messages: least("messages"), fibers: least("fibers"), deferrals: least("deferrals") }
   })
 
-const costsOf = Effect.fnUntraced(function* (client: Client) {
+const costsOf = Effect.fnUntraced(function* (writes: Writes, client: Client) {
   const base = yield* client.version
   const add = () => client.store.commit([client.request(base, [{ _tag: "Add", key: "a", delta: 1 }])])
-  return { read: yield* leastCostOf(client.get("b")), commit: yield* leastCostOf(Effect.suspend(add)) }
+  return { read: yield* leastCostOf(writes, client.get("b")), commit: yield* leastCostOf(writes, Effect.suspend(add)) }
 })
 
 // A read has the fiber of `Calls.ts`. A commit gets that from the engine, above `Backend`.
 onPostgres("a lone call of PostgreSQL", ({ fresh, url }) => {
   it.live("is one message, and waits for nothing but its response", () =>
     Effect.gen(function* () {
-      assert.deepStrictEqual(yield* costsOf(yield* open(url(), { schema: fresh().schema })), {
+      assert.deepStrictEqual(yield* costsOf(yield* recordWrites, yield* open(url(), { schema: fresh().schema })), {
         read: { messages: 1, fibers: 1, deferrals: 0 },
         commit: { messages: 1, fibers: 0, deferrals: 0 }
       })
@@ -60,7 +86,7 @@ const openServed = Effect.gen(function* () {
 // The counts include the server. `effect/rpc` has one fiber on each side.
 it.live("a lone call of a server is one message each way, and neither side waits for anything else", () =>
   Effect.gen(function* () {
-    assert.deepStrictEqual(yield* costsOf(yield* openServed), {
+    assert.deepStrictEqual(yield* costsOf(yield* recordWrites, yield* openServed), {
       read: { messages: 2, fibers: 3, deferrals: 0 },
       commit: { messages: 2, fibers: 2, deferrals: 0 }
     })
@@ -69,12 +95,12 @@ it.live("a lone call of a server is one message each way, and neither side waits
 
 it.live("concurrent calls of a server are written together, except the first after lone calls", () =>
   Effect.gen(function* () {
+    const writes = yield* recordWrites
     const client = yield* openServed
     const outcome = client.store.outcome({ client: "a", sequence: 1 })
     yield* Effect.replicateEffect(outcome, 3)
-    const writev = vi.spyOn(Socket.prototype, "_writev")
-    yield* Effect.addFinalizer(() => Effect.sync(() => writev.mockRestore()))
+    writes.length = 0
     yield* Effect.replicateEffect(outcome, 8, { concurrency: "unbounded" })
-    assert.isAtLeast(writev.mock.calls[0]![0].length, 7)
+    assert.isAtLeast(writes.filter(Boolean).length, 7)
   })
 )
