@@ -46,7 +46,8 @@ export const runCallers = async (
   counts: () => Counts
 ): Promise<Done> => {
   const millis: Array<number> = []
-  const countsAt = (time: number) => sleep(time - now()).then(() => ({ ...counts(), cpuMicros: ownCpuMicros() }))
+  const countsAt = (time: number) =>
+    sleep(Math.max(0, time - now())).then(() => ({ ...counts(), cpuMicros: ownCpuMicros() }))
   const loop = async (caller: number): Promise<void> => {
     let start = now()
     while (start < until) {
@@ -118,7 +119,7 @@ export const rateOfCallers = async (
 ): Promise<Measure> => {
   const from = now() + warmUp(seconds) * scale * 1000
   const until = from + seconds * LONGER * 1000
-  const countsAt = (time: number) => sleep(time - now()).then(serverCounts)
+  const countsAt = (time: number) => sleep(Math.max(0, time - now())).then(serverCounts)
   const [before, after, ...done] = await Promise.all([
     countsAt(from),
     countsAt(until),
