@@ -170,7 +170,7 @@ export class AsyncReader implements Reader {
   awaitVersion(attempt: AttemptState, entry: JournalEntry): void {
     const dependency = dependencyOf(entry)
     if (dependency === undefined) return
-    if (!dependency.isResolved) this.awaitOutcome(attempt, dependency)
+    if (!dependency.isResolved) this.awaitUnreadable(attempt, dependency, rangeOf(entry.key))
     if (dependency.status === "failed") attempt.abandon(overwrittenBy(entry))
   }
 
@@ -388,7 +388,7 @@ export class AsyncReader implements Reader {
 
   /**
    * Suspends the operation until a pending commit has an outcome, because only the store can tell what that commit
-   * writes in a range.
+   * writes in a range, or at which version.
    *
    * Beside a busy writer, the next such commit is pending by then, and the reader could wait for ever. So too many
    * waits count as a conflict. Conflicts earn the reader priority, and priority stops the writers.

@@ -142,6 +142,14 @@ describe("a lone request", () => {
       expect(yield* run(numbers.get(0))).toEqual(Option.some(7))
     }))
 
+  it("gets the version of a key that its process writes all the time", () =>
+    simulate(function* () {
+      const { run } = yield* openLone()
+      const writer = yield* Effect.forkChild(run(Effect.replicateEffect(numbers.set(0, 7), 300)))
+      yield* Effect.delay(run(numbers.getVersioned(0)), 21)
+      expect(writer.pollUnsafe()).toBeUndefined()
+    }))
+
   it("updates a key without a conflict although its process writes that key during the fetch", () =>
     simulate(function* () {
       const { run, stats } = yield* openLone()
