@@ -16,12 +16,15 @@ import { Sim } from "../../testing/Sim.ts"
 import { farStore, openWatched } from "../transaction/verify/support/farStore.ts"
 
 /** Returns a function that takes tokens from a window of a minute, and returns the count. */
-const limiterOf = Effect.fnUntraced(function* (store: Store["Service"], limit: number, tokens = 1) {
+const takerOf = Effect.fnUntraced(function* (store: Store["Service"], limit: number) {
   const layer = Layer.provide(WeftRateLimiter.layerStore({ name: "limits" }), Layer.succeed(Store, store))
   const { fixedWindow } = Context.get(yield* Layer.build(layer), RateLimiterStore)
   const refillRate = Duration.millis(60_000 / limit)
-  return Effect.map(fixedWindow({ key: "api", tokens, limit, refillRate }), ([count]) => count)
+  return (tokens: number) => Effect.map(fixedWindow({ key: "api", tokens, limit, refillRate }), ([count]) => count)
 })
+
+const limiterOf = (store: Store["Service"], limit: number, tokens = 1) =>
+  Effect.map(takerOf(store, limit), (take) => take(tokens))
 
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i + 1)
 
@@ -71,6 +74,15 @@ it("a process notices that another one has replaced the window that it knows", (
     yield* Effect.sleep("61 seconds")
     expect(yield* Effect.all([takeSeven, take])).toEqual([7, 8])
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
+
+it("a token does not wait for a fiber that rewrites the window all the time", () =>
+  Effect.gen(function* () {
+    const { store } = yield* farStore()({ hasCache: true })
+    const take = yield* takerOf(store, 1000)
+    yield* Effect.forkScoped(Effect.replicateEffect(take(2), 200))
+    const [time] = yield* Effect.delay(Effect.timed(take(1)), 21)
+    expect(Duration.toMillis(time) / 2).toBeLessThan(3)
+  }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program)))
 
 it("lost replies let no more tokens pass than the limit", () =>
   Effect.gen(function* () {

@@ -115,7 +115,10 @@ export class FixedWindows {
     // The counter of a window that is over is of no use, and was not fetched.
     if (window === undefined || !isOpen(window, nowMillis, request))
       return this.#write(tx, limit, takeFromWindow(undefined, nowMillis, request), nowMillis)
-    if (!isKnown) limit.known = { window, cell: { value: value!, version: tx.versionOf(at) } }
+    if (!isKnown) {
+      const cell = tx.acknowledgedCell(at)
+      limit.known = cell && { window, cell }
+    }
     tx.add(limit.counter, 1)
     return { limit, window, nowMillis }
   }

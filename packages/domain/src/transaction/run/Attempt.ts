@@ -365,6 +365,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return entry.base === undefined ? 0 : entry.base.version
   }
 
+  acknowledgedCell(key: Key): Cell | undefined {
+    const entry = this.root.journal.find(key)
+    return entry?.dependsOn === undefined ? entry?.base : undefined
+  }
+
   hasWritten(key: Key): boolean {
     return (this.journal.find(key)?.kind ?? WriteKind.none) !== WriteKind.none || this.parent?.hasWritten(key) === true
   }

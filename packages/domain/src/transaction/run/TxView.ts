@@ -36,6 +36,8 @@ export interface TxView {
    * write is not acknowledged yet, the engine waits for its version.
    */
   readonly versionOf: (key: Key) => Version
+  /** Returns a cell that was read, for a later `assume`. Never waits: `undefined` if it came from a pending commit. */
+  readonly acknowledgedCell: (key: Key) => Cell | undefined
   /** Whether the transaction has written or deleted this very key. Reads nothing. */
   readonly hasWritten: (key: Key) => boolean
   /** Whether the transaction's own writes alone determine what a key holds, as after a `set` but not an `add`. */
