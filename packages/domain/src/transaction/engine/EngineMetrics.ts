@@ -3,16 +3,19 @@
  * keeps plain counters. It copies them to the metrics with every conflict, or else every
  * `transactionsPerReport` transactions, so a transaction without conflict only pays for an increment.
  */
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
+import { isTestClock } from "../../backend/StoreClock.ts"
 
 /** Number of transactions between two reports, if there is no conflict. */
 const transactionsPerReport = 256
 
-/** A quiet process would take long to reach that number. So a batch reports once in this time, in milliseconds. */
+/** A quiet process would take long to reach that number. So a batch is reported within this time, in milliseconds. */
 const batchReportMillis = 1_000
 
 /** Number of keys with a conflict count of their own. Further keys count as "other" until the process ends. */
@@ -75,15 +78,20 @@ export const makeStats = (): EngineStats => ({
   batchedRequests: 0
 })
 
+/** Runs an effect in the background until the store closes. */
+type Fork = (effect: Effect.Effect<void>) => void
+
 export class EngineMetrics {
   private readonly context: Context.Context<never>
   private readonly stats: EngineStats
   private readonly reported = { attempts: 0, commits: 0, readOnly: 0, waits: 0 }
   private readonly unreportedBatches: Array<{ readonly requests: number; readonly millis: number }> = []
-  private nextReportMillis = Number.NEGATIVE_INFINITY
+  private isReportScheduled = false
+  private readonly fork: Fork
   private readonly conflictsByKey: Counters
 
-  constructor(stats: EngineStats, context: Context.Context<never>) {
+  constructor(stats: EngineStats, context: Context.Context<never>, fork: Fork) {
+    this.fork = fork
     this.stats = stats
     this.context = context
     const registry = Context.get(context, Metric.MetricRegistry)
@@ -100,13 +108,21 @@ export class EngineMetrics {
     if (stats.commits + stats.readOnly - reported.commits - reported.readOnly >= transactionsPerReport) this.report()
   }
 
-  /** Called after a batch that was sent at the monotonic time `sentMillis`, and took `millis`. */
-  batch(requests: number, sentMillis: number, millis: number): void {
+  /** Called after a batch that took `millis`. */
+  batch(requests: number, millis: number): void {
     this.unreportedBatches.push({ requests, millis })
-    if (sentMillis < this.nextReportMillis) return this.counted()
-    this.nextReportMillis = sentMillis + batchReportMillis
+    if (this.isReportScheduled) return this.counted()
     this.report()
+    // A `TestClock` may stand still for ever.
+    if (isTestClock(Context.get(this.context, Clock.Clock))) return
+    this.isReportScheduled = true
+    this.fork(this.reportLater)
   }
+
+  private readonly reportLater = Effect.map(Effect.sleep(batchReportMillis), () => {
+    this.isReportScheduled = false
+    this.report()
+  })
 
   /** Called after a conflict, with the keys that caused it. */
   conflict(keys: ReadonlyArray<{ readonly key: Key }>, local: boolean): void {

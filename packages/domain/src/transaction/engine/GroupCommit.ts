@@ -393,7 +393,7 @@ export class GroupCommit {
     const answered = (answers: ReadonlyArray<Answer>): void => {
       const millis = monotonicMillis(engine.clock) - sentMillis
       this.batchMillis += (millis - this.batchMillis) / 8
-      engine.metrics.batch(length, sentMillis, millis)
+      engine.metrics.batch(length, millis)
       this.recordInOrder(batch, answers)
     }
     const handle = (exit: Exit.Exit<ReadonlyArray<Answer>, StoreError>): void => {

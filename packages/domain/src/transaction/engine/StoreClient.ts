@@ -153,7 +153,7 @@ export class StoreClient {
     this.retryPolicy = Context.get(context, ProgramPolicy)
     this.clock = Context.get(context, Clock.Clock)
     this.clientId = clientId
-    this.metrics = new EngineMetrics(this.stats, context)
+    this.metrics = new EngineMetrics(this.stats, context, (effect) => this.fork(inBackground(effect), true))
   }
 
   /** Returns the store's time for a fiber with `clock`, without a round trip. */

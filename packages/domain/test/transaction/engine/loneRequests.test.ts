@@ -161,14 +161,18 @@ describe("a lone request", () => {
       expect(yield* run(numbers.get(100))).toEqual(Option.some(2))
     }))
 
-  it("reaches the metrics at once in a quiet process", () =>
+  it.each([
+    ["at once in a quiet process", Effect.delay(views.increment, "2 seconds")],
+    ["although no further request follows", Effect.sleep("2 seconds")]
+  ])("reaches the metrics %s", (_, rest) =>
     simulate(function* () {
       const withRegistry = Effect.provideService(Metric.MetricRegistry, new Map())
       const { run, stats } = yield* withRegistry(openLone())
-      yield* Effect.delay(run(views.increment), "2 seconds")
+      yield* run(rest)
       const batches = (yield* withRegistry(Metric.snapshot)).find(({ id }) => id === "weft_batch_requests")
       expect(batches?.state).toMatchObject({ count: stats.batches })
-    }))
+    })
+  )
 })
 
 describe("16 callers", () => {

@@ -82,7 +82,7 @@ it("an engine does not keep all that is written in a range that was read once", 
 it("stores that are opened again and again add no metrics without end", () => {
   const context = Context.make(Metric.MetricRegistry, new Map())
   for (let opened = 0; opened < 5; opened++) {
-    const metrics = new EngineMetrics(makeStats(), context)
+    const metrics = new EngineMetrics(makeStats(), context, Effect.runFork)
     for (let i = 0; i < 300; i++) metrics.conflict([{ key: `store ${opened}, key ${i}` }], true)
   }
   expect(Metric.snapshotUnsafe(context).length).toBeLessThan(300)
