@@ -14,12 +14,10 @@ import * as Fiber from "effect/Fiber"
 /** With each observation, `company` falls to this share at most. So a pair is forgotten after 3 lone requests. */
 const companyDecay = 7 / 8
 
-const hasEnded = (fiber: Fiber.Fiber<unknown, unknown>): boolean => fiber.pollUnsafe() !== undefined
-
 export class Calls {
   private readonly fork: <A, E>(call: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
   /** A new call takes the place of one that has ended. A `Set` would allocate its table again and again. */
-  private readonly fibers: Array<Fiber.Fiber<unknown, unknown>> = []
+  private readonly fibers: Array<Fiber.Fiber<unknown, unknown> | undefined> = []
   /** A process often begins with a burst, so it expects company at first. */
   private recentPeak = 2
 
@@ -40,10 +38,16 @@ export class Calls {
   /** Runs a call until it first waits, and then returns. */
   start<A, E>(call: Effect.Effect<A, E>): Fiber.Fiber<A, E> {
     const fiber = this.fork(call)
-    const ended = this.fibers.findIndex(hasEnded)
-    this.fibers[ended < 0 ? this.fibers.length : ended] = fiber
+    const { fibers } = this
+    const free = fibers.indexOf(undefined)
+    const place = free < 0 ? fibers.length : free
+    fibers[place] = fiber
+    // A fiber that has ended still has its response, which may be large.
+    fiber.addObserver(() => (fibers[place] = undefined))
     return fiber
   }
 
-  readonly interruptAll: Effect.Effect<void> = Effect.suspend(() => Fiber.interruptAll(this.fibers))
+  readonly interruptAll: Effect.Effect<void> = Effect.suspend(() =>
+    Fiber.interruptAll(this.fibers.filter((fiber) => fiber !== undefined))
+  )
 }

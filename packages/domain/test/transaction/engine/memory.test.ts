@@ -1,10 +1,12 @@
 /** What an engine remembers of past transactions takes a limited amount of memory. */
+import { queryObjects } from "node:v8"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Metric from "effect/Metric"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
+import { Calls } from "../../../src/backend/Calls.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { Journal } from "../../../src/core/commits/Journal.ts"
 import type { Engine } from "../../../src/transaction/engine/Engine.ts"
@@ -78,6 +80,18 @@ it("an engine does not keep all that is written in a range that was read once", 
       expect(known()?.length ?? 0).toBeLessThan(18)
     })
   ))
+
+it("the calls of a store do not keep their responses", async () => {
+  class Response {
+    readonly cells = []
+  }
+  const calls = new Calls(Context.empty())
+  const call = Effect.map(Effect.yieldNow, () => new Response())
+  await Promise.all([1, 2, 3].map(() => new Promise<void>((end) => calls.start(call).addObserver(() => end()))))
+  await new Promise(setImmediate)
+  expect(queryObjects(Response, { format: "count" })).toBe(0)
+  await Effect.runPromise(calls.interruptAll)
+})
 
 it("stores that are opened again and again add no metrics without end", () => {
   const context = Context.make(Metric.MetricRegistry, new Map())
