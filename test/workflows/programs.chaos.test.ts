@@ -5,7 +5,7 @@
 import { fork } from "node:child_process"
 import { readFileSync, rmSync } from "node:fs"
 import * as path from "node:path"
-import { assert, it } from "@effect/vitest"
+import { assert, expect, it } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -56,7 +56,7 @@ const check = Effect.fnUntraced(function* (address: string, file: string) {
   const all = merge([], [...readFileSync(file, "utf8").split("\n").slice(0, -1), ...(yield* committed.values())])
   for (const scenario of scenarios) {
     const events = all.filter(({ life }) => life.split("/")[0] === `${scenario.seed}`)
-    assert.deepStrictEqual(faultsOf(events, Infinity), [], `${print(scenario)}\n${printEvents(events)}`)
+    expect.soft(faultsOf(events, Infinity), `${print(scenario)}\n${printEvents(events)}`).toEqual([])
   }
   assert.isAtLeast(kills, maxKills / 2)
 }, Effect.scoped)

@@ -1,7 +1,7 @@
 /** What the ledger says about one execution. */
 import type { Start } from "./interpret.ts"
 import type { Event, What } from "./Ledger.ts"
-import { is, isWork, type Node, ownNodes } from "./Program.ts"
+import { is, isWork, type Kind, type Node, ownNodes } from "./Program.ts"
 
 /** A node in one attempt of the retry around it. Outside of retries, it has no attempt. */
 export interface Visit {
@@ -66,8 +66,8 @@ export class Life {
     return Math.min(...this.workIn(visit).map((work) => this.first("begins", work)))
   }
 
-  isInFinalizer(node: Node): boolean {
-    return this.visits.some((it) => is(it.node, "onError", "ensuring") && ownNodes(it.node.parts[1]!).includes(node))
+  isInHandler(node: Node, ...kinds: ReadonlyArray<Kind>): boolean {
+    return this.visits.some((it) => is(it.node, ...kinds) && ownNodes(it.node.parts[1]!).includes(node))
   }
 
   childrenAt(node: Node): ReadonlyArray<Life> {

@@ -31,6 +31,8 @@ export interface Node {
   readonly millis?: number
   /** When the signal or the data comes, after the start of its execution. Default: at once. */
   readonly comes?: number | "never"
+  /** The function first waits so long in memory, as for a promise. */
+  readonly pause?: number
   readonly flaw?: Flaw
   readonly concurrency?: number
   /** A sleep stays in its worker. */

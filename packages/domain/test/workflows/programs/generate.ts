@@ -83,7 +83,8 @@ class Programs {
     const random = this.#random
     const node = size <= 1 ? this.#leaf(random.pick(this.#leaves), place) : this.#branch(size, place)
     const isUndone = is(node, "step", "transaction", "data", "asking", "item", "child", "retry") && random.chance(0.5)
-    return isUndone ? this.#node("compensate", [node, this.#cleanup(place, true)]) : node
+    const whole = isUndone ? this.#node("compensate", [node, this.#cleanup(place, true)]) : node
+    return is(node, "step", "transaction") && random.chance(0.1) ? { ...whole, pause: random.between(1, 40) } : whole
   }
 
   #branch(size: number, place: Place): Node {

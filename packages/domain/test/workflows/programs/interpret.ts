@@ -106,7 +106,8 @@ class Run {
       const { note } = this.#ledger
       const observed = Effect.suspend(() => {
         note({ ...task.where, what: "enters" })
-        return Effect.onExit(this.#construct(task), (exit) =>
+        const code = this.#construct(task)
+        return Effect.onExit(node.pause === undefined ? code : Effect.delay(code, node.pause), (exit) =>
           Effect.sync(() => note({ ...task.where, ...factOf(exit) }))
         )
       })

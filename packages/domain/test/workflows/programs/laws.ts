@@ -79,15 +79,16 @@ const replays: Record<string, Law> = {
       if (result === undefined) continue
       const done = life.all("does", visit)
       if (!done.some(({ value }) => result.value!.startsWith(value!))) yield `${named(visit)} has not done it`
-      // The worker of a queue may die between its result and its acknowledgement.
-      if (!is(visit.node, "item") && done.some(({ at }) => at > result.at)) yield `${named(visit)} runs again`
+      if (done.some(({ at }) => at > result.at)) yield `${named(visit)} runs again`
     }
   },
   *"a replay takes the same path"(life) {
     if (life.all("differs").some(({ value }) => value !== "add")) return
     for (const visit of life.visits) {
       const exits = [...life.all("returns", visit), ...life.all("throws", visit)].sort((a, b) => a.at - b.at)
-      const first = exits.find((it) => (it.what === "returns" || !life.has("resuming")) && hasCounted(life, it))
+      // A resume forgets the failure that has halted an execution. So does a kill right after the halt.
+      const mayHalt = life.start.halts || life.isInHandler(visit.node, "compensate")
+      const first = exits.find((it) => (it.what === "returns" || !mayHalt) && hasCounted(life, it))
       const other = first && exits.find(({ at, value }) => at > first.at && value !== first.value)
       if (other) yield `${named(visit)} gave ${first.value}, and then ${other.value}`
     }
@@ -155,7 +156,12 @@ const beginsAfter = (life: Life, work: Visit, millis: number) =>
 const workAfter = (life: Life, millis: number) =>
   life
     .workIn(whole(life))
-    .filter((work) => !life.isInFinalizer(work.node) && !is(work.node, "asking") && beginsAfter(life, work, millis))
+    .filter(
+      (work) =>
+        !life.isInHandler(work.node, "onError", "ensuring") &&
+        !is(work.node, "asking") &&
+        beginsAfter(life, work, millis)
+    )
     .map(named)
 
 const waits: Record<string, Law> = {
@@ -226,10 +232,15 @@ const ends: Record<string, Law> = {
   }
 }
 
+const isCompensated = (life: Life, id: number | undefined) =>
+  each(life, "compensate").some(({ node }) => ownNodes(node.parts[0]!).some((it) => it.id === id))
+
 /** New code may do work to which the old code never comes. After the rollback, the execution must then stall. */
 const mayStall = (life: Life) =>
-  life.has("stalled") &&
-  life.all("differs").some((it) => it.value !== "add" && life.all("begins").some(({ at }) => at > it.at))
+  life.all("stalled").some(({ value }) => /must undo|another result/.test(value!)) &&
+  life
+    .all("differs")
+    .some((it) => (it.value === "add" ? isCompensated(life, it.node) : life.all("begins").some(({ at }) => at > it.at)))
 
 export interface Fault {
   readonly law: string

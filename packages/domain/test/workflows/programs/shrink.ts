@@ -18,7 +18,7 @@ function* smallerNodes(node: Node): Generator<Node> {
   if (parts.length > 2) for (const i of parts.keys()) yield { ...node, parts: parts.toSpliced(i, 1) }
   for (const [i, part] of parts.entries())
     for (const smaller of smallerNodes(part)) yield { ...node, parts: parts.with(i, smaller) }
-  yield* withoutOne(node, "flaw", "comes", "concurrency", "inMemory", "named", "halts")
+  yield* withoutOne(node, "flaw", "pause", "comes", "concurrency", "inMemory", "named", "halts")
   if (!is(node, "sleep", "limit")) yield* withoutOne(node, "millis")
 }
 
