@@ -106,6 +106,8 @@ export const Entry = Schema.Struct({
   causes: Schema.optionalKey(Schema.Array(Schema.String)),
   /** The names of the children that a step has started without waiting. The branch around the step owns them. */
   children: Schema.optionalKey(Schema.Array(Schema.String)),
+  /** Set for a step of a handler that began after the function had got its interrupt. */
+  unwinds: Schema.optionalKey(Schema.Boolean),
   /** The debt whose compensation has run this step. */
   pays: Schema.optionalKey(Schema.String),
   /** Set for a race whose branches each replay must run again, because they add compensations or keep children. */

@@ -140,7 +140,7 @@ const freshWaits = ({ history, waits }: WorkflowRun): ReadonlyArray<Wait> =>
 const repeat = (run: WorkflowRun, turn: StoredTurn): Move | undefined => {
   if (turn.id === stopId) {
     // Lone steps have no turns, so the function may not have come as far as it was at the interrupt.
-    const fresh = freshWaits(run)
+    const fresh = freshWaits(run).filter((wait) => entryOf(run, wait)?.unwinds !== true)
     return giveStep(run, fresh, false) ?? skipNewStep(run, fresh) ?? { _tag: "interruptFunction" }
   }
   const wait = run.waits.get(turn.id)

@@ -157,12 +157,14 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
   const start = (wait: Wait) => {
     const { instance, nowMillis: began, shared, state } = run
     const pays = state._tag === "finalizing" && state.pays !== undefined ? { pays: state.pays } : {}
+    const unwinds = state._tag === "unwinding" ? { unwinds: true } : {}
     const entryOf = (value: Outcome) =>
       Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({
         at,
         value,
         took: at - began,
         ...pays,
+        ...unwinds,
         ...(wait.children.size > 0 && { children: [...wait.children] })
       }))
     const running = Effect.onExit(runToEnd({ run, activity, wait, entryOf }, transactor), (exit) => {
