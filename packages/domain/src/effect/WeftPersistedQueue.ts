@@ -171,7 +171,10 @@ const take = (
       yield* Effect.addFinalizer((exit) =>
         Effect.gen(function* () {
           if (Exit.isSuccess(exit)) yield* Deferred.succeed(ended, undefined)
-          else if (Cause.hasInterruptsOnly(exit.cause)) yield* Fiber.interrupt(running)
+          else if (Cause.hasInterruptsOnly(exit.cause) && name.startsWith(prefixes.item)) {
+            // The item may have taken effect. Its attempt counts, or its workflow would remove it as one that has never begun.
+            yield* Deferred.fail(ended, new Failed("its worker has stopped", Duration.zero))
+          } else if (Cause.hasInterruptsOnly(exit.cause)) yield* Fiber.interrupt(running)
           else if (PersistedQueue.isDeadLetterCause(exit.cause) && !name.startsWith(prefixes.item)) {
             yield* Deferred.fail(ended, new Failed("it does not fit the Schema of the queue"))
           } else {
