@@ -158,7 +158,9 @@ export class WorkflowRun implements RunState {
   ask(request: Request, path?: Path): Effect.Effect<Entry> {
     return Effect.withFiber((fiber) => {
       const branch = this.branchOf(fiber)
-      const compensations = isTimer(request.name) ? [] : this.debts.around(branch)
+      // Only a replay asks for the stored winner of a race. As a debt, it would differ from those of the first run.
+      const owesNothing = isTimer(request.name) || request.name.startsWith(prefixes.race)
+      const compensations = owesNothing ? [] : this.debts.around(branch)
       const refusal = this.#refusal(labelOf(request.kind, request.name), branch, compensations.length > 0)
       if (refusal !== undefined) return Effect.die(new Error(`${this.label} ${refusal}`))
       return Effect.callback<Entry>((resume) => {
