@@ -1,0 +1,49 @@
+/** Small programs in which the generator has found rare faults. An incident is tried after each of the first commits. */
+import { assert, it } from "vitest"
+import { judge } from "./judge.ts"
+import { type Incident, type Kind, type Node, print, type Scenario } from "./Program.ts"
+
+let nodes = 0
+const node = (kind: Kind, ...parts: ReadonlyArray<Node>): Node => ({ kind, id: ++nodes, parts })
+const lasting = (millis: number, self: Node): Node => ({ ...self, millis })
+const undone = (body: Node) => node("compensate", body, node("step"))
+/** The sleep causes a replay. */
+const thenFails = (first: Node) => node("sequence", first, lasting(1_200, node("sleep")), node("fail"))
+
+const keepsLaws = (program: Node, incident?: Omit<Incident, "commits">, options?: Partial<Scenario>) => async () => {
+  for (let commits = 1; commits <= (incident ? 14 : 1); commits++) {
+    const scenario = { seed: 1, program, incidents: incident ? [{ ...incident, commits }] : [], ...options }
+    assert.deepStrictEqual(await judge(scenario), [], print(scenario))
+  }
+}
+
+it(
+  "a compensation around a race of timers runs after a replay",
+  keepsLaws(thenFails(undone(lasting(3, node("limit", node("fail"))))))
+)
+
+it(
+  "an item is undone although a deploy has stopped its worker",
+  keepsLaws(
+    node(
+      "all",
+      undone(node("item")),
+      { ...lasting(14, node("transaction")), flaw: { kind: "error" } },
+      undone({ ...node("data"), comes: 1_200 })
+    ),
+    { kind: "deploy", delay: 9, millis: 500 },
+    { seed: 492, twoWorkers: true }
+  )
+)
+
+it(
+  "a replay gets its interrupt before the steps of its finalizers",
+  keepsLaws(
+    node(
+      "ensuring",
+      node("ensuring", node("compensate", node("step"), lasting(1_200, node("sleep"))), node("transaction")),
+      node("transaction")
+    ),
+    { kind: "interrupt" }
+  )
+)
