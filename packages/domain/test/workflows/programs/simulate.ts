@@ -30,6 +30,7 @@ const simulatedCrypto = (sim: Sim, random: Prng) => {
     new Promise((resolve) =>
       sim.after(random.pick([0, 0, 1, 8]), () => resolve(Uint8Array.from(hash("sha256", bytes, "buffer")).buffer))
     )
+  // The cast is right, because workflows use nothing else of it.
   return { subtle: { digest } } as unknown as typeof WebCrypto.Service
 }
 
