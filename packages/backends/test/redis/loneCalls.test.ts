@@ -97,6 +97,22 @@ onRedis("lone requests on Redis", ({ fresh, server }) => {
     })
   )
 
+  it.live("a response reaches its caller without a tick", () =>
+    Effect.gen(function* () {
+      const client = yield* open(fresh())
+      const base = yield* client.version
+      let ticks = Infinity
+      const hook = createHook({ init: (_, type) => void (ticks += type === "TickObject" ? 1 : 0) }).enable()
+      // The test runner has ticks of its own now and then.
+      for (let i = 0; i < 100 && ticks > 0; i++) {
+        ticks = 0
+        yield* write(client, base, "key")
+      }
+      hook.disable()
+      assert.strictEqual(ticks, 0)
+    })
+  )
+
   it.live("calls that are written at once and calls that share a write each get their own response", () =>
     Effect.gen(function* () {
       const { connection, topology } = yield* connectionTo(server().url, "echo", "é")

@@ -1,7 +1,7 @@
 /** The address of one Redis server or Sentinel. Opens connections to it, under the rule of `Watchdog.ts`. */
 import type { Probe } from "../shared/Prober.ts"
 import { type Options, type Watch, Watchdog } from "../shared/Watchdog.ts"
-import { type Args, type Command, type SendAtOnce, sendingAtOnce, socketOf } from "./clientInternals.ts"
+import { type Args, type Command, connectLightly, type SendAtOnce, sendingAtOnce, socketOf } from "./clientInternals.ts"
 import { ignore, isResponse, NotSent } from "./redisError.ts"
 import type { Subscriber } from "./Subscriptions.ts"
 
@@ -47,7 +47,7 @@ const connect = (client: NodeClient): { readonly ready: Promise<unknown>; readon
   client.on("connect", () => {
     if (!client.isOpen) client.destroy()
   })
-  client.connect().then(resolve, reject)
+  connectLightly(client).then(resolve, reject)
   const close = () => {
     reject(new NotSent("the connection was closed"))
     if (client.isOpen) client.destroy()

@@ -6,7 +6,9 @@
  * server could not work on one batch while this process prepares the next. The client also encodes the keys of a store
  * anew for each call, and writes it in three parts. That alone costs about 15,000 instructions.
  */
+import { subscribe, unsubscribe } from "node:diagnostics_channel"
 import type { EventEmitter } from "node:events"
+import type * as Net from "node:net"
 import { writeLatin1 } from "../shared/bytes.ts"
 
 export type Args = ReadonlyArray<string | Buffer>
@@ -48,6 +50,24 @@ export const socketOf = (client: object & Internals): Socket | undefined => {
   const socket = client._ejectSocket()
   client._insertSocket(socket)
   return socket
+}
+
+/** Node announces each new connection here. The package does not show its own. */
+const newSockets = "net.client.socket"
+
+/** Connects a client, and spares its connection a timer and a tick for each response. */
+export const connectLightly = (client: { connect(): Promise<unknown> }): Promise<unknown> => {
+  let socket: Net.Socket | undefined
+  const onSocket = (message: unknown) => void ({ socket } = message as { socket: Net.Socket })
+  subscribe(newSockets, onSocket)
+  const connected = client.connect()
+  unsubscribe(newSockets, onSocket)
+  return connected.then(() => {
+    // The client leaves the timer of `connectTimeout` running, and Node renews it at each read and write.
+    socket?.setTimeout(0)
+    // Unless a listener asks for more data, Node does so in a tick, and the response waits for that.
+    socket?.on("data", () => socket?.read(0))
+  })
 }
 
 export const headOf = (args: ReadonlyArray<string>): Head => {
