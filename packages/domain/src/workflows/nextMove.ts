@@ -204,8 +204,10 @@ const crossGap = (run: WorkflowRun, fresh: ReadonlyArray<Wait>): Move | undefine
   if (later === undefined)
     return run.branches.absent().length > 0 ? { _tag: "passHistory", until: Infinity } : undefined
   const isBusy = fresh.some((wait) => isInFlight(run, wait))
+  // The turns after the gap may stop the same child again, and its end would cause the next replay.
+  const added = fresh.filter(({ name }) => run.owned.stateOf(name) !== "stopped")
   return (
-    start(run, fresh) ??
+    start(run, added) ??
     skipNewStep(run, fresh) ??
     (isBusy ? waitUntil(run, run.lastTurnMillis + run.shared.settleMillis) : undefined) ?? {
       _tag: "passHistory",

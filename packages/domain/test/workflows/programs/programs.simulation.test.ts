@@ -11,9 +11,11 @@ import { simulate } from "./simulate.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 150))
 const first = chooseSeed()
+/** 1701: after a resume, each replay started a child anew, and stopped it. */
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [1701] : []
 
 it(`${count} random programs keep the laws`, { timeout: 7_200_000 }, async () => {
-  for (let seed = first; seed < first + count; seed++) {
+  for (const seed of [...knownSeeds, ...Array.from({ length: count }, (_, i) => first + i)]) {
     const [fault] = await judge(generate(seed))
     const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run programs.simulation`
     if (fault !== undefined) assert.fail(`${replay}\n${await describeFault(generate(seed), fault)}`)
