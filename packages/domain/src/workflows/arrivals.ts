@@ -87,8 +87,12 @@ export const signalItself = Effect.fnUntraced(function* (
   const stored = run.journal.get("signal", name)
   const causes = Exit.isFailure(exit) ? { causes: failures.labelsBehind(Cause.squash(exit.cause)) } : {}
   if (Exit.isFailure(exit)) failures.addToLast(label)
+  // Broken code may not come to a compensation inside the race. After a rollback, a replay must still find it.
   const mustReplay =
-    race !== undefined && (race.mustReplay || countFinalizers(run.instance.scope) > race.finalizersBefore)
+    race !== undefined &&
+    (race.mustReplay ||
+      (stored === undefined && run.debts.missing.length > 0) ||
+      countFinalizers(run.instance.scope) > race.finalizersBefore)
   if (stored === undefined) run.journal.put("signal", name, { at, value, ...causes, mustReplay }, "beforeWork")
   run.changed()
   if (race === undefined) return
