@@ -55,6 +55,7 @@ const Bank = Entity.make("Bank", [
 /** Adds 1 to the balance, and responds with the given result. */
 const bank = Bank.toLayer({
   Deposit: ({ payload }) => Effect.as(Effect.orDie(balance.update((cents) => cents + 1)), payload.result),
+  // @effect-diagnostics-next-line promiseInEffectSuccess:off -- this is the mistake that the storage refuses
   Notify: (): Effect.Effect<void, never, Store> => Effect.as(Effect.orDie(balance.set(0)), Promise.resolve())
 })
 

@@ -17,6 +17,7 @@ export class UnhandledFailures {
   /** The last failure of each attempt, in their order. */
   #failed: Array<Failed> = []
   #hasGoneOn = false
+  #group: object | undefined
 
   add(failed: Failed): void {
     this.#failed = [...this.#failed.filter(({ attempt }) => attempt < failed.attempt), failed]
@@ -28,9 +29,15 @@ export class UnhandledFailures {
     this.#failed.at(-1)?.labels.push(label)
   }
 
-  /** Takes over the failures of a branch that has ended with `error`. */
-  inherit(inner: UnhandledFailures, error: unknown): void {
-    for (const failed of inner.#behind(error)) this.add(failed)
+  /** Takes over the failures of a branch that has ended with `error`. Those of one `group`, such as a race, add up. */
+  inherit(inner: UnhandledFailures, error: unknown, group: object | undefined): void {
+    const isFurther = group !== undefined && group === this.#group
+    for (const failed of inner.#behind(error)) {
+      if (isFurther && this.#failed.length > 0) this.#failed.at(-1)!.labels.push(...failed.labels)
+      else this.add(failed)
+      this.#group = group
+      this.#hasGoneOn = false
+    }
   }
 
   /** Notes that the branch asks for something else. It has handled the failures, unless it is in their next attempt. */

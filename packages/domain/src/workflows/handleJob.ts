@@ -12,7 +12,7 @@ import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { takeOverItem } from "./children.ts"
 import type { Watcher } from "./DataWaits.ts"
-import { labelOf, type Ref } from "./entries.ts"
+import type { Ref } from "./entries.ts"
 import { now, type Suspension, together, WorkflowFailed } from "./Executions.ts"
 import { withRound } from "./idempotencyKeys.ts"
 import { TakeOverItem } from "./items.ts"
@@ -84,12 +84,6 @@ const end = Effect.fnUntraced(function* (
     )
   )
   const ending = resultOf(outcome).outcome
-  const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
-  if (left.length > 0)
-    yield* run.warnOnce(
-      `has ended, and so interrupts ${listOf(left)}. Wait for a child, or start it with { discard: true, detached: true }`
-    )
-  run.owned.releaseAll()
   run.journal.remove("unsettled", "", "later")
   run.journal.remove("finalizers", "", "later")
   const neverUndone = Exit.isFailure(exit) ? listOf(run.debts.incomplete) : ""

@@ -13,6 +13,7 @@ import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "./ef
 import { labelOf } from "./entries.ts"
 import { dueOf } from "./nextMove.ts"
 import { decodeExit, encodeExit, stalls } from "./outcomes.ts"
+import { listOf } from "./timeline.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 /** A failure that waits for a resume. `label` names the work that has failed, if it was not the code around that. */
@@ -144,13 +145,26 @@ const finalize = Effect.fnUntraced(function* (
   return allOf(halts)
 })
 
+const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("released", "stopping").length === 0)
+
+/** Stops what the execution still owns at its end. A child waits for that, because its parent may undo it at once. */
+const stopTheRest = Effect.fnUntraced(function* (run: WorkflowRun) {
+  const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
+  if (left.length > 0)
+    yield* run.warnOnce(
+      `has ended, and so interrupts ${listOf(left)}. Wait for a child, or start it with { discard: true, detached: true }`
+    )
+  run.owned.releaseAll()
+  return !run.journal.has("parents") || (yield* untilStopped(run)) ? undefined : pauseOf(run, false)
+})
+
 /** Runs the workflow until it ends or pauses, and releases the resources of the run. Fails if the run is broken. */
 export const runPhases = Effect.fnUntraced(function* <R>(
   run: WorkflowRun,
   body: Effect.Effect<unknown, unknown, R>,
   context: Context.Context<R>
 ): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
-  const { debts, instance, journal, owned } = run
+  const { debts, instance, journal } = run
   const finalizers: Array<Finalizer> = []
   const releaseResources = Effect.suspend(() => {
     const left = [...finalizers, ...takeFinalizers(instance.scope, Exit.void)].filter((each) => !debts.isDurable(each))
@@ -184,10 +198,12 @@ export const runPhases = Effect.fnUntraced(function* <R>(
       return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
     }
     yield* beginUndo(run, ending)
-    if (!(yield* drive(run, () => owned.namesIn("released", "stopping").length === 0))) return pauseOf(run, false)
+    if (!(yield* untilStopped(run))) return pauseOf(run, false)
   }
 
   debts.countUnnamed()
   finalizers.push(...takeFinalizers(instance.scope, ending))
-  return (yield* finalize(run, finalizers, ending, context)) ?? { _tag: "Ended", exit: ending }
+  return (
+    (yield* finalize(run, finalizers, ending, context)) ?? (yield* stopTheRest(run)) ?? { _tag: "Ended", exit: ending }
+  )
 }, Effect.scoped)

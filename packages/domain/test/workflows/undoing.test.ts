@@ -191,6 +191,15 @@ describe("nothing outlives its owner", () => {
       assert.strictEqual(keys.size, isUndone ? 6 : 2)
     })
 
+  law("a child ends only after its own children, which start once", function* ({ log, slow, undone }) {
+    const grandchild = yield* scenario(() => all(slow("pack"), signal("never")), { workflow: "Grandchild" })
+    const starts = grandchild.workflow.execute({ key: "a" }, { discard: true })
+    const child = yield* scenario(() => all(starts, sleep("nap", 500)), { workflow: "Child" })
+    const it = yield* scenario(() => all(undone(asChild(child), "cancel"), fails))
+    yield* Effect.all([it.work, child.work, grandchild.work, Effect.flip(it.result)])
+    assert.deepStrictEqual(log, ["pack begins", "pack", "cancel"])
+  })
+
   law("an item that a worker can't read waits for one that can", function* () {
     let isKnown = false
     const named = (name: Schema.String) =>

@@ -111,6 +111,7 @@ law("two compensations whose races have one name both run", function* ({ does, l
 law("an interrupt undoes the steps before one whose result can't be stored", function* ({ does, log, undone }) {
   const mail = step(
     "mail",
+    // @effect-diagnostics-next-line lazyPromiseInEffectSync:off -- this is the mistake that the engine refuses
     Effect.sync(() => Promise.resolve(log.push("mail")))
   )
   const it = yield* scenario(() => all(undone(does("charge"), "refund"), mail))
