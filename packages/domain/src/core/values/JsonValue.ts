@@ -5,11 +5,19 @@
 import { type LateEncoder, maxLateBytes, Value } from "./Value.ts"
 import { codecBytes, decodeString, encodeString, headerBytes, isAscii } from "./ValueCodec.ts"
 
-const jsonCodec: LateEncoder = { bytesOf: (record) => encodeString(JSON.stringify(record), 0, codecBytes.json) }
+/** The record of a lock is measured, written and assumed in a row, and each `stringify` takes 10,000 instructions. */
+let last: { readonly record: unknown; readonly text: string } | undefined
+
+const textOf = (record: unknown): string => {
+  if (last === undefined || last.record !== record) last = { record, text: JSON.stringify(record) }
+  return last.text
+}
+
+const jsonCodec: LateEncoder = { bytesOf: (record) => encodeString(textOf(record), 0, codecBytes.json) }
 
 /** Makes the value of a record, which must not change afterwards. */
 export const jsonValue = (record: object): Value => {
-  const text = JSON.stringify(record)
+  const text = textOf(record)
   const size = headerBytes + text.length
   // In ASCII a character is one byte, so the size is known without encoding.
   return isAscii(text) && size <= maxLateBytes

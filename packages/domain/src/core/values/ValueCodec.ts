@@ -70,11 +70,15 @@ const beyondAscii = /[\u0080-\uffff]/
 /** Whether a string has one byte per character. Takes a third of the time of a loop. */
 export const isAscii = (s: string): boolean => !beyondAscii.test(s)
 
+/** Up to so many characters, a loop copies faster than `TextEncoder`. */
+const maxLoopLength = 96
+
 /** Throws `RangeError` for a lone surrogate. Encoding it would change the value. */
 export const encodeString = (s: string, schema: number, codec: number = codecBytes.string): Uint8Array => {
   if (!isAscii(s)) return encodeText(s, schema, codec)
   const bytes = header(new Uint8Array(headerBytes + s.length), codec, schema)
-  for (let i = 0; i < s.length; i++) bytes[headerBytes + i] = s.charCodeAt(i)
+  if (s.length > maxLoopLength) utf8Encoder.encodeInto(s, bytes.subarray(headerBytes))
+  else for (let i = 0; i < s.length; i++) bytes[headerBytes + i] = s.charCodeAt(i)
   return bytes
 }
 
