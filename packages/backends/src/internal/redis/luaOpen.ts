@@ -101,10 +101,6 @@ export const cellsLua = String.raw`
 -- bytes of a key chooses its hash.
 local function byHash(list, step)
   local count, parts = #KEYS - ${keysBeforeHashes}, {}
-  if count == 1 then
-    parts[KEYS[${firstHash}]] = list
-    return parts
-  end
   for j = 1, #list, step do
     local a, b, c, d, e, f, g, h, i = list[j]:byte(-9, -1)
     local s = i and a + b + c + d + e + f + g + h + i

@@ -117,7 +117,8 @@ local function isSame(r, isBefore)
   local left, versions = #entries / 2, {}
   for j = 1, #entries, 2 do versions[entries[j]] = entries[j + 1] end
   local own = writtenIn(${range.start}, ${range.end}, ${range.commonBytes})
-  local keys = call('ZRANGEBYLEX', ORDER, '[' .. ${range.start}, '(' .. ${range.end}, 'LIMIT', '0', left + #own + 1)
+  local keys = call('ZRANGEBYLEX', ORDER, '[' .. ${range.start}, '(' .. ${range.end}, 'LIMIT', '0', format('%d', left + #own + 1))
+  if #keys + #own == 0 then return left == 0 end
   load(keys)
   for _, k in ipairs(own) do if not cellsBefore[k] then keys[#keys + 1] = k end end
   for _, k in ipairs(keys) do

@@ -43,8 +43,13 @@ for j = 1, #written do
     end
   end
 end
-if #sets > 0 then for hash, list in pairs(byHash(sets, 2)) do ${callInParts("HSET", "hash", "list")} end end
-if #removed > 0 then for hash, list in pairs(byHash(removed, 1)) do ${callInParts("HDEL", "hash", "list")} end end
+if #KEYS == ${firstHash} then
+  ${callInParts("HSET", `KEYS[${firstHash}]`, "sets")}
+  ${callInParts("HDEL", `KEYS[${firstHash}]`, "removed")}
+else
+  for hash, list in pairs(byHash(sets, 2)) do ${callInParts("HSET", "hash", "list")} end
+  for hash, list in pairs(byHash(removed, 1)) do ${callInParts("HDEL", "hash", "list")} end
+end
 ${callInParts("ZADD", "ORDER", "added")}
 ${callInParts("ZREM", "ORDER", "removed")}
 `
@@ -60,7 +65,8 @@ if ${meta.bytes} > RECENT_BYTES / 2 then
   kept = max(kept, ${meta.halfVersion})
   ${meta.halfVersion}, ${meta.bytes} = version, 0
 end
-local id = format('%.0f-0', version)
+-- '%.0f' is slow, and '%d' has only 32 bits on some servers.
+local id = format('%d%09d-0', (version - version % 1e9) / 1e9, version % 1e9)
 call('XADD', CHANGES, id, '', entry)
 call('XADD', TOUCHED, id, '', touchedEntry)
 if find(touchedEntry, ${priorityChannel}, 1, true) then ${meta.priorityVersion} = version end
