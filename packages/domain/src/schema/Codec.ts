@@ -209,18 +209,14 @@ export class Codec<A> implements LateEncoder {
   decode(value: Value, key: Key): A {
     if (value.codec === this) return value.decoded as A
     const { bytes } = value
-    const isCacheable = !hasMetadata(bytes)
     const plain = this.#isShareable ? this.#structEncoder?.decode(bytes) : undefined
     if (plain !== undefined) {
-      if (isCacheable) {
-        value.decoded = plain
-        value.codec = this
-      }
+      value.cache(this, plain, hasMetadata(bytes))
       return plain as A
     }
     let raw: unknown
     try {
-      raw = this.#format.fromBytes(isCacheable ? bytes : withoutMetadata(bytes))
+      raw = this.#format.fromBytes(hasMetadata(bytes) ? withoutMetadata(bytes) : bytes)
     } catch (error) {
       throw undecodableValue(key, error instanceof Error ? error.message : String(error))
     }
@@ -259,10 +255,8 @@ export class Codec<A> implements LateEncoder {
 
   /** Finishes `decode` with the result of a `NeedsEffect`. */
   finishDecode(value: Value, decoded: unknown): A {
-    if (this.#isShareable && !hasMetadata(value.bytes)) {
-      value.decoded = this.#isPrimitive ? decoded : deepFreeze(decoded)
-      value.codec = this
-    }
+    if (this.#isShareable)
+      value.cache(this, this.#isPrimitive ? decoded : deepFreeze(decoded), hasMetadata(value.bytes))
     return decoded as A
   }
 }

@@ -400,6 +400,17 @@ describe("envelope", () => {
     expect([...buffer]).toEqual([...bytes])
   })
 
+  it("decodes a value with metadata once", () => {
+    const codec = new Codec(Schema.Struct({ user: Schema.Int }))
+    const value = Envelope.withExpiry(Envelope.withDeliveries(codec.encode({ user: 1 }, 1, key), 2, "failed"), 9)
+    expect(codec.decode(value, key)).toBe(codec.decode(value, key))
+    expect([Envelope.expiryOf(value), Envelope.deliveriesOf(value), Envelope.failureOf(value)]).toEqual([
+      9,
+      2,
+      "failed"
+    ])
+  })
+
   it("adds an expiry time and deliveries to any value, and removes them", () => {
     for (const [name, [schema, value]] of Object.entries(cases)) {
       const codec = new Codec(schema)

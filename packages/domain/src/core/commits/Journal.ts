@@ -477,9 +477,10 @@ export class Journal {
    * after each of its round trips, so only the first call looks at all reads.
    */
   readChannels(): ReadonlySet<Channel> {
-    return (this.channels ??= new Set(
-      channelsOfReads({ keys: this.reads().map(({ key }) => key), ranges: this.ranges ?? none })
-    ))
+    return (this.channels ??= channelsOfReads({
+      keys: this.reads().map(({ key }) => key),
+      ranges: this.ranges ?? none
+    }))
   }
 
   /**

@@ -53,10 +53,10 @@ export const channelOf = ({ end, start, suffix = "" }: FollowedRange): Channel =
   signalOf(suffix) ?? prefixesOf(start).findLast((prefix) => end <= prefixEnd(prefix)) ?? everything
 
 /** Returns channels that together have some keys and ranges. */
-export const channelsOfReads = ({ keys, ranges }: ReadRequest): ReadonlyArray<Channel> => {
+export const channelsOfReads = ({ keys, ranges }: ReadRequest): Set<Channel> => {
   const channels = new Set(ranges.map(channelOf))
   for (const key of keys) channels.add(prefixOf(key))
-  return [...channels]
+  return channels
 }
 
 /** Whether a stream that follows a range wants a key. */

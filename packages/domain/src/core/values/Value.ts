@@ -21,11 +21,16 @@ export interface LateEncoder {
 /** Most bytes of an object whose bytes are made later. */
 export const maxLateBytes = 0x7fff
 
+const metadataMark = -1
+
 /** One stored value. Immutable, except for its cached decoded form. */
 export class Value {
   declare private encoded: Uint8Array | undefined
-  /** If the bytes were not given: the schema number, plus 65,536 times the number of bytes of an object. */
-  declare private readonly header: number
+  /**
+   * If the bytes were not given: the schema number, plus 65,536 times the number of bytes of an object. Otherwise it
+   * may be `metadataMark`. A field for that would make each value larger.
+   */
+  declare private header: number
   /** The codec that made `decoded`, or `undefined` if nothing is cached. Compare it by identity. */
   declare codec: object | undefined
   /** The cached decoded form. Only valid for `codec`. */
@@ -41,6 +46,18 @@ export class Value {
     this.codec = codec
     this.decoded = decoded
     this.header = size * 0x10000 + schema
+  }
+
+  /** Keeps what a codec has decoded from the bytes. */
+  cache(codec: object, decoded: unknown, hasMetadata: boolean): void {
+    this.codec = codec
+    this.decoded = decoded
+    if (hasMetadata) this.header = metadataMark
+  }
+
+  /** If not, a read need not touch the bytes, which saves a cache miss. */
+  get mayHaveMetadata(): boolean {
+    return this.codec === undefined || this.header === metadataMark
   }
 
   /** The codec byte, the schema number (2 bytes, big endian) and the codec's own bytes. */

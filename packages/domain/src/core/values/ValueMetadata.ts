@@ -7,9 +7,6 @@
  * | expiry time | 80 | 8: milliseconds since 1970, a float64, big endian |
  * | number of deliveries | 40 | 4 |
  * | error of the last delivery | 20 | UTF-8, then 2 bytes for its length |
- *
- * A value with metadata never has a cached decoded form. So a read of a cached value need not touch its bytes, which
- * saves a cache miss.
  */
 import { Value } from "./Value.ts"
 import { headerBytes } from "./ValueCodec.ts"
@@ -38,7 +35,7 @@ export const hasMetadata = (bytes: Uint8Array): boolean => (bytes[0]! & flags) !
 
 /** The expiry time in milliseconds since 1970, or `undefined` if the value lives forever. */
 export const expiryOf = (value: Value): number | undefined => {
-  if (value.codec !== undefined) return undefined
+  if (!value.mayHaveMetadata) return undefined
   const { bytes } = value
   if ((bytes[0]! & timedFlag) === 0) return undefined
   for (let i = 0; i < timedBytes; i++) scratch.setUint8(i, bytes[bytes.length - timedBytes + i]!)
@@ -53,7 +50,7 @@ export const isExpired = (value: Value, nowMillis: number): boolean => {
 
 /** The number of deliveries. 0 if none is stored. */
 export const deliveriesOf = (value: Value): number => {
-  if (value.codec !== undefined) return 0
+  if (!value.mayHaveMetadata) return 0
   const { bytes } = value
   if ((bytes[0]! & deliveredFlag) === 0) return 0
   const end = bytes.length - ((bytes[0]! & timedFlag) === 0 ? 0 : timedBytes)
@@ -66,7 +63,7 @@ const failureEnd = (bytes: Uint8Array): number =>
 
 /** The error of the last delivery, or `undefined`. */
 export const failureOf = (value: Value): string | undefined => {
-  if (value.codec !== undefined || (value.bytes[0]! & failedFlag) === 0) return undefined
+  if (!value.mayHaveMetadata || (value.bytes[0]! & failedFlag) === 0) return undefined
   const end = failureEnd(value.bytes) - lengthBytes
   return decoder.decode(value.bytes.subarray(end - viewOf(value.bytes).getUint16(end), end))
 }

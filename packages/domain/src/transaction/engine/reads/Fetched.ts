@@ -85,7 +85,7 @@ export class Fetched {
 
   /** Channels that together have all that was fetched. As in `Journal.readChannels`, only the first use looks at all. */
   get channels(): ReadonlySet<Channel> {
-    return (this.#channels ??= new Set(channelsOfReads(this.all)))
+    return (this.#channels ??= channelsOfReads(this.all))
   }
 
   /** Returns the fetched keys and ranges that contain one of the `changed` keys. */
