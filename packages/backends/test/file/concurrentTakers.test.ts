@@ -11,12 +11,14 @@ for (const fibers of [64, 1024]) {
     Effect.scoped(
       Effect.gen(function* () {
         const file = path.join(yield* memoryDirectory, "crowd.weft")
+        const rounds = fibers === 64 ? 16 : 2
         const cost = yield* Effect.provide(
-          ConcurrentTakers.measureTakes(fibers, fibers === 64 ? 16 : 2),
+          ConcurrentTakers.measureTakes(fibers, rounds),
           Store.layer(FileBackend.layer({ path: file }))
         )
         assert.isAtMost(cost.attemptsPerItem, 1.05)
-        assert.isAtLeast(cost.transactionsPerCommit, fibers * 0.9)
+        // The very first take has no company yet, and is sent at once.
+        assert.isAtLeast(cost.transactionsPerCommit, (fibers * rounds) / (rounds + 1))
       })
     )
   )

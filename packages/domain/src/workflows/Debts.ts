@@ -104,7 +104,8 @@ export class Debts {
 
   countUnnamed(): void {
     const [{ journal, nowMillis }, value] = [this.#run, this.#unnamed]
-    if (value > (journal.get("finalizers")?.value ?? 0))
+    // If a deploy has taken the step out of a compensation, that is no further debt.
+    if (value > (journal.get("finalizers")?.value ?? 0) && this.missing.length === 0)
       journal.put("finalizers", "", { at: nowMillis, value }, "later")
   }
 
