@@ -5,7 +5,7 @@
  */
 import * as Effect from "effect/Effect"
 import { isTooLarge } from "../backend/errors.ts"
-import type { StoreError } from "../backend/StoreError.ts"
+import { StoreError } from "../backend/StoreError.ts"
 
 /** After so many successes, a lowered limit doubles. If all items are large, one step in five is then refused. */
 const successesToGrow = 2
@@ -22,7 +22,7 @@ export class StepLimit {
   }
 
   /** Runs a step. If the store refuses it as too large, runs it again with a quarter of the items, down to one. */
-  run<A, R>(step: (limit: number) => Effect.Effect<A, StoreError, R>): Effect.Effect<A, StoreError, R> {
+  run<A, E, R>(step: (limit: number) => Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.suspend(() => {
       const limit = this.#limit
       return Effect.matchEffect(step(limit), {
@@ -31,7 +31,7 @@ export class StepLimit {
           return Effect.succeed(result)
         },
         onFailure: (error) => {
-          if (!(isTooLarge(error) && limit > 1)) return Effect.fail(error)
+          if (!(StoreError.is(error) && isTooLarge(error) && limit > 1)) return Effect.fail(error)
           this.#limit = Math.ceil(limit / 4)
           this.#successes = 0
           return this.run(step)

@@ -127,18 +127,18 @@ export class Executions {
       .map(({ entry, key }, i) => [key, { ...entry, at: entry.at + i / all.length }] as const)
   })
 
-  write(ref: Ref, changes: ReadonlyArray<Change>) {
-    const writes = changes.flatMap(({ entry, isFromInbox, kind, name }) => {
+  readonly write = Effect.fnUntraced({ self: this }, function* (ref: Ref, changes: ReadonlyArray<Change>) {
+    const [removed, taken]: [Array<Key>, Array<Key>] = [[], []]
+    for (const { entry, isFromInbox, kind, name } of changes) {
       const key = [...ref, kind, name] as const
-      const all: Array<Effect.Effect<unknown, StoreError, Store>> = [
-        entry ? this.journal.set(key, entry) : this.journal.remove(key)
-      ]
-      if (isFromInbox) all.push(this.inbox.remove(key))
-      if (kind === "unsettled") all.push(entry ? this.unsettled.set(ref, entry) : this.unsettled.remove(ref))
-      return all
-    })
-    return Effect.all(writes, { concurrency: writes.length, discard: true })
-  }
+      if (entry === undefined) removed.push(key)
+      else yield* this.journal.set(key, entry)
+      if (isFromInbox) taken.push(key)
+      if (kind === "unsettled") yield* entry ? this.unsettled.set(ref, entry) : this.unsettled.remove(ref)
+    }
+    if (removed.length > 0) yield* this.journal.removeMany(removed)
+    if (taken.length > 0) yield* this.inbox.removeMany(taken)
+  })
 
   parents(ref: Ref): Effect.Effect<Parents, StoreError, Store> {
     // The cast is right, because the kind of an entry says what it has.

@@ -1,4 +1,5 @@
 /** The journal of an execution as its run sees it: what is stored, and the changes that the next commit takes along. Pure. */
+import { isAscii } from "../core/values/ValueCodec.ts"
 import { type Entry, type Kind, labelOf, partsOf, type Turn } from "./entries.ts"
 
 /** When a change must be stored: before the function gets another outcome, before more work starts, or with any commit. */
@@ -20,8 +21,14 @@ const maxTurns = 50
 /** What `maxJournalEntries` counts. The other kinds only say more about these. */
 const counted: ReadonlyArray<Kind> = ["start", "step", "clock", "signal", "owned", "detached"]
 
+const noEntries: ReadonlyMap<string, Entry> = new Map()
+
 const encoder = new TextEncoder()
-const bytesOf = (entry: Entry | undefined): number => (entry ? encoder.encode(JSON.stringify(entry)).length : 0)
+
+const bytesOf = (entry: Entry | undefined): number => {
+  const text = entry === undefined ? "" : JSON.stringify(entry)
+  return isAscii(text) ? text.length : encoder.encode(text).length
+}
 
 export class Journal {
   readonly #kinds = new Map<Kind, Map<string, Entry>>()
@@ -34,7 +41,7 @@ export class Journal {
   /** Returns the entries of a kind by their names. */
   all<K extends Kind>(kind: K): ReadonlyMap<string, Entry<K>> {
     // The cast is right, because the kind of an entry says what it has.
-    return this.#ofKind(kind) as Map<string, Entry<K>>
+    return (this.#kinds.get(kind) ?? noEntries) as ReadonlyMap<string, Entry<K>>
   }
 
   #ofKind(kind: Kind): Map<string, Entry> {
@@ -95,7 +102,7 @@ export class Journal {
     if (before !== undefined) this.saved([before])
     const urgency = change.urgency === "later" ? (before?.urgency ?? "later") : change.urgency
     const isFromInbox = change.isFromInbox || before?.isFromInbox === true
-    this.#unsaved.set(labelOf(kind, name), { ...change, urgency, isFromInbox })
+    this.#unsaved.set(labelOf(kind, name), { kind, name, entry, urgency, isFromInbox })
     this.#urgencies[urgency]++
     this.learn(kind, name, entry)
   }

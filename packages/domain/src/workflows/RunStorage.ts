@@ -1,9 +1,14 @@
-/** The reads and the commits of a run. Each commit checks that the run still has its job. */
+/**
+ * The reads and the commits of a run. Each commit checks that the run still has its job.
+ *
+ * The generators are methods. V8 makes a new prototype for each generator function, so one for each run would be slow.
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
+import { constVoid } from "effect/Function"
 import { isOutage } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
+import type { JobLost } from "../jobs/DJobs.ts"
 import { patiently } from "../transaction/run/patiently.ts"
 import { StepLimit } from "../transaction/StepLimit.ts"
 import { Store } from "../transaction/Store.ts"
@@ -53,12 +58,14 @@ export class RunStorage {
     }
   }
 
-  readonly readInbox = Effect.gen({ self: this }, function* () {
+  readonly readInbox = Effect.gen(() => this.#readInbox());
+
+  *#readInbox() {
     const { executions, store } = this.#run.shared
     if (this.inbox !== "watched") this.inbox = "read"
     const millis = yield* now
     this.receive(yield* store.engine.outages.retry(Tx.transact(executions.arrivals(this.#run.ref)), isOutage), millis)
-  })
+  }
 
   /** Waits until the inbox has a new entry, and tells the run. The run then meets any error by its own read. */
   readonly watchInbox = Effect.gen({ self: this }, function* () {
@@ -72,16 +79,16 @@ export class RunStorage {
   })
 
   /** Lets the current transaction commit only while this run has the job. Returns whether there is a new interrupt. */
-  readonly fence = Effect.gen({ self: this }, function* () {
+  readonly fence = Effect.gen(() => this.#fence());
+
+  *#fence() {
     const { job, journal, ref, shared } = this.#run
-    const [, interrupt] = yield* Effect.all(
-      [job.check, shared.executions.inbox.get([...ref, "interrupt", ""])],
-      together
-    )
-    const isNew = Option.isSome(interrupt) && !journal.has("interrupt")
+    // Both reads are usually in the cache, so fibers for them would gain nothing.
+    yield* job.check
+    const isNew = !journal.has("interrupt") && (yield* shared.executions.inbox.has([...ref, "interrupt", ""]))
     if (isNew) this.inbox = "hasNews"
     return isNew
-  })
+  }
 
   /** Adds an entry to the journal, in the current transaction. */
   record<K extends Kind>(kind: K, name: string, entry: Entry<K>): Command {
@@ -91,12 +98,14 @@ export class RunStorage {
   }
 
   /** A job with many crashes backs off for hours, and is dead in the end. A checkpoint with a new step resets that count. */
-  readonly noteProgress = Effect.gen({ self: this }, function* () {
+  readonly noteProgress = Effect.gen(() => this.#noteProgress());
+
+  *#noteProgress() {
     const { job, journal } = this.#run
     if (job.attempts === 1 || this.#hasAdvanced) return
     yield* job.saveCheckpoint(journal.size)
     yield* Tx.onCommit(Effect.sync(() => void (this.#hasAdvanced = true)))
-  })
+  }
 
   get unsaved(): ReadonlyArray<Change> {
     this.#run.debts.countUnnamed()
@@ -128,40 +137,39 @@ export class RunStorage {
   }
 
   /** Commits exactly once. It waits for the end of an outage, to keep finished work. */
-  #commit<E>(body: Effect.Effect<unknown, E, Store | Tx.Transaction>) {
+  #commit(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
     if (this.inbox === "read") this.inbox = "unknown"
-    return patiently(Store, Tx.transact(Effect.all([this.fence, body], together)))
+    return patiently(Store, Tx.transact(Effect.gen(() => this.#commitBody(changes, commands))))
+  }
+
+  *#commitBody(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+    yield* this.fence
+    yield* this.write(changes)
+    if (commands.length > 0) yield* Effect.all(commands, together)
+    if (changes.some(({ entry, kind }) => kind === "step" && entry)) yield* this.noteProgress
   }
 
   /** Stores all changes, stops what the run has released, and then runs `starts`. That is one commit unless it is too large. */
-  save(starts: ReadonlyArray<Command> = []) {
-    return Effect.mapError(this.#save(starts), (error) => this.explain(error))
+  save(starts: ReadonlyArray<Command> = []): Effect.Effect<void, JobLost | StoreError | WorkflowFailed, Store> {
+    const [changes, commands] = [[...this.unsaved], [...this.#stops, ...starts]]
+    const saveSome = (limit: number) => {
+      const some = changes.slice(0, limit)
+      const next = commands.slice(0, limit - some.length)
+      return Effect.map(this.#commit(some, next), () => {
+        changes.splice(0, some.length)
+        commands.splice(0, next.length)
+      })
+    }
+    const saveAll = Effect.whileLoop({
+      while: () => changes.length + commands.length > 0,
+      body: () => this.#limit.run(saveSome),
+      step: constVoid
+    })
+    return Effect.mapError(saveAll, (error) => this.explain(error))
   }
 
-  readonly #save = Effect.fnUntraced({ self: this }, function* (starts: ReadonlyArray<Command>) {
-    const [changes, commands] = [[...this.unsaved], [...this.#stops, ...starts]]
-    const saveSome = Effect.fnUntraced({ self: this }, function* (this: RunStorage, limit: number) {
-      const some = changes.slice(0, limit)
-      const next = some.length === changes.length ? commands.slice(0, limit - some.length) : []
-      const progress = some.some(({ entry, kind }) => kind === "step" && entry) ? this.noteProgress : Effect.void
-      const committed = this.#commit(Effect.all([this.write(some), Effect.all(next, together), progress]))
-      const lost = yield* Effect.catchTag(Effect.as(committed, undefined), "JobLost", Effect.succeed)
-      changes.splice(0, some.length)
-      commands.splice(0, next.length)
-      return lost
-    })
-    while (changes.length + commands.length > 0) {
-      const lost = yield* this.#limit.run(saveSome)
-      if (lost !== undefined) return yield* lost
-    }
-  })
-
   /** Makes the last commit of the run, after all its changes or together with them. */
-  readonly finish = Effect.fnUntraced({ self: this }, function* <
-    A,
-    E
-  >(this: RunStorage, last: (changes: Command) => Effect.Effect<A, E, Store>) {
-    if (!this.fitsAnyCommit) yield* this.save()
-    return yield* last(this.write(this.unsaved))
-  })
+  finish<A, E>(last: (changes: Command) => Effect.Effect<A, E, Store>) {
+    return Effect.flatMap(this.fitsAnyCommit ? Effect.void : this.save(), () => last(this.write(this.unsaved)))
+  }
 }

@@ -76,6 +76,7 @@ export class WorkflowRun implements RunState {
   readonly #names = new Set<string>()
   /** How often branches have asked for each label. */
   readonly #requests = new Map<string, number>()
+  #alarm: { readonly millis: number; readonly fiber: AnyFiber } | undefined
   #sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(shared: Shared, workflow: Workflow.Any, job: WorkflowRun["job"], journal: Journal, nowMillis: number) {
@@ -116,6 +117,17 @@ export class WorkflowRun implements RunState {
   nextChange({ currentDispatcher: dispatcher }: AnyFiber): Effect.Effect<void> {
     this.#sleeper = { latch: Latch.makeUnsafe(), dispatcher }
     return this.#sleeper.latch.await
+  }
+
+  /** Wakes the run at a time of the store, or before. An earlier alarm stays, so that short steps need no timer each. */
+  wakeBy({ context }: AnyFiber, millis: number): void {
+    if (millis >= (this.#alarm?.millis ?? Infinity)) return
+    this.#alarm?.fiber.interruptUnsafe()
+    const ring = Effect.map(Effect.sleep(Math.max(1, millis - this.nowMillis)), () => {
+      this.#alarm = undefined
+      this.changed()
+    })
+    this.#alarm = { millis, fiber: Effect.runForkWith(context)(ring) }
   }
 
   /** Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome. */
@@ -165,7 +177,7 @@ export class WorkflowRun implements RunState {
       if (refusal !== undefined) return Effect.die(new Error(`${this.label} ${refusal}`))
       return Effect.callback<Entry>((resume) => {
         if (this.state._tag === "closed") return resume(suspendFiber)
-        const wait = this.#add({ ...request, branch, compensations, resume }, path)
+        const wait = this.#add(request, { branch, compensations, resume }, path)
         return Effect.callback<void>((dropped) => {
           if (!this.waits.has(wait.id) || this.state._tag === "closed") return dropped(Effect.void)
           wait.interruption = this.branches.reason
@@ -188,12 +200,20 @@ export class WorkflowRun implements RunState {
     return `has asked for ${describe(label)} more than ${this.shared.maxJournalEntries} times (maxJournalEntries), and always gets its first outcome. In a loop, add the index to the name. To retry a step, use Activity.retry`
   }
 
-  #add(asked: Request & Pick<Wait, "branch" | "compensations" | "resume">, given: Path | undefined): Wait {
-    const { branch, kind, name } = asked
+  #add(
+    { kind, name, work }: Request,
+    { branch, compensations, resume }: Pick<Wait, "branch" | "compensations" | "resume">,
+    given: Path | undefined
+  ): Wait {
     const label = labelOf(kind, name)
     const path = given ?? this.history.newPath(branch.path, label)
     const wait: Wait = {
-      ...asked,
+      kind,
+      name,
+      work,
+      branch,
+      compensations,
+      resume,
       label,
       path,
       id: idOf(path),
@@ -219,11 +239,15 @@ export class WorkflowRun implements RunState {
   }
 
   /** Like `ask`, and decodes the outcome. The first run decodes, too, so that it sees what each replay will. */
-  readonly outcome = Effect.fnUntraced({ self: this }, function* (request: Request, schemas: Schemas, path?: Path) {
+  outcome(request: Request, schemas: Schemas, path?: Path): Effect.Effect<Exit.Exit<any, any>> {
+    return Effect.gen(() => this.#outcome(request, schemas, path))
+  }
+
+  *#outcome(request: Request, schemas: Schemas, path: Path | undefined) {
     const { kind, name, work } = request
     const label = labelOf(kind, name)
     const entry = yield* this.ask(request, path)
-    const exit = yield* this.decode(describe(label), schemas, entry)
+    const exit = yield* this.decode(label, schemas, entry)
     const fiber = yield* Effect.fiber
     const { failures } = this.branchOf(fiber)
     if (isTimer(name)) {
@@ -234,11 +258,13 @@ export class WorkflowRun implements RunState {
       failures.add({ attempt: fiber.getRef(Activity.CurrentAttempt), labels, error: Cause.squash(exit.cause) })
     }
     return exit
-  })
+  }
 
   /** Effect would turn an entry that new code can't read into a defect, and compensate. */
-  decode(what: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
-    return Effect.catch(decodeExit(schemas, value), (error) => this.abandon(Cause.fail(this.unreadable(what, error))))
+  decode(label: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
+    return Effect.catch(decodeExit(schemas, value), (error) =>
+      this.abandon(Cause.fail(this.unreadable(describe(label), error)))
+    )
   }
 
   unreadable(what: string, { message }: { readonly message: string }): Error {
@@ -322,8 +348,12 @@ export class WorkflowRun implements RunState {
   }
 
   /** Interrupts all branches, and waits for their ends. Steps end first, because they may use the function's resources. */
-  readonly close: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
+  readonly close: Effect.Effect<void> = Effect.gen(() => this.#close());
+
+  *#close() {
     if (this.state._tag !== "closed") this.state = { _tag: "closed" }
+    this.#alarm?.fiber.interruptUnsafe()
+    this.#alarm = undefined
     const waits = [...this.waits.values()]
     this.waits.clear()
     for (const areSteps of [true, false]) {
@@ -334,5 +364,5 @@ export class WorkflowRun implements RunState {
       for (const wait of waits) if (isMeant(wait.branch)) wait.resume(suspendFiber)
       yield* Fiber.awaitAll(roots.map(({ fiber }) => fiber))
     }
-  })
+  }
 }

@@ -53,24 +53,24 @@ const enterRace = Effect.fnUntraced(function* (run: WorkflowRun, race: Signal) {
 
 export const deferredResult = Effect.fnUntraced(function* (run: WorkflowRun, signal: Signal) {
   const { name } = signal
-  const what = describe(labelOf("signal", name))
+  const label = labelOf("signal", name)
   const isAwaited = (yield* WorkflowInstance).awaitedDeferreds.has(name)
   const isJoining = isInTransaction(yield* Effect.context())
   if (isAwaited && isJoining) {
-    const text = `A transaction can't wait for ${what}, because nobody sees its writes until it commits. Nothing was written. Wait before or after the transactional step`
+    const text = `A transaction can't wait for ${describe(label)}, because nobody sees its writes until it commits. Nothing was written. Wait before or after the transactional step`
     return yield* Effect.die(new Error(text))
   }
   if (isAwaited) {
     const offer = run.owned.offers.get(name)
     if (offer === undefined && name.startsWith(prefixes.item))
       yield* run.warnOnce(
-        `can't stop or repeat ${what}, because its queue is not in the workflows' store. Provide WeftPersistedQueue.layerStore() on that store`
+        `can't stop or repeat ${describe(label)}, because its queue is not in the workflows' store. Provide WeftPersistedQueue.layerStore() on that store`
       )
     return Option.some(yield* run.outcome(offer ?? { kind: "signal", name }, signal))
   }
   if (name.startsWith(prefixes.race) && !isJoining) return yield* enterRace(run, signal)
   const entry = run.journal.get("signal", name)
-  return entry === undefined ? Option.none() : Option.some(yield* run.decode(what, signal, entry))
+  return entry === undefined ? Option.none() : Option.some(yield* run.decode(label, signal, entry))
 })
 
 /** Notes a signal that a run sends to its own execution, such as the winner of a race. */

@@ -87,9 +87,8 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
     return Effect.forkScoped(storage.watchInbox)
   }
   if (storage.inbox === "read") storage.inbox = "unknown"
-  const millis = Math.min(untilMillis, lasts ? Infinity : listenMillis) - nowMillis
-  const change = run.nextChange(fiber)
-  return millis === Infinity ? change : Effect.timeoutOption(change, millis)
+  run.wakeBy(fiber, Math.min(untilMillis, lasts ? Infinity : listenMillis))
+  return run.nextChange(fiber)
 }
 
 const interruptFunction = (run: WorkflowRun): void => {

@@ -14,7 +14,9 @@ import { withoutPromise } from "../transaction/run/promises.ts"
 import { isInTransaction } from "../transaction/run/runTransaction.ts"
 import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
+import type { Branch } from "./Branch.ts"
 import type { Probe } from "./DataWaits.ts"
+import type { AnyExit } from "./effectInternals.ts"
 import { type Entry, labelOf, type Outcome } from "./entries.ts"
 import { now, together } from "./Executions.ts"
 import { allowsWork } from "./nextMove.ts"
@@ -111,20 +113,25 @@ const unusable = ({ activity, run, wait }: Step, defect: unknown): StepState => 
   return { _tag: "paused", failure: { error: new Error(text), forget: [] } }
 }
 
+const storeOutcome = Effect.fnUntraced(function* (
+  { activity, entryOf, run, wait }: Step,
+  branch: Branch,
+  exit: AnyExit
+) {
+  for (const child of run.owned.takeFrom(branch)) wait.children.add(child)
+  const entry = yield* entryOf(yield* encodeExit(activity, exit))
+  const causes = Exit.isFailure(exit) ? branch.failures.labelsBehind(Cause.squash(exit.cause)) : []
+  run.journal.put("step", wait.name, causes.length === 0 ? entry : { ...entry, causes }, "now")
+  run.journal.remove("begun", wait.name, "later")
+  return idle
+})
+
 /** Runs a step, and returns the next state of its wait. */
 const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor | false) {
-  const { activity, entryOf, run, wait } = step
+  const { activity, run, wait } = step
   const { journal } = run
   const branch = run.branchOf(yield* Effect.fiber)
   const { failures } = branch
-  const store = Effect.fnUntraced(function* (exit: Exit.Exit<unknown, unknown>) {
-    for (const child of run.owned.takeFrom(branch)) wait.children.add(child)
-    const entry = yield* entryOf(yield* encodeExit(activity, exit))
-    const causes = Exit.isFailure(exit) ? failures.labelsBehind(Cause.squash(exit.cause)) : []
-    journal.put("step", wait.name, causes.length === 0 ? entry : { ...entry, causes }, "now")
-    journal.remove("begun", wait.name, "later")
-    return idle
-  })
   const ran = yield* (transactor ? runTransactional(step, transactor) : activity.execute).pipe(
     Effect.catchCauseIf(stalls, (cause) => stall(step, cause)),
     // The journal keeps no stack.
@@ -137,9 +144,9 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
   if (run.state._tag === "closed") return idle
   if (Exit.isSuccess(ran) && ran.value._tag === "Complete") {
     const { exit } = ran.value
-    if (Exit.isFailure(exit)) return yield* store(exit)
+    if (Exit.isFailure(exit)) return yield* storeOutcome(step, branch, exit)
     if (transactor) return idle
-    const stored = Effect.andThen(withoutPromise("step", exit), store(exit))
+    const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, branch, exit))
     return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(unusable(step, defect)))
   }
   journal.remove("begun", wait.name, "later")
