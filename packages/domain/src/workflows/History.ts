@@ -30,7 +30,7 @@ const gives = (how: Turn[0]): boolean => how === "given" || how === "late"
 
 /** A forgotten failure no longer interrupts other branches. So the drops after it are forgotten, too. */
 const without = (turns: ReadonlyArray<Turn>, labels: ReadonlyArray<string>): Array<Turn> => {
-  const isForgotten = ([, path]: Turn) => labels.includes(labelIn(path.at(-1)!))
+  const isForgotten = ([how, path]: Turn) => how !== "asked" && labels.includes(labelIn(path.at(-1)!))
   const first = turns.findIndex(isForgotten)
   if (first < 0) return [...turns]
   const kept = turns.slice(first).filter((turn) => turn[0] !== "dropped" && !isForgotten(turn))
@@ -46,6 +46,8 @@ export class History {
   readonly #given = new Set<string>()
   readonly #counts = new Map<string, number>()
   #next = 0
+  /** The position of the last turn that this run has taken. `Infinity` once it has added one. */
+  #lastPosition = -1
 
   constructor(stored: Iterable<Turn>) {
     let turns: Array<Turn> = []
@@ -86,11 +88,30 @@ export class History {
     return turn?.state === "taken" ? undefined : turn
   }
 
-  /** Notes that a wait has begun, and returns whether the history knows it. */
+  /** Notes that a wait has begun, and returns whether the history has it at this place. */
   noteAsked(id: string): boolean {
     const turn = this.#asked.get(id)
     if (turn !== undefined) turn.state = "taken"
-    return turn !== undefined || this.#byId.has(id)
+    return turn === undefined ? this.#byId.has(id) : turn.position > this.#lastPosition
+  }
+
+  /**
+   * Takes the turn of a path, and returns whether the journal must get it. After a resume or a deploy, a stored turn may come
+   * later than before. It is stored again then, so that the next replay has the order of this run.
+   */
+  take(path: Path, needsTurn: boolean): boolean {
+    const stored = this.turnOf(idOf(path))
+    if (stored !== undefined) stored.state = "taken"
+    if (stored === undefined && !needsTurn) return false
+    if (isInsideStep(path)) return stored === undefined
+    const isInOrder = stored !== undefined && stored.position > this.#lastPosition
+    this.#lastPosition = isInOrder ? stored.position : Infinity
+    return !isInOrder
+  }
+
+  /** Lets a wait end in another way than its stored turn says. */
+  discard(id: string): void {
+    this.turnOf(id)!.state = "taken"
   }
 
   /** The first pending turn. The replay is over if there is none. */

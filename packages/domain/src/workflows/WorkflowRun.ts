@@ -275,9 +275,8 @@ export class WorkflowRun implements RunState {
 
   /** Marks the stored turn of a path as taken, or adds a new one to the history. */
   noteTurn(how: "given" | "late" | "dropped", path: Path, urgency: "beforeWork" | "later" | "never"): void {
-    const stored = this.history.turnOf(idOf(path))
-    if (stored !== undefined) stored.state = "taken"
-    else if (urgency !== "never") this.journal.addTurn([how, path], urgency)
+    if (this.history.take(path, urgency !== "never"))
+      this.journal.addTurn([how, path], urgency === "never" ? "later" : urgency)
   }
 
   #remove(wait: Wait, headStart: HeadStart | undefined): void {

@@ -117,7 +117,7 @@ const make = (run: WorkflowRun, fiber: AnyFiber, move: Move): Action | void => {
     case "releaseAll":
       return run.owned.releaseAll()
     case "revive":
-      return run.noteTurn("dropped", move.wait.path, "never")
+      return run.history.discard(move.wait.id)
     case "passHistory":
       return run.history.passUntil(move.until)
     case "interruptBranch":
