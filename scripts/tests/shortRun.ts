@@ -17,6 +17,7 @@ export const sampled: ReadonlyArray<string> = [
   "packages/backends/test/file/locks.laws.test.ts",
   "packages/backends/test/file/settings.laws.test.ts",
   "packages/backends/test/postgres/store.laws.test.ts",
+  "packages/backends/test/postgres/withSql/workflowOutages.laws.test.ts",
   "packages/backends/test/raft/store.laws.test.ts",
   "packages/backends/test/redis/store.laws.test.ts",
   "packages/domain/test/collections/models.laws.test.ts",
@@ -116,7 +117,8 @@ export const leftOut: ReadonlyArray<string> = [
   "test/tuples/chaos/tuples.chaos.test.ts",
   "test/tuples/suite.ceph.test.ts",
   "test/tuples/workers.processes.test.ts",
-  "test/workflows/page.browser.test.ts"
+  "test/workflows/page.browser.test.ts",
+  "test/workflows/programs.chaos.test.ts"
 ]
 
 /** The name of a test decides, so each run has the same sample. */
