@@ -19,8 +19,8 @@ const leaseMillis = 5_000
 const keepMillis = 12_000
 /** A deploy is rolled back after this time. */
 const deployMillis = 6_000
-/** An execution that has not ended after this time never will. */
-const maxMillis = 150_000
+/** An execution that has not ended after this time never will. Each level of halting children triples the resumes. */
+const maxMillis = 900_000
 /** After the last end, an item or a wait for data that has outlived its execution gets this time to show. */
 const afterMillis = 2_600
 
