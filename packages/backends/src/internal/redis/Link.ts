@@ -62,14 +62,18 @@ export class Link implements Client {
   reconnect(): void {
     const { current } = this
     if (current?.client.isReady !== true) return
+    // Pushes are in order only within one connection. A follower with channels on two would skip commits.
+    if (this.subscriptions.has(current)) return this.drop()
     this.ask(["PING"]).then(current.close, current.close)
     this.current = undefined
   }
 
   /** Ends the connection at once. Calls that were sent on it fail. */
   drop(): void {
-    this.current?.close()
+    const { current } = this
+    // A stream that loses its subscription opens the next connection at once, which must stay the current one.
     this.current = undefined
+    current?.close()
   }
 
   destroy(): void {

@@ -1,0 +1,32 @@
+/** Pushes are in order only within one connection. A follower with channels on two would skip commits without a sign. */
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { nodeClient } from "../../src/internal/redis/clients.ts"
+import { Endpoint } from "../../src/internal/redis/Endpoint.ts"
+import { Link } from "../../src/internal/redis/Link.ts"
+import { ignore } from "../../src/internal/redis/redisError.ts"
+import { loadRedis } from "../../src/internal/redis/redisPackage.ts"
+import { withRedis } from "../services/onRedis.ts"
+import { ask, serverOf } from "./support.ts"
+
+withRedis("the subscriptions of a link", () => {
+  for (const ending of ["drop", "reconnect"] as const)
+    it.live(`end at once by ${ending}, and those that follow share one connection`, () =>
+      Effect.gen(function* () {
+        const [server, redis] = [yield* serverOf(), yield* Effect.promise(loadRedis)]
+        const create = () => nodeClient(redis, server.url, {})
+        const options = { replyMillis: 60_000, leaseMillis: 600_000, warn: ignore, logs: new Set<never>() }
+        const endpoint = new Endpoint({ label: "Redis", kind: "server", create }, options)
+        const link = new Link(endpoint)
+        yield* Effect.addFinalizer(() => Effect.sync(() => endpoint.close()))
+        yield* Effect.addFinalizer(() => Effect.sync(() => link.destroy()))
+        // A stream subscribes again while it is told of its loss.
+        const again: Array<Promise<unknown>> = []
+        yield* Effect.promise(() => link.subscribe("a", ignore, () => again.push(link.subscribe("a", ignore, ignore))))
+        link[ending]()
+        assert.lengthOf(again, 1)
+        yield* Effect.promise(() => Promise.all([...again, link.subscribe("b", ignore, ignore)]))
+        assert.include(yield* ask(server, "CLIENT", "LIST"), " sub=2 ")
+      })
+    )
+})
