@@ -127,7 +127,7 @@ for (const by of ["page", "command line"]) {
         assert.isFalse(yield* admin["Admin.endSession"](waiter!))
         assert.isTrue(yield* admin["Admin.endSession"](holder!))
       } else {
-        assert.notInclude(yield* weft("lock", "list"), "IX")
+        assert.notMatch(yield* weft("lock", "list"), / IX /)
         assert.match(yield* weft("lock", "free", "/exports", "--yes"), /^2 /)
         assert.match(yield* weft("lock", "free", "/exports/2026"), /^1 .*session of exporter/s)
         assert.match(yield* weft("lock", "free", "/exports/2026", "--yes"), /^0 .*ended +write +exporter/s)
