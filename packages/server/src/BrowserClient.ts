@@ -46,8 +46,7 @@ export const layerConnection = (
       Effect.suspend(() => parseAddress([url].flat().map(absolute))),
       ({ isSecure, isWebSocket, servers, token }) => {
         if (!isWebSocket) return invalidAddress("A browser has no TCP", "Use ws:// or wss://")
-        const open = (address: string) => new WebSocket(address)
-        const transport = webSocketTransport({ ...options, isSecure, open, token: options.token ?? token })
+        const transport = webSocketTransport({ ...options, isSecure, token: options.token ?? token })
         return Effect.succeed(layerProtocol(servers, { ...transport, page: globalThis as object }))
       }
     )

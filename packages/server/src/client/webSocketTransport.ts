@@ -1,5 +1,6 @@
 /** Reaches servers by WebSockets, in a browser or in Node. */
 import * as Array from "effect/Array"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
@@ -23,6 +24,11 @@ export interface AnyWebSocket {
   terminate?(): void
   addEventListener(type: "close" | "error" | "message" | "open", listener: (event: any) => void): void
 }
+
+/** Opens the WebSockets of a page. A simulation replaces it. */
+export const OpenWebSocket = Context.Reference<(url: string) => AnyWebSocket>("@weft/server/OpenWebSocket", {
+  defaultValue: () => (url) => new WebSocket(url)
+})
 
 const encoder = new TextEncoder()
 
@@ -130,7 +136,8 @@ const socketOf = (open: Effect.Effect<WebSocketLink, Socket.SocketError, Scope.S
 interface Options extends LoginOptions {
   readonly isSecure: boolean
   readonly token: Redacted.Redacted | undefined
-  readonly open: (url: string, server: Server) => AnyWebSocket
+  /** Default: `OpenWebSocket`. */
+  readonly open?: (url: string, server: Server) => AnyWebSocket
 }
 
 export const webSocketTransport = (options: Options): Transport<WebSocketLink> => {
@@ -143,10 +150,14 @@ export const webSocketTransport = (options: Options): Transport<WebSocketLink> =
   }
 }
 
-const connector = ({ isSecure, open, token }: Options, login: ClientLogin): Transport<WebSocketLink>["connect"] =>
+const connector = (
+  { isSecure, open: given, token }: Options,
+  login: ClientLogin
+): Transport<WebSocketLink>["connect"] =>
   Effect.fnUntraced(function* (server, opened) {
     const { host, path = "/", port } = server
     const url = `${isSecure ? "wss" : "ws"}://${host.includes(":") ? `[${host}]` : host}:${port}${path}`
+    const open = given ?? (yield* OpenWebSocket)
     const socket = yield* Effect.try(() => {
       const link = new WebSocketLink(open(url, server))
       opened.add(link)

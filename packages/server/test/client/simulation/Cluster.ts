@@ -1,4 +1,4 @@
-/** Three real servers of one store. The store is in memory. The servers use it directly, or over the network. */
+/** Real servers of one store. The store is in memory. The servers use it directly, or over the network. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -44,7 +44,6 @@ const storeFaults: ReadonlyArray<Fault> = [
 interface Server {
   readonly host: Host
   readonly fiber: Fiber.Fiber<unknown, unknown>
-  readonly updates: Queue.Queue<StoreServer.Credentials>
 }
 
 export class Cluster {
@@ -57,6 +56,7 @@ export class Cluster {
   readonly #options: Options
   /** The users whose tokens are valid. */
   readonly #users: Set<string>
+  readonly #updates = new Map<string, Queue.Queue<StoreServer.Credentials>>()
 
   constructor(world: World, network: Network, options: Options) {
     const { faultRate = 0, recentCommits, users } = (this.#options = options)
@@ -74,13 +74,20 @@ export class Cluster {
     return this.#options.faultRate !== undefined
   }
 
+  /** Starts a server of the bank. */
   start(name: string): void {
-    const host = this.#world.addHost(name)
     const updates = Effect.runSync(Queue.unbounded<StoreServer.Credentials>())
     const options = { token: Redacted.make("administrator"), users: this.#tokens(), updates: Stream.fromQueue(updates) }
-    const server = Layer.provide(StoreServer.layerWith(bank, options), this.#storeOf(host))
+    this.#updates.set(name, updates)
+    this.launch(name, StoreServer.layerWith(bank, options))
+  }
+
+  /** Starts any server. */
+  launch(name: string, served: Layer.Layer<never, unknown, Backend>): void {
+    const host = this.#world.addHost(name)
+    const server = Layer.provide(served, this.#storeOf(host))
     const fiber = host.start(Effect.provideService(Layer.launch(server), OpenPort, () => this.#network.listen(host)))
-    this.servers.set(name, { host, fiber, updates })
+    this.servers.set(name, { host, fiber })
   }
 
   /** Ends a server at once. Its finalizers don't run. */
@@ -101,8 +108,8 @@ export class Cluster {
   setToken(user: string, isValid: boolean): void {
     if (isValid) this.#users.add(user)
     else this.#users.delete(user)
-    for (const { host, updates } of this.servers.values())
-      host.whenRunning(() => Queue.offerUnsafe(updates, { users: this.#tokens() }))
+    for (const [name, updates] of this.#updates)
+      this.servers.get(name)!.host.whenRunning(() => Queue.offerUnsafe(updates, { users: this.#tokens() }))
   }
 
   #tokens() {

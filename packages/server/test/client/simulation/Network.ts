@@ -81,6 +81,8 @@ interface Port {
 }
 
 export class Network {
+  /** By the name of a host, the milliseconds that its link adds in each direction. */
+  readonly latencies = new Map<string, number>()
   readonly #world: World
   readonly #rates: Rates
   readonly #ports = new Map<string, Port>()
@@ -174,6 +176,17 @@ export class Network {
     return faulty.length > 0
   }
 
+  /** Makes the connections of a host lose all further messages, as a NAT does that has forgotten them. */
+  silence(host: Host): void {
+    for (const endpoint of this.#endpoints)
+      if (endpoint.host === host) endpoint.isLosing = endpoint.peer.isLosing = true
+  }
+
+  /** The servers whose ports are open. */
+  get listening(): ReadonlyArray<string> {
+    return [...this.#ports.keys()]
+  }
+
   /** Returns the server of a host's oldest connection. */
   serverOf(host: Host): string | undefined {
     return this.#endpoints.find((endpoint) => endpoint.host === host && !endpoint.destroyed)?.peer.place
@@ -195,6 +208,12 @@ export class Network {
       endpoint.isDead = true
       if (this.isOfServer(endpoint) && endpoint.bytesWritten < 200) endpoint.destroy()
     }
+  }
+
+  /** Also ends all other connections. A WebSocket that is closing has a real timer, too. */
+  destroy(): void {
+    this.close()
+    for (const endpoint of this.#endpoints) endpoint.destroy()
   }
 
   isOfServer(endpoint: Endpoint): boolean {
@@ -230,6 +249,7 @@ export class Network {
         world.note(`fault: delayed ${what}`, `${where}, by ${Math.round(millis)} ms`)
       }
     }
+    millis += this.latencies.get(from.place) ?? this.latencies.get(from.peer.place) ?? 0
     if (from.outgoing.push({ segment, dueMillis: sim.elapsedMillis + millis }) === 1) this.#awaitNext(from)
   }
 

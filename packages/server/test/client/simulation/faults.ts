@@ -33,10 +33,10 @@ interface Target {
 type Fault = (stage: Stage, target: Target) => Effect.Effect<unknown, unknown, Store>
 
 /** Runs `begin`, and after `lasts` the function that it has returned. */
-const during = (lasts: Effect.Effect<unknown, unknown, Store>, begin: () => () => void) =>
+export const during = (lasts: Effect.Effect<unknown, unknown, Store>, begin: () => () => void) =>
   Effect.flatMap(Effect.sync(begin), (heal) => Effect.map(lasts, heal))
 
-const isolate = (name: string) => (from: string, to: string) => from === name || to === name
+export const isolate = (name: string) => (from: string, to: string) => from === name || to === name
 
 /**
  * Three servers that idle for hours would cost more than all the rest. So all hosts stop for that time: the timers of
