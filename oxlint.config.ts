@@ -159,7 +159,7 @@ const serveArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   store: ["errors", "limits"],
   calls: ["errors", "limits"],
   locks: ["calls"],
-  live: ["errors", "net", "calls"]
+  live: ["errors", "limits", "net", "calls"]
 }
 
 const serverBan = (folder: string): Ban => ({

@@ -25,6 +25,7 @@ export {
   hasExpired,
   holdsAt,
   isUntouched,
+  keptBytes,
   type InTurn,
   liveQuery,
   type QueryResult,

@@ -4,15 +4,18 @@
  *
  * ```ts
  * const login = Login.make({
- *   authenticate: ({ cookies }) => Effect.map(verify(cookies["jwt"]), ({ sub, exp }) => ({ user: sub, expiresAtMillis: exp * 1000 })),
+ *   // `findSession` returns `{ user, expiresAtMillis }`, or `undefined`.
+ *   authenticate: ({ cookies }) => Effect.tryPromise(() => findSession(cookies["session"])),
  *   rights: { default: { functions: ["myNotes", "addNote"] } }
  * })
  * // in a function or a query: const { user } = yield* login.identity
  * ```
  */
 import * as Effect from "effect/Effect"
+import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Caller, endUserOf } from "./auth/Caller.ts"
+import { disconnect } from "./auth/disconnects.ts"
 import type { AnyLogin, Identity, Implementation, Request } from "./auth/identity.ts"
 import { allOf, type Rights } from "./auth/needs.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
@@ -21,8 +24,8 @@ export type { Identity, Request } from "./auth/identity.ts"
 
 export interface Options<I extends Identity, R> {
   /**
-   * Returns the user who opens a connection. If it returns `undefined` or fails, the caller is nobody. If it has a defect,
-   * or fails with `StoreError`, the client tries again. It runs for each connection and each renewal, not for each call.
+   * Returns the user who opens a connection, or `undefined` if the login is missing or invalid. Any failure means that it
+   * could not check: the client then tries again. It runs for each connection and each renewal, not for each call.
    */
   readonly authenticate: (request: Request) => Effect.Effect<I | undefined, unknown, R>
   /** A user has all rights that apply to it. Nothing is stored for each user. */
@@ -50,6 +53,15 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
    * - Cost: that of the call. `authenticate` does not run.
    */
   readonly as: (identity: I) => <A, E, Services>(call: Effect.Effect<A, E, Services>) => Effect.Effect<A, E, Services>
+  /**
+   * Ends the connections of a user on all servers of `Store`, as soon as each hears of the commit. The clients connect
+   * again, and `authenticate` decides anew. So first end the session or change the roles, or do both in one transaction.
+   *
+   * - Errors: those of the store.
+   * - Conflicts: with other calls of `disconnect`.
+   * - Cost: one commit, and a read on each server.
+   */
+  readonly disconnect: (user: string) => Effect.Effect<void, StoreError, Store>
 }
 
 /**
@@ -78,6 +90,7 @@ export const make = <I extends Identity, R = never>({ authenticate, rights }: Op
         ? Effect.succeed(caller.identity as I)
         : noUser
     ),
-    as: (identity) => Effect.provideService(Caller, endUserOf(login, identity))
+    as: (identity) => Effect.provideService(Caller, endUserOf(login, identity)),
+    disconnect
   }
 }

@@ -25,10 +25,12 @@ import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Identity } from "./auth/Authenticator.ts"
+import { followDisconnects } from "./auth/disconnects.ts"
 import { layerRawStoreGuard, RawStoreGuard } from "./auth/rawStore.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions, type LoginOptions } from "./serve/net/listen.ts"
 import { makeMount, onUpgrades, routeOf } from "./serve/net/mount.ts"
+import type { MemoryLimits } from "./serve/limits/Memory.ts"
 import { withLimits } from "./serve/limits/withLimits.ts"
 import { type WorkLimits, Workload } from "./serve/limits/Workload.ts"
 import { LostStore } from "./serve/storeRefusal.ts"
@@ -93,7 +95,7 @@ export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketSer
   )
 
 /** Options of a server that offers collections. */
-export interface OptionsWithCollections<R = never> extends Options, WebSocketOptions, LoginOptions<R> {
+export interface OptionsWithCollections<R = never> extends Options, MemoryLimits, WebSocketOptions, LoginOptions<R> {
   /**
    * Also offers the whole store to every client, as `layer` does. Without tokens, whoever connects can then read and
    * change all collections, also from a web page. Users still need their rights, and end users never reach it. Default: only an administrator's token
@@ -257,7 +259,8 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
       ConnectionStore,
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
     ).pipe(Context.add(LostStore, lost), Context.add(RefusalsStore, own))
-  return yield* listen({ ...options, port, webSockets }, contextOf, () => ({
+  const watchSocket = options.login && (yield* Effect.provideService(followDisconnects, Store, own))
+  return yield* listen({ ...options, port, watchSocket, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(failoverMillis !== undefined && { failoverMillis })
   }))

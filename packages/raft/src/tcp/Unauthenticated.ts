@@ -60,6 +60,11 @@ export class Unauthenticated {
     })
   }
 
+  /** Ends the time limit of a connection that has said who it is, and waits for the server. It still counts. */
+  waits(socket: Socket): void {
+    clearTimeout(this.#byAddress.get(socket.remoteAddress ?? "")?.get(nameOf(socket))?.timer)
+  }
+
   /** Lets a connection stay. `socket` may be the TLS socket on top of the one that was added. */
   authenticated(socket: Socket): void {
     this.#remove(socket.remoteAddress ?? "", nameOf(socket))

@@ -4,12 +4,15 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Cookies from "effect/http/Cookies"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { type Reason, StoreError, Unauthenticated, Unavailable } from "@weft/domain/StoreError"
 import type { Claims } from "../protocol/introduction.ts"
 import type { Refused } from "./refusals.ts"
 import { type Caller, endUserOf } from "./Caller.ts"
+import type { WatchSocket } from "./disconnects.ts"
 import type { Identity, Implementation, Request } from "./identity.ts"
+import type { LoginQueue } from "./LoginQueue.ts"
 
 const isIdentity = Schema.is(
   Schema.Struct({
@@ -37,7 +40,7 @@ const refusal = (why: string): Effect.Effect<never, Reason> =>
   Effect.fail(new Unauthenticated({ message: `${why}. Nothing was read or written. Log in, and connect again` }))
 
 /** Returns the function that finds the caller of a connection. It runs `authenticate` with the services of its fiber. */
-export const logInBy = (login: Implementation<any>, refused: Refused) => {
+export const logInBy = (login: Implementation<any>, refused: Refused, queue: LoginQueue, watch: WatchSocket) => {
   const invalid = (reason: string, message: string) => Effect.as(refused({ what: "login", reason, message }), undefined)
 
   /** A user whom the server can't check now is not logged out. Its client tries again. */
@@ -54,7 +57,7 @@ export const logInBy = (login: Implementation<any>, refused: Refused) => {
   const identityOf = (request: Request): Effect.Effect<Identity | undefined, Reason> =>
     Effect.suspend(() => login.authenticate(request) as Effect.Effect<Identity | undefined, unknown>).pipe(
       Effect.catch((error) =>
-        StoreError.is(error) ? broken(error) : invalid("Denied", `\`authenticate\` has failed with ${nameOf(error)}`)
+        broken(StoreError.is(error) ? error : `it has failed with ${nameOf(error)}. For an invalid login, return undefined`)
       ),
       Effect.catchDefect(broken),
       Effect.flatMap(
@@ -72,12 +75,21 @@ export const logInBy = (login: Implementation<any>, refused: Refused) => {
       )
     )
 
+  const inTurn = Effect.fnUntraced(function* (request: IncomingMessage, address: string, bearer: string | undefined) {
+    const check = Effect.suspend(() => {
+      const watchFor = watch(request.socket)
+      return Effect.tap(identityOf(requestOf(request, bearer)), (found) => Effect.sync(() => watchFor(found?.user)))
+    })
+    const checked = yield* queue.run(address, check)
+    return Option.isSome(checked) ? checked.value : yield* broken("it has taken too long (handshakeMillis)")
+  })
+
   return Effect.fnUntraced(function* (
-    request: IncomingMessage,
+    { address, request }: { readonly address: string; readonly request: IncomingMessage },
     { bearer, user }: Claims
   ): Effect.fn.Return<Caller, Reason> {
     // A client that began without a login stays so. Otherwise a call that it retries could take effect for two users.
-    const identity = user === "" ? undefined : yield* identityOf(requestOf(request, bearer))
+    const identity = user === "" ? undefined : yield* inTurn(request, address, bearer)
     if (user !== undefined && user !== (identity?.user ?? ""))
       return yield* refusal(
         identity === undefined ? "The login has expired or ended" : "Another user has logged in since this client began"

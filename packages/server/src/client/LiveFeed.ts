@@ -6,6 +6,7 @@ import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "@weft/domain/StoreError"
 import { applyPatch, type Change, type Frame, liveTag, maxHoldMillis, type Opening } from "../protocol/liveFrames.ts"
+import { textHash } from "../protocol/textHash.ts"
 import { randomName } from "./CallIds.ts"
 import type { Client } from "./calls.ts"
 import type { LiveQuery } from "./LiveTypes.ts"
@@ -178,10 +179,11 @@ export class LiveFeed {
     const calls = [...this.#calls.values()].filter(({ isAnswered, knownTo }) => isAnswered && knownTo !== name)
     for (const entry of entries) entry.isTold = true
     for (const call of calls) call.knownTo = name
-    const added = entries.map(({ id, query: { "~request": request } }) => ({
+    const added = entries.map(({ id, query: { "~request": request }, text }) => ({
       id,
       tag: request.tag,
-      payload: request.payload
+      payload: request.payload,
+      ...(text !== "" && { has: textHash(name, text) })
     }))
     return { name, added, answered: calls.map(({ number }) => number) }
   }
@@ -243,7 +245,6 @@ export class LiveFeed {
       const entry = this.#byId.get(Number(id))
       if (entry === undefined) continue
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
-      // After a reconnect the server sends all results again. A page need not render the equal ones.
       const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text)
       entry.text = text
       entry.shown = exit && { exit, isCurrent: isCurrent === 1 }

@@ -1,5 +1,6 @@
 /** Opens a connection to the first of several servers that answers and reaches its store. */
 import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -11,6 +12,7 @@ import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied } from "@weft/domain/StoreError"
 import type { Server } from "../protocol/address.ts"
 import { isFinalRefusal, type ServerState } from "../protocol/introduction.ts"
+import { steadyMillis } from "./callTimeouts.ts"
 
 /** An open connection. These are the members of Node's `Socket` that a client needs. */
 export interface Link {
@@ -33,8 +35,11 @@ export interface Transport<L extends Link> {
   readonly page?: Partial<EventTarget> | undefined
   /** Runs before each round of attempts to connect. The client stays without a connection if this fails. */
   readonly prepare?: Effect.Effect<void, Error> | undefined
-  /** Opens a link, and does the handshake. Adds the link to `opened` at once, for the caller to close. */
-  readonly connect: (server: Server, opened: Set<L>) => Effect.Effect<Connection<L>, Error>
+  /**
+   * Opens a link, and does the handshake. Adds the link to `opened` at once, for the caller to close. Runs `heard` when the
+   * link is open, and after each line of the server.
+   */
+  readonly connect: (server: Server, opened: Set<L>, heard: Effect.Effect<void>) => Effect.Effect<Connection<L>, Error>
   /** Returns a socket that runs `open` each time it is opened. */
   readonly socketOf: (
     open: Effect.Effect<L, Socket.SocketError, Scope.Scope>,
@@ -56,6 +61,8 @@ export const certificateError = (error: { readonly code?: unknown; readonly mess
 export interface Connection<L extends Link> extends ServerState {
   readonly server: Server
   readonly socket: L
+  /** How long the first line of the handshake has waited for its response. */
+  readonly roundTripMillis?: number
 }
 
 /** Says that a new connection replaces one that was silent for `millis`. */
@@ -64,6 +71,35 @@ export const logSilence = ({ host, port }: Server, millis: number): Effect.Effec
     `A connection to the server at ${host}:${port} is silent: no response within ${millis} ms, though a new connection got one. It is replaced, and its calls are sent again. If this repeats, check the server and the network.`
   )
 
+/** Only silence has a time limit, because a slow link needs several round trips, and a login may wait behind thousands. */
+const attempt = Effect.fnUntraced(function* <L extends Link>(
+  server: Server,
+  connect: (heard: Effect.Effect<void>) => Effect.Effect<Connection<L>, Error>,
+  { connectMillis, failoverMillis }: Timeouts,
+  triesTwice: boolean
+) {
+  const clock = yield* Clock.Clock
+  /** The start, and each time at which the server was heard. */
+  const times = [steadyMillis(clock)]
+  const connected = connect(Effect.sync(() => void times.push(steadyMillis(clock))))
+  const silence = Effect.fnUntraced(function* (millis: number) {
+    for (let seen = 0; seen < times.length; ) {
+      seen = times.length
+      yield* Effect.sleep(times.at(-1)! + millis - steadyMillis(clock))
+    }
+  })
+  const second = Effect.matchEffect(Effect.andThen(silence(failoverMillis), connected), {
+    onFailure: () => Effect.never,
+    onSuccess: (connection) => Effect.as(logSilence(server, failoverMillis), connection)
+  })
+  const timedOut = Effect.andThen(silence(connectMillis), () =>
+    Effect.fail(new Cause.TimeoutError(`${server.host}:${server.port} was silent for ${connectMillis} ms`))
+  )
+  const connection = yield* Effect.raceFirst(triesTwice ? Effect.raceFirst(connected, second) : connected, timedOut)
+  const [, opened = 0, greeted = opened] = times
+  return { ...connection, roundTripMillis: greeted - opened }
+})
+
 /**
  * Tries the servers in order. Each has a head start of `checkMillis`, so a silent one delays the others only that long.
  * A server whose store is late is returned only if all others have failed, or after `settleMillis`. Fails if all have
@@ -71,11 +107,12 @@ export const logSilence = ({ host, port }: Server, millis: number): Effect.Effec
  */
 export const dial = <L extends Link>(
   servers: ReadonlyArray<Server>,
-  { connect, page, prepare }: Transport<L>,
-  { callMillis, checkMillis, connectMillis, failoverMillis }: Timeouts,
+  transport: Transport<L>,
+  timeouts: Timeouts,
   settleMillis: number
 ): Effect.Effect<Connection<L>, Error> =>
   Effect.suspend(() => {
+    const [{ page, prepare }, { callMillis, checkMillis }] = [transport, timeouts]
     const sockets = new Set<L>()
     const outcomes = new Map<Server, Connection<L> | Error>()
     const result = Deferred.makeUnsafe<Connection<L>, Error>()
@@ -89,26 +126,10 @@ export const dial = <L extends Link>(
       if (best !== undefined) Deferred.doneUnsafe(result, Effect.succeed(best))
       else if (isComplete) Deferred.doneUnsafe(result, Effect.fail(errors.find(isFinalRefusal) ?? errors[0]!))
     }
-    const attempt = (server: Server) => {
-      const first = connect(server, sockets)
-      // Another server can stand in for a silent handshake. Pages are many, and would double the logins of a busy server.
-      if (servers.length > 1 || page !== undefined) return first
-      const second = Effect.sleep(failoverMillis).pipe(
-        Effect.flatMap(() => connect(server, sockets)),
-        Effect.matchEffect({
-          onFailure: () => Effect.never,
-          onSuccess: (connection) => Effect.as(logSilence(server, failoverMillis), connection)
-        })
-      )
-      return Effect.raceFirst(first, second)
-    }
+    // Another server can stand in for a silent handshake. Pages are many, and would double the logins of a busy server.
+    const triesTwice = servers.length === 1 && page === undefined
     const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
-      attempt(server).pipe(
-        Effect.timeoutOrElse({
-          duration: connectMillis,
-          orElse: () =>
-            Effect.fail(new Cause.TimeoutError(`${server.host}:${server.port} was silent for ${connectMillis} ms`))
-        }),
+      attempt(server, (heard) => transport.connect(server, sockets, heard), timeouts, triesTwice).pipe(
         Effect.catch((error) => Effect.succeed(error)),
         Effect.map((outcome) => {
           if (Deferred.isDoneUnsafe(result)) return

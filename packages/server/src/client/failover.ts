@@ -4,6 +4,7 @@
  * A silent server may only be busy. So the client keeps its connection until it has a better one, and stays if the server
  * answers before that.
  */
+import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -50,6 +51,12 @@ const restingChecksOfPage = 8
 /** How often the patience with silence doubles at most. */
 const maxDoublings = 4
 
+/** DNS, TCP, TLS and the upgrade to a WebSocket may take so many round trips, and a client hears nothing of them. */
+const roundTripsToOpen = 6
+
+/** Before its first connection, a client can't tell such a slow link from an outage. So it tries with this much more time. */
+const patienceAfterTimeout = 3
+
 class Failover<L extends Link> {
   current: Connection<L> | undefined
   readonly #servers: ReadonlyArray<Server>
@@ -62,6 +69,8 @@ class Failover<L extends Link> {
   #departures = 0
   /** For so many checks, nothing that the server sends counts as a keep-alive. */
   #lateChecks = 0
+  /** Attempts to connect that have met only silence, since the last connection. */
+  #timedOut = 0
   /** Whether the last attempt to connect has failed for its login. */
   #needsLogin = false
   /** Whether a server has refused the client since its last connection. */
@@ -80,7 +89,10 @@ class Failover<L extends Link> {
 
   /** The client's own setting, or else that of its server. */
   get #timeouts(): Timeouts {
-    return timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
+    const timeouts = timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
+    // Each second attempt after a timeout has more time. The others still notice soon that an outage has ended.
+    const guessed = timeouts.connectMillis * (this.#timedOut % 2 === 1 ? patienceAfterTimeout : 1)
+    return { ...timeouts, connectMillis: Math.max(guessed, roundTripsToOpen * (this.current?.roundTripMillis ?? 0)) }
   }
 
   /** The servers after the present one, and then that one. */
@@ -98,7 +110,7 @@ class Failover<L extends Link> {
       // Sends what is still queued, such as the interruption of a call.
       yield* Effect.addFinalizer(() => Effect.sync(() => connection.socket.destroySoon()))
       this.current = connection
-      this.#lateChecks = 0
+      this.#lateChecks = this.#timedOut = 0
       this.#needsLogin = this.#isDenied = false
       this.#shouldLeave.closeUnsafe()
       yield* Effect.forkScoped(this.#watch(connection, ping, leaseMillis))
@@ -124,6 +136,7 @@ class Failover<L extends Link> {
   #reconnect(): Effect.Effect<Connection<L>, Socket.SocketError> {
     const timeouts = this.#timeouts
     const dialed = Effect.mapError(dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis), (cause) => {
+      if (Cause.isTimeoutError(cause)) this.#timedOut++
       this.#needsLogin = Schema.is(Unauthenticated)(cause)
       this.#isDenied ||= isFinalRefusal(cause)
       return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
@@ -133,7 +146,7 @@ class Failover<L extends Link> {
 
   /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
   #watch(
-    { isLate, server, socket }: Connection<L>,
+    { isLate, roundTripMillis = 0, server, socket }: Connection<L>,
     ping: Uint8Array | string,
     leaseMillis: number
   ): Effect.Effect<void> {
@@ -141,7 +154,9 @@ class Failover<L extends Link> {
     const patience = this.#transport.page === undefined ? patienceWhenAlone : patienceOfPage
     // A short lease leaves less time for that patience.
     const factor = Math.max(1, (patience * leaseMillis) / timeoutsOf().leaseMillis)
-    const checkMillis = timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor)
+    // On a slow link, a page would take each wait for a pong for silence, and log in again.
+    const minCheckMillis = this.#transport.page === undefined ? 0 : roundTripMillis / 2
+    const checkMillis = Math.max(minCheckMillis, timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
     let silentChecks = isLate === true ? maxSilentChecks() : 0
     let heardChecks = 0

@@ -44,7 +44,7 @@ interface Credentials {
 }
 
 export const tcpTransport = (credentials: Credentials): Transport<net.Socket> => ({
-  connect: (server, opened) => connect(server, credentials, opened),
+  connect: (server, opened, heard) => connect(server, credentials, opened, heard),
   socketOf: (open, current) => Effect.map(NodeSocket.fromDuplex(open), (socket) => batchWrites(socket, current)),
   serialization: layerSerialization
 })
@@ -61,7 +61,8 @@ export const nodeWebSocketTransport = ({ certificates, credentials, token }: Cre
 const connect = (
   server: Server,
   { certificates, token }: Credentials,
-  sockets: Set<net.Socket>
+  sockets: Set<net.Socket>,
+  heard: Effect.Effect<void>
 ): Effect.Effect<Connection<net.Socket>, Error> =>
   Effect.callback<net.Socket, Error>((resume) => {
     const { host, port } = server
@@ -74,7 +75,7 @@ const connect = (
     // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
     socket.on("error", (cause) => resume(Effect.fail(certificateError(cause) ?? explained(cause))))
     socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
-  }).pipe(Effect.flatMap((socket) => Effect.map(introduce(socket, token), (state) => ({ ...state, server, socket }))))
+  }).pipe(Effect.tap(heard), Effect.flatMap((socket) => Effect.map(introduce(socket, token, heard), (state) => ({ ...state, server, socket }))))
 
 /** OpenSSL reports a server without TLS as one with a wrong version number. */
 const explained = (error: NodeJS.ErrnoException): Error =>

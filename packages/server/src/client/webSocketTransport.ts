@@ -99,6 +99,12 @@ export class WebSocketLink implements Link {
 
   readonly opened = this.#until(() => this.writable)
 
+  /** Waits for one message. */
+  readonly next = Effect.map(
+    this.#until(() => this.#received.length > 0),
+    () => this.#received.shift()!
+  )
+
   /** Waits for bytes, and returns all that have arrived. */
   readonly pull = Effect.map(
     this.#until(() => Array.isArrayNonEmpty(this.#received)),
@@ -144,7 +150,7 @@ export const webSocketTransport = (options: Options): Transport<WebSocketLink> =
 }
 
 const connector = ({ isSecure, open, token }: Options, login: ClientLogin): Transport<WebSocketLink>["connect"] =>
-  Effect.fnUntraced(function* (server, opened) {
+  Effect.fnUntraced(function* (server, opened, heard) {
     const { host, path = "/", port } = server
     const url = `${isSecure ? "wss" : "ws"}://${host.includes(":") ? `[${host}]` : host}:${port}${path}`
     const socket = yield* Effect.try(() => {
@@ -153,10 +159,11 @@ const connector = ({ isSecure, open, token }: Options, login: ClientLogin): Tran
       return link
     })
     yield* socket.opened
-    // A server sends each line of the handshake as one message. Keep-alives may follow the last one.
-    const read = Effect.mapBoth(socket.pull, {
+    yield* heard
+    // A server sends each line of the handshake as one message.
+    const read = Effect.mapBoth(Effect.tap(socket.next, heard), {
       onFailure: ({ message }) => endedEarly(message),
-      onSuccess: ([line]) => new TextDecoder().decode(line)
+      onSuccess: (line) => new TextDecoder().decode(line)
     })
     return { ...(yield* login.introduce({ write: (text) => socket.write(text), read }, token)), server, socket }
   })

@@ -6,6 +6,7 @@
  * 2. The server chooses one, and sends a random text, the challenge.
  * 3. The client proves that it knows its token (`tokenProof.ts`). The token itself is never sent, and a recorded proof
  * is useless on another connection. An end user has no such token, and may send one for the application's login instead.
+ * While the server checks that one, it keeps telling the client to wait.
  * 4. The server accepts or refuses. After that, both sides send the messages of `effect/rpc`.
  */
 import { randomBytes } from "node:crypto"
@@ -57,6 +58,13 @@ export const greet = <A>(
     return client
   })
 
+/** Tells a client again and again to wait for its login. Fails when the client has left. */
+export const keepWaiting = (socket: Duplex, intervalMillis: number): Effect.Effect<never, StoreError.Reason> => {
+  const tell = Effect.sync(() => send(linesOf(socket), FromServer, { isWaiting: true }))
+  const left = Effect.andThen(readLine(socket), () => Effect.fail(noWeft("it did not wait for the response")))
+  return Effect.raceFirst(left, Effect.forever(Effect.delay(tell, intervalMillis)))
+}
+
 /** Tells a client why it can't connect, and closes the connection. */
 export const refuse = (socket: Duplex, refused: StoreError.Reason): void => {
   send(linesOf(socket), FromServer, { refused })
@@ -66,8 +74,10 @@ export const refuse = (socket: Duplex, refused: StoreError.Reason): void => {
 /** The client's side of the handshake. Fails with the reason if the server refuses. */
 export const introduce = (
   socket: Duplex,
-  token: Redacted.Redacted | undefined
-): Effect.Effect<ServerState, StoreError.Reason> => introduceOver(linesOf(socket), token)
+  token: Redacted.Redacted | undefined,
+  afterLine: Effect.Effect<void> = Effect.void
+): Effect.Effect<ServerState, StoreError.Reason> =>
+  introduceOver({ ...linesOf(socket), read: Effect.tap(readLine(socket), afterLine) }, token)
 
 export const linesOf = (socket: Duplex): Lines => ({
   write: (text) => void (socket.writable && socket.write(text)),

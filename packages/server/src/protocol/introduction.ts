@@ -49,6 +49,8 @@ export const FromServer = Schema.fromJsonString(
     /** The protocol that the server has chosen. It comes with the challenge. */
     protocol: Schema.optionalKey(Schema.Number),
     challenge: Schema.optionalKey(Schema.String),
+    /** The login waits for its turn, or is being checked. Another line follows. */
+    isWaiting: Schema.optionalKey(Schema.Boolean),
     refused: Schema.optionalKey(Schema.toCodecJson(StoreError.Reason))
   })
 )
@@ -56,7 +58,7 @@ export const FromServer = Schema.fromJsonString(
 /** A connection during its handshake. */
 export interface Lines {
   readonly write: (text: string) => void
-  /** Reads one line. The other side sends nothing more before it has a response. */
+  /** Reads one line. Over TCP, the other side sends nothing more before it has a response. */
   readonly read: Effect.Effect<string, StoreError.Reason>
 }
 
@@ -81,7 +83,8 @@ export const introduceOver = (
     if (refused !== undefined) return yield* Effect.fail(refused)
     if (challenge === undefined) return yield* Effect.fail(noWeft("no challenge"))
     send(lines, Proof, token === undefined ? claims : { proof: yield* proofOf(token, challenge) })
-    const verdict = yield* receive(lines, FromServer)
+    let verdict = yield* receive(lines, FromServer)
+    while (verdict.isWaiting === true) verdict = yield* receive(lines, FromServer)
     if (verdict.refused !== undefined) return yield* Effect.fail(verdict.refused)
     return verdict
   })

@@ -1,21 +1,26 @@
 /** Estimates the memory of a decoded payload, whatever serialization has carried it. */
 
-/** Bytes of a number, and of an object beside its contents. */
+/** Bytes of a number, and of a string beside its characters. An object takes twice as many. */
 const valueBytes = 16
 
-/** Deeper parts are not counted. A transformation of the application may return a cyclic value. */
-const maxDepth = 64
-
 /** Returns roughly how many bytes `value` has. Stops counting beyond `max`. */
-export const payloadBytes = (value: unknown, max: number, depth = 0): number => {
-  if (typeof value === "string") return valueBytes + value.length
-  if (typeof value !== "object" || value === null || depth > maxDepth) return valueBytes
-  if (ArrayBuffer.isView(value)) return valueBytes + value.byteLength
-  const parts = Array.isArray(value) || value instanceof Map || value instanceof Set ? value : Object.values(value)
-  let bytes = valueBytes
-  for (const part of parts) {
-    bytes += payloadBytes(part, max - bytes, depth + 1)
+export const payloadBytes = (value: unknown, max: number): number => {
+  // A value may have any depth, and a transformation of the application may return a cyclic one.
+  const objects = new Set<object>()
+  let bytes = 0
+  const count = (part: unknown): void => {
+    bytes += valueBytes
+    if (typeof part === "string") bytes += part.length
+    else if (ArrayBuffer.isView(part)) bytes += part.byteLength
+    else if (typeof part === "object" && part !== null) objects.add(part)
+  }
+  count(value)
+  for (const object of objects) {
     if (bytes > max) break
+    bytes += valueBytes
+    const isIterable = Array.isArray(object) || object instanceof Map || object instanceof Set
+    if (!isIterable) for (const name of Object.keys(object)) bytes += name.length
+    for (const part of isIterable ? object : Object.values(object)) count(part)
   }
   return bytes
 }

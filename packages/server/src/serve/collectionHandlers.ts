@@ -36,11 +36,12 @@ import { atStore } from "./storeRefusal.ts"
 import { failForCaller, isAboutCollection } from "./errors/redactErrors.ts"
 import { withPositions } from "./store/withPositions.ts"
 import { RecentCalls } from "./calls/RecentCalls.ts"
+import { Memory, type MemoryLimits } from "./limits/Memory.ts"
 import type { WorkLimits } from "./limits/Workload.ts"
 import type { ClockSkew } from "../protocol/protocolError.ts"
 
 /** Options of a server of collections. */
-export interface ServerOptions extends WorkLimits {
+export interface ServerOptions extends WorkLimits, MemoryLimits {
   /** Makes each call one of nobody, unless your transport runs it by `login.as`. Without this, no right is checked there. */
   readonly login?: AnyLogin | undefined
 }
@@ -263,7 +264,8 @@ export const layerTypedHandlers = <const C extends Readonly<Record<string, unkno
   const guard = guards(limits)
   const { login } = limits
   const handlers = Effect.map(Effect.context<never>(), (context) => {
-    const others = { stores, locks, named, live: new LiveQueries(members, guard, context, login !== undefined) }
+    const live = new LiveQueries(members, guard, context, login !== undefined, new Memory(limits))
+    const others = { stores, locks, named, live }
     return served.flatMap(([tag, member]) =>
       Object.entries(member.table).map(([name, operation]) => {
         const label = `${tag}.${name}`

@@ -15,7 +15,7 @@ export interface Timeouts {
   readonly silenceMillis: number
   /** Longest backoff before a client connects again or retries a call: 500. */
   readonly backoffMillis: number
-  /** Time limit of one attempt to connect. Other servers are tried meanwhile: 5,000. */
+  /** Longest silence during one attempt to connect. Other servers are tried meanwhile: 5,000. */
   readonly connectMillis: number
   /** Default lease of a session, and how long a Raft node waits for a leader: 10,000. */
   readonly leaseMillis: number

@@ -76,6 +76,22 @@ export const runQuery = <A, E, R>(
   })
 }
 
+/** What a key of a read set takes in memory with its waiter, and an entry of a range, beside their bytes. */
+const [readBytes, entryBytes] = [400, 80]
+
+/** Estimates the memory of a result's read set, in bytes. A store in memory has its values anyway. */
+export const keptBytes = ({ attempt: { engine, journal } }: QueryResult<unknown>): number => {
+  // A value is kept encoded and decoded.
+  const copies = engine.backend.capabilities.reach === "process" ? 0 : 2
+  let bytes = 0
+  for (const { base, key } of journal.entries) bytes += readBytes + key.length + copies * (base?.value.size ?? 0)
+  for (const { entries } of journal.ranges ?? []) {
+    bytes += readBytes
+    for (const { cell, key } of entries) bytes += entryBytes + key.length + copies * cell.value.size
+  }
+  return bytes
+}
+
 /** Waits until a result may be outdated. Ends at once if it is already. */
 export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<void, StoreError> =>
   Effect.suspend(() => {

@@ -12,6 +12,8 @@ import { overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { defaultMaxCalls, tooManyCalls } from "../../protocol/callLimits.ts"
 import { Lane, type Policy, type Turn } from "./Lane.ts"
+import { CurrentAccount } from "./Memory.ts"
+import { nobody } from "../../auth/needs.ts"
 import { refusals } from "../../auth/refusals.ts"
 
 export interface WorkLimits {
@@ -111,7 +113,7 @@ export class Workload {
       // Nothing is counted before the finalizer is in place, because an interruption can come between the two.
       const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
         const own = this.#laneOf(work, fiber)
-        const error = this.#count(work, own)
+        const error = this.#count(work, own, fiber)
         if (error !== undefined) return this.refuse(work.user, error)
         lane = own
         const yieldTurn = () => own.leave(turn, fiber)
@@ -133,7 +135,7 @@ export class Workload {
   stream<A, R>(work: Work, self: Stream.Stream<A, StoreError, R>): Stream.Stream<A, StoreError, R> {
     const counted = Effect.withFiber((fiber) => {
       const lane = this.#laneOf(work, fiber)
-      const error = this.#count(work, lane)
+      const error = this.#count(work, lane, fiber)
       return error === undefined ? Effect.succeed(lane) : this.refuse(work.user, error)
     })
     const opened = Effect.acquireRelease(counted, (lane) => Effect.sync(() => add(work, lane, -1)))
@@ -166,7 +168,7 @@ export class Workload {
   }
 
   /** Counts a call, or returns why it does not fit. One call always fits, however large it is. */
-  #count(work: Work, lane: Lane): StoreError | undefined {
+  #count(work: Work, lane: Lane, fiber: AnyFiber): StoreError | undefined {
     const { maxCalls, maxQueueBytes, maxUserQueueBytes } = this.limits
     const { connection, name } = work
     const bytes = work.bytes + callBytes
@@ -174,7 +176,9 @@ export class Workload {
     if (callsBeside(work) >= maxCalls) return tooManyCalls(name, "maxCalls", maxCalls, "server")
     if (held > 0 && held + bytes > maxQueueBytes)
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
-    if (lane.bytes > 0 && lane.bytes + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
+    // One visitor could fill the limit of all visitors. `Memory` bounds them, and tells them apart.
+    const isVisitor = work.user === nobody && fiber.getRef(CurrentAccount) !== undefined
+    if (!isVisitor && lane.bytes > 0 && lane.bytes + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
       return tooManyBytes(name, "user", "maxUserQueueBytes", maxUserQueueBytes)
     add(work, lane, 1)
     return undefined

@@ -13,9 +13,10 @@ import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import * as Socket from "effect/socket/Socket"
 import { payloadBytes } from "../../protocol/payloadBytes.ts"
+import type { Account } from "./Memory.ts"
 
 /** Bytes of responses that may wait for one client, besides the last response. */
-const maxUnreadBytes = 16 * 1024 * 1024
+export const maxUnreadBytes = 16 * 1024 * 1024
 
 /**
  * Returns an effect that waits while too many responses wait for a client, or `undefined` if there is room now. `kept` is
@@ -25,7 +26,7 @@ type UntilRead = (kept?: unknown) => Effect.Effect<void> | undefined
 
 export const UntilRead = Context.Reference<UntilRead>("@weft/server/UntilRead", { defaultValue: () => () => undefined })
 
-export const untilReadOf = (socket: Duplex): UntilRead => {
+export const untilReadOf = (socket: Duplex, account?: Account): UntilRead => {
   const hasRoom = () => socket.writableLength <= maxUnreadBytes || socket.destroyed
   const changed = Latch.makeUnsafe()
   const report = () => void changed.openUnsafe()
@@ -37,16 +38,20 @@ export const untilReadOf = (socket: Duplex): UntilRead => {
     return Effect.andThen(changed.await, wait)
   })
   let keptBytes = 0
+  const count = (bytes: number): void => {
+    keptBytes += bytes
+    account?.add(2 * bytes)
+  }
   const keep = (result: unknown) =>
     Effect.acquireUseRelease(
       Effect.suspend(() => {
         if (keptBytes > maxUnreadBytes) return Effect.interrupt
         const bytes = payloadBytes(result, maxUnreadBytes)
-        keptBytes += bytes
+        count(bytes)
         return Effect.succeed(bytes)
       }),
       () => wait,
-      (bytes) => Effect.sync(() => void (keptBytes -= bytes))
+      (bytes) => Effect.sync(() => count(-bytes))
     )
   return (kept) => (hasRoom() ? undefined : kept === undefined ? wait : keep(kept))
 }

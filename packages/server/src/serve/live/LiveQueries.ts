@@ -11,10 +11,10 @@ import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from ".
 import { protocolError } from "../../protocol/protocolError.ts"
 import { pusher } from "../../protocol/pushes.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
+import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
-import { Backlogs } from "./Backlogs.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
@@ -65,12 +65,14 @@ export class LiveQueries {
   readonly #readers = new Map<string, Reader>()
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
-  readonly #backlogs = new Backlogs()
+  /** For readers whose connections have no account: those over TCP, or over a transport of the application. */
+  readonly #memory: Memory
   /** The read of a right can fail in the store. That error travels in a frame, and not as the end of the stream. */
   readonly #failForCaller = failForCaller("live queries")
   #opened = 0
 
-  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
+  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean, memory: Memory) {
+    this.#memory = memory
     this.#guard = guard
     this.#context = Context.omit(Caller)(context)
     for (const [tag, { query, store }] of members)
@@ -146,7 +148,13 @@ export class LiveQueries {
     return {
       user,
       inTurn,
-      backlogs: this.#backlogs,
+      accountOf: (onEviction) => {
+        const ofConnection = Context.get(own, CurrentAccount)
+        if (ofConnection !== undefined) return { account: ofConnection, close: () => {} }
+        const account = new Account(this.#memory, "", onEviction)
+        account.assignTo(user, "")
+        return { account, close: () => account.close() }
+      },
       present,
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
       checkOf: ({ name }) =>

@@ -8,7 +8,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import type { InTurn } from "@weft/domain/internal"
-import { limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import { limitExceeded, overloaded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import {
   type Change,
@@ -18,8 +18,10 @@ import {
   type Update,
   type Wanted
 } from "../../protocol/liveFrames.ts"
+import { textHash } from "../../protocol/textHash.ts"
+import type { Account } from "../limits/Memory.ts"
 import { agree, type Agreement } from "./agreement.ts"
-import type { Backlogs, Holder } from "./Backlogs.ts"
+import { KeptResult } from "./KeptResult.ts"
 import { OwnCalls } from "./OwnCalls.ts"
 import type { ResultText } from "./ResultText.ts"
 import { failureText, type Outcome, type ServedQuery } from "./ServedQuery.ts"
@@ -31,7 +33,8 @@ type Body = Effect.Effect<Outcome, StoreError, any>
 export interface Surroundings {
   readonly user: string | undefined
   readonly inTurn: (label: string) => InTurn
-  readonly backlogs: Backlogs
+  /** Returns the account of the connection, or else a new one. */
+  readonly accountOf: (onEviction: () => void) => { readonly account: Account; readonly close: () => void }
   /** Runs `follow` in a fiber of its own, for as long as the user has the right. It counts as a call that waits. */
   readonly admit: (
     wanted: Wanted,
@@ -64,9 +67,15 @@ class Subscription implements Follower {
   isCurrent: boolean | undefined
   /** The client must not get a result that is older. */
   minVersion: number | undefined
+  /** Tells whether the client has a text from an earlier stream. */
+  isKnown: ((text: ResultText) => boolean) | undefined
+  readonly kept: KeptResult
+  readonly keep: Follower["keep"]
 
-  constructor(id: number, { inTurn, user }: Surroundings, wake: () => void) {
+  constructor(id: number, { inTurn, user }: Surroundings, wake: () => void, kept: KeptResult, keep: Follower["keep"]) {
     this.id = id
+    this.kept = kept
+    this.keep = keep
     this.user = user
     this.inTurn = inTurn
     this.wake = wake
@@ -75,9 +84,10 @@ class Subscription implements Follower {
   /** Returns what the client must learn, if anything. */
   update(text: ResultText | undefined, isCurrent: boolean): Update | undefined {
     const earlier = this.text
-    const isSame = text === undefined || text.equals(earlier)
-    if (isSame && isCurrent === this.isCurrent) return undefined
+    const isSame = text === undefined || (earlier === undefined ? this.isKnown?.(text) === true : text.equals(earlier))
     this.text = text ?? earlier
+    this.kept.setSent(this.text)
+    if (isSame && isCurrent === this.isCurrent) return undefined
     this.isCurrent = isCurrent
     return isSame ? [this.id, Number(isCurrent)] : [this.id, Number(isCurrent), ...text.patchFrom(earlier)]
   }
@@ -93,7 +103,10 @@ class Subscription implements Follower {
   }
 }
 
-export class Reader implements Holder {
+/** What a call takes in memory until a frame has reported it. */
+const reportBytes = 32
+
+export class Reader {
   readonly calls: OwnCalls
   readonly #around: Surroundings
   readonly #subscriptions = new Map<number, Subscription>()
@@ -106,13 +119,16 @@ export class Reader implements Holder {
   #isAfterOthers = false
   #needsGreeting: boolean
   #failure: StoreError | undefined
-  /** The refused queries that the client has not heard of. */
-  #refusals = 0
-  /** What `Backlogs` knows. */
+  readonly #name: string
+  readonly #memory: ReturnType<Surroundings["accountOf"]>
+  /** The unreported calls that the account has. */
   #backlog = 0
 
   constructor(opening: Opening, around: Surroundings) {
     this.#around = around
+    this.#name = opening.name
+    // An eviction may come in the middle of a frame.
+    this.#memory = around.accountOf(() => queueMicrotask(() => this.#end(evicted(this.#memory.account))))
     this.#clientVersion = opening.minVersion
     this.calls = new OwnCalls(opening.running, () => this.#catchUp())
     // The client reports the answers to these calls only when it knows that the stream is open.
@@ -134,13 +150,8 @@ export class Reader implements Holder {
 
   #countBacklog(): void {
     if (this.#failure !== undefined) this.calls.take()
-    const items = this.#refusals + this.calls.unreported
-    if (items !== this.#backlog) this.#around.backlogs.set(this, (this.#backlog = items))
-  }
-
-  /** The client then opens its stream again. */
-  endForBacklog(): void {
-    this.#end(unavailable("The client reads no live queries"))
+    this.#memory.account.add(reportBytes * (this.calls.unreported - this.#backlog))
+    this.#backlog = this.calls.unreported
   }
 
   #end(failure: StoreError): void {
@@ -169,14 +180,15 @@ export class Reader implements Holder {
     for (const id of this.#subscriptions.keys()) this.#remove(id)
     this.calls.close()
     this.#countBacklog()
+    this.#memory.close()
   }
 
   #remove(id: number): void {
     const subscription = this.#subscriptions.get(id)
     if (subscription === undefined) return
     this.#subscriptions.delete(id)
-    if (subscription.refusal !== undefined) this.#refusals--
     this.#leave(subscription)
+    subscription.kept.release()
     subscription.fiber?.interruptUnsafe()
     subscription.admitted.openUnsafe()
   }
@@ -184,22 +196,33 @@ export class Reader implements Holder {
   #leave(subscription: Subscription): void {
     const { query } = subscription
     subscription.query = undefined
+    subscription.kept.setNewest(undefined)
     if (query !== undefined) this.#around.leave(subscription, query)
   }
 
   /** Returns the function that starts the subscription. */
   #add(wanted: Wanted): () => void {
-    const subscription = new Subscription(wanted.id, this.#around, this.#wake)
+    const { account } = this.#memory
+    const kept = new KeptResult(account, wanted)
+    const keep = (result: Result | undefined) => {
+      const refusal = kept.setNewest(result)
+      if (refusal !== undefined) this.#refuse(subscription, refusal)
+    }
+    const subscription = new Subscription(wanted.id, this.#around, this.#wake, kept, keep)
+    if (wanted.has !== undefined) subscription.isKnown = ({ text }) => textHash(this.#name, text) === wanted.has
     this.#subscriptions.set(wanted.id, subscription)
-    const isWanted = () => this.#subscriptions.get(wanted.id) === subscription
+    const isWanted = () => !account.isClosed && this.#subscriptions.get(wanted.id) === subscription
     const follow = (served: ServedQuery, body: Body) => {
       const key = JSON.stringify([wanted.tag, wanted.payload])
-      const join = (isPersonal: boolean) => this.#around.join(subscription, key, served, body, isPersonal)
+      const join = (isPersonal: boolean) => {
+        subscription.query = this.#around.join(subscription, key, served, body, isPersonal)
+        keep(subscription.query.result)
+      }
       if (!isWanted()) return Effect.never
-      subscription.query = join(false)
+      join(false)
       subscription.runAlone = () => {
         this.#leave(subscription)
-        subscription.query = join(true)
+        join(true)
       }
       return Effect.andThen(subscription.admitted.open, Effect.never)
     }
@@ -219,10 +242,8 @@ export class Reader implements Holder {
     if (error.reason._tag === "Unavailable" || error.reason._tag === "Closed") return this.#end(error)
     if (subscription.refusal !== undefined || this.#subscriptions.get(subscription.id) !== subscription) return
     subscription.refusal = error
-    this.#refusals++
     this.#leave(subscription)
     subscription.admitted.openUnsafe()
-    this.#countBacklog()
     this.#wake()
   }
 
@@ -301,6 +322,13 @@ const queriesOf = (subscriptions: ReadonlyArray<Subscription>): ReadonlySet<Shar
   for (const { query } of subscriptions) if (query !== undefined) queries.add(query)
   return queries
 }
+
+/** The client then opens its stream again. */
+const evicted = ({ memory }: Account): StoreError =>
+  overloaded(
+    "The live queries of all clients take too much memory (maxClientBytes), and this client had the most. Its stream has ended. Follow fewer queries, or raise maxClientBytes",
+    { limit: "maxClientBytes", max: memory.limits.maxClientBytes }
+  )
 
 const tooManyQueries = (): StoreError =>
   limitExceeded(

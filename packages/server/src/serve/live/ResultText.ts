@@ -11,6 +11,9 @@ const maxItemLength = 1024
 /** A shorter part of the earlier text costs more as two numbers than as a string. */
 const minCopyLength = 12
 
+/** What a piece takes in memory beside its characters. */
+const pieceBytes = 40
+
 const split = (json: unknown, pieces: Array<string>, texts?: Items["texts"]): void => {
   if (typeof json !== "object" || json === null) return void pieces.push(JSON.stringify(json))
   const isList = Array.isArray(json)
@@ -72,8 +75,8 @@ export class ResultText {
   readonly #starts: Array<number> = [0]
   /** `Items.values`, if each item is one piece. */
   readonly #values: ReadonlyArray<unknown>
-  /** By the numbers of earlier texts. Readers that have the same earlier text share one patch. */
-  #patches: Map<number, Patch> | undefined
+  /** By the numbers of earlier texts. Readers that have the same earlier text share one patch. No limit counts it, so it is weak. */
+  #patches: Map<number, WeakRef<Patch>> | undefined
 
   constructor(mark: string, json: unknown, items?: Items) {
     const pieces = (this.#pieces = [mark])
@@ -89,6 +92,11 @@ export class ResultText {
 
   get length(): number {
     return this.#starts.at(-1)!
+  }
+
+  /** Its memory at most, in bytes. */
+  get bytes(): number {
+    return 2 * this.length + pieceBytes * this.#pieces.length
   }
 
   /** Costs O(n) each time. */
@@ -117,8 +125,8 @@ export class ResultText {
   /** Returns the patch that makes this text of an earlier one. It costs O(n) for n characters, once for each pair. */
   patchFrom(earlier: ResultText | undefined): Patch {
     if (earlier === undefined) return [this.text]
-    let patch = this.#patches?.get(earlier.#number)
-    if (patch === undefined) (this.#patches ??= new Map()).set(earlier.#number, (patch = this.#compare(earlier)))
+    let patch = this.#patches?.get(earlier.#number)?.deref()
+    if (patch === undefined) (this.#patches ??= new Map()).set(earlier.#number, new WeakRef((patch = this.#compare(earlier))))
     return patch
   }
 

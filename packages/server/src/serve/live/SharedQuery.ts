@@ -14,6 +14,7 @@ import {
   holdsAt,
   type InTurn,
   isUntouched,
+  keptBytes,
   type QueryResult,
   runQuery,
   untilOutdated
@@ -33,6 +34,8 @@ export class Result {
   readonly atMillis: number
   /** `undefined`: the query would wait. */
   readonly text: ResultText | undefined
+  /** The memory of the read set. */
+  readonly bytes: number
   /** Whether a commit after `until` has changed what the run has read. */
   isOutdated = false
   /** Has the read set. `undefined` if `until` can't rise any more. */
@@ -47,6 +50,7 @@ export class Result {
     this.from = version
     this.until = version < 0 ? Number.POSITIVE_INFINITY : version
     this.run = run
+    this.bytes = run === undefined ? 0 : keptBytes(run)
   }
 
   hasExpired(millis: number): boolean {
@@ -60,6 +64,8 @@ export interface Follower {
   readonly inTurn: (label: string) => InTurn
   /** Called when the query may have another result. */
   readonly wake: () => void
+  /** Called with each new result. The follower may leave then. */
+  readonly keep: (result: Result) => void
 }
 
 export interface Setting {
@@ -109,6 +115,7 @@ export class SharedQuery {
 
   /** Starts a run if the result is outdated. Returns the wait for that run, or `undefined` if there is no need to wait. */
   refresh(): Effect.Effect<void> | undefined {
+    if (this.followers.size === 0) return undefined
     if (this.#inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.#start()
     return this.isLate ? undefined : this.#inTime?.await
   }
@@ -159,6 +166,8 @@ export class SharedQuery {
 
   /** Called when the last reader has left. */
   close(): void {
+    // A reader may still wait for thousands of other queries, and hold this one meanwhile.
+    this.result = undefined
     this.#fiber?.interruptUnsafe()
     this.#inTime?.openUnsafe()
   }
@@ -209,6 +218,7 @@ export class SharedQuery {
         )
         this.result = this.readsIdentity ? undefined : result
         this.#inTime = undefined
+        for (const follower of this.followers) follower.keep(result)
         if (!inTime.openUnsafe()) this.#wakeAll()
         if (run === undefined || this.readsIdentity) return Effect.void
         // If the wait fails, the next run shows whether that lasts.

@@ -1,8 +1,10 @@
 /**
  * Shares `maxConnections` among the users of a server. While there is capacity, a user may open any number. On a full
  * server, the user with the most connections gives one up for a user with fewer, and always for the administrator.
+ * Visitors without a login share the slots of their one user in the same way, by their addresses.
  */
 import type { Identity } from "../../auth/Authenticator.ts"
+import { nobody } from "../../auth/needs.ts"
 
 export class ConnectionSlots<Connection> {
   readonly #max: number
@@ -15,6 +17,9 @@ export class ConnectionSlots<Connection> {
   readonly #byCount = new Map<number, Set<string>>()
   /** The highest key of `#byCount`, or 0. */
   #most = 0
+  /** The connections of nobody, with their addresses in the place of users. */
+  #visitors: ConnectionSlots<Connection> | undefined
+  readonly #addresses = new Map<Connection, string>()
   size = 0
 
   constructor(max: number) {
@@ -22,15 +27,18 @@ export class ConnectionSlots<Connection> {
   }
 
   /** Adds a connection. Returns `"full"` if it gets no slot, or the connection that the caller must close for it. */
-  add(user: Identity, connection: Connection): "full" | { user: string; connection: Connection } | undefined {
+  add(user: Identity, connection: Connection, address = ""): "full" | { user: string; connection: Connection } | undefined {
     const own = this.#byUser.get(user) ?? new Set<Connection>()
     const isFull = this.size >= this.#max
-    // With a difference of one, two users would take the slot from each other for ever.
-    const evicted = isFull ? this.#newestOfLargest(user === undefined ? 1 : own.size + 2) : undefined
+    const evicted = isFull ? this.#evictedFor(user, address) : undefined
     if (isFull && evicted === undefined) return "full"
     if (evicted !== undefined) this.remove(evicted.user, evicted.connection)
     this.#byUser.set(user, own.add(connection))
     this.#recount(user, own.size - 1, own.size)
+    if (user !== nobody) return evicted
+    this.#visitors ??= new ConnectionSlots(Number.POSITIVE_INFINITY)
+    this.#visitors.add(keyOf(address), connection)
+    this.#addresses.set(connection, address)
     return evicted
   }
 
@@ -40,6 +48,9 @@ export class ConnectionSlots<Connection> {
     if (own?.delete(connection) !== true) return
     if (own.size === 0) this.#byUser.delete(user)
     this.#recount(user, own.size + 1, own.size)
+    if (user !== nobody) return
+    this.#visitors!.remove(keyOf(this.#addresses.get(connection)!), connection)
+    this.#addresses.delete(connection)
   }
 
   /** Notes that a user has one connection more or less. */
@@ -52,10 +63,21 @@ export class ConnectionSlots<Connection> {
     if (now > this.#most || !this.#byCount.has(this.#most)) this.#most = now
   }
 
-  /** The newest connection of the user with the most, if that user has at least `min`. Never the administrator's. */
-  #newestOfLargest(min: number): { user: string; connection: Connection } | undefined {
-    if (this.#most < min) return undefined
+  #evictedFor(user: Identity, address: string): { user: string; connection: Connection } | undefined {
+    // With a difference of one, two users would take the slot from each other for ever.
+    const min = user === undefined ? 1 : (this.#byUser.get(user)?.size ?? 0) + 2
+    if (this.#most >= min) return this.#newestOfLargest()
+    const other = user === nobody ? this.#visitors && this.#visitors.#evictedFor(keyOf(address), "") : undefined
+    return other && { user: nobody, connection: other.connection }
+  }
+
+  /** The newest connection of the user with the most. Never the administrator's. */
+  #newestOfLargest(): { user: string; connection: Connection } {
     const user = this.#byCount.get(this.#most)!.values().next().value!
+    if (user === nobody) return { user, connection: this.#visitors!.#newestOfLargest().connection }
     return { user, connection: [...this.#byUser.get(user)!].at(-1)! }
   }
 }
+
+/** A forged address must not look like the name of nobody. */
+const keyOf = (address: string): string => `@${address}`

@@ -7,6 +7,8 @@ export const Upgraded = Context.Reference<
   | {
       /** The request that has opened it. */
       readonly request: http.IncomingMessage
+      /** See `visitorAddress.ts`. */
+      readonly address: string
       /** Limits each later line of JSON in bytes. */
       readonly limitLines: (maxBytes: number) => void
       /** Sends a line as one message, past `WebSocketStream`. Does nothing and returns `false` if other bytes wait. */

@@ -11,20 +11,24 @@ import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import * as Socket from "effect/socket/Socket"
 import * as SocketServer from "effect/socket/SocketServer"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as StoreError from "@weft/domain/StoreError"
 import type { Unauthenticated } from "@weft/raft/internal"
 import type { Identity } from "../../auth/Authenticator.ts"
 import { Caller } from "../../auth/Caller.ts"
 import { batchWrites } from "../../protocol/batchWrites.ts"
-import { greet, type ServerState, refuse } from "../../protocol/handshake.ts"
+import { greet, keepWaiting, type ServerState, refuse } from "../../protocol/handshake.ts"
 import type { Claims } from "../../protocol/introduction.ts"
 import type { TokenCheck } from "../../protocol/tokenProof.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "../../auth/refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "../limits/backpressure.ts"
 import { ChunkPace, measuredPace } from "../limits/ChunkPace.ts"
+import { CurrentAccount } from "../limits/Memory.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { WebSocketStream } from "./webSockets.ts"
+
+type Identified = Effect.Effect<Caller, StoreError.Reason>
 
 export interface Options {
   /** Clients that may be connected at once. */
@@ -35,13 +39,14 @@ export interface Options {
   readonly unauthenticated: Unauthenticated
   /**
    * Returns who a client is, or why it may not connect. `knowsToken` tells whether the client knows the token that it is
-   * given. It is `undefined` if the client has no token.
+   * given. It is `undefined` if the client has no token. `waitFor` keeps the client waiting for a check of any length.
    */
   readonly identify: (
     socket: net.Socket,
     knowsToken: TokenCheck | undefined,
-    claims: Claims
-  ) => Effect.Effect<Caller, StoreError.Reason>
+    claims: Claims,
+    waitFor: (check: Identified) => Identified
+  ) => Identified
   /** Most bytes of a call of an end user. */
   readonly maxRequestBytes: number
   /** Returns the context of a client's calls, besides its caller. */
@@ -59,9 +64,11 @@ const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
   const slots = new ConnectionSlots<net.Socket>(maxConnections)
   return (socket: net.Socket, user: Identity, context: Context.Context<never>) => {
     if (socket.destroyed) return Effect.void
-    const evicted = slots.add(user, socket)
+    const address = Context.get(context, Upgraded)?.address ?? ""
+    const evicted = slots.add(user, socket, address)
     if (evicted === "full") return Effect.fail(full(maxConnections))
     unauthenticated.authenticated(socket)
+    Context.get(context, CurrentAccount)?.assignTo(user, address)
     connections.updateUnsafe(slots.size, context)
     socket.once("close", () => {
       slots.remove(user, socket)
@@ -94,15 +101,25 @@ const untilExpiry = <A, E, R>(caller: Caller, socket: net.Socket, served: Effect
   )
 }
 
+/** How often a client hears that its login waits. After `failoverMillis` of silence, it would try a second connection. */
+const noticeMillis = 0.75 * timeoutsOf().failoverMillis
+
 /** Returns a function that does the handshake of a connection, and gives it a slot. */
 const admitter = (options: Options) => {
-  const { handshakeMillis, identify, maxRequestBytes, state } = options
+  const { handshakeMillis, identify, maxRequestBytes, state, unauthenticated } = options
   const enter = entrance(options)
-  return (socket: net.Socket, stream: Duplex, context: Context.Context<never>) =>
-    greet(
+  return (socket: net.Socket, stream: Duplex, context: Context.Context<never>) => {
+    let isWaiting = false
+    const waitFor = (check: Identified) => {
+      isWaiting = true
+      unauthenticated.waits(socket)
+      return Effect.raceFirst(check, keepWaiting(stream, noticeMillis))
+    }
+    const timedOut = Effect.suspend(() => (isWaiting ? Effect.never : Effect.fail(late(handshakeMillis))))
+    return greet(
       stream,
       (knowsToken, claims) =>
-        Effect.tap(identify(socket, knowsToken, claims), ({ _tag, user }) => {
+        Effect.tap(identify(socket, knowsToken, claims, waitFor), ({ _tag, user }) => {
           if (_tag === "EndUser") Context.get(context, Upgraded)?.limitLines(maxRequestBytes)
           return enter(socket, user, context)
         }),
@@ -110,7 +127,8 @@ const admitter = (options: Options) => {
         ...state(),
         ...loginOf(caller, maxRequestBytes, Context.get(context, Clock.Clock).currentTimeMillisUnsafe())
       })
-    ).pipe(Effect.timeoutOrElse({ duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }))
+    ).pipe(Effect.raceFirst(Effect.delay(timedOut, handshakeMillis)))
+  }
 }
 
 /** Returns a server that passes only connections of clients that may use it. */
@@ -150,7 +168,7 @@ export const admitClients = (
               onSuccess: (caller) => {
                 const pace = measuredPace(Context.get(context, Clock.Clock))
                 const services = contextOf(caller).pipe(Context.add(Caller, caller), Context.add(ChunkPace, pace))
-                const untilRead = untilReadOf(stream)
+                const untilRead = untilReadOf(stream, Context.get(context, CurrentAccount))
                 return handler(
                   readingAfter(
                     withKeepAlive(

@@ -21,7 +21,10 @@ import { keepAlive } from "./keepAlive.ts"
 import type { Identity } from "../../auth/Authenticator.ts"
 import { administrator, userNamed } from "../../auth/Caller.ts"
 import type { AnyLogin } from "../../auth/identity.ts"
+import type { WatchSocket } from "../../auth/disconnects.ts"
 import { logInBy } from "../../auth/logIn.ts"
+import { LoginQueue } from "../../auth/LoginQueue.ts"
+import { Memory, type MemoryLimits } from "../limits/Memory.ts"
 import { ReachesRawStore, reachesRawStore } from "../../auth/rawStore.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
 import { refusals } from "../../auth/refusals.ts"
@@ -38,6 +41,18 @@ export interface LoginOptions<R = unknown> {
   readonly login?: AnyLogin<R> | undefined
   /** Most bytes of one call of an end user, as JSON. A longer one fails with `LimitExceeded`. Default 1 MiB. */
   readonly maxRequestBytes?: number | undefined
+  /** Runs of `authenticate` at once. Other clients wait for their turn, however long that takes. Default 32. */
+  readonly maxLogins?: number | undefined
+}
+
+interface Options extends ListenOptions, LoginOptions, MemoryLimits {
+  /** Has the connections in place of a port (`mount.ts`). */
+  readonly mount?: SocketServer.SocketServer["Service"] | undefined
+  readonly port: number
+  readonly rawStore?: boolean | undefined
+  readonly webSockets?: WebSocketOptions | undefined
+  /** Needed with a `login`. */
+  readonly watchSocket?: WatchSocket | undefined
 }
 
 /** Each open page of an application has a connection. */
@@ -53,14 +68,7 @@ export const OpenPort: Context.Reference<typeof NodeSocketServer.make> = Context
  * is taken, and with `InvalidInput` if there is no such port. `state` tells clients how the server is.
  */
 export const listen = Effect.fnUntraced(function* (
-  options: ListenOptions &
-    LoginOptions & {
-      /** Has the connections in place of a port (`mount.ts`). */
-      readonly mount?: SocketServer.SocketServer["Service"] | undefined
-      readonly port: number
-      readonly rawStore?: boolean | undefined
-      readonly webSockets?: WebSocketOptions | undefined
-    },
+  options: Options,
   contextOf: (identity: Identity) => Context.Context<never>,
   state: () => ServerState = () => ({})
 ): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError, Scope.Scope> {
@@ -97,8 +105,10 @@ export const listen = Effect.fnUntraced(function* (
   const secured = terminator?.secure(bounded, refused) ?? bounded
   // A browser sends its cookies also if the page of another site opens the WebSocket.
   const defaultOrigins = (login ?? mount) !== undefined ? "same" : authenticator.needsToken ? "all" : "loopback"
-  const webSockets = options.webSockets && ({ ...options.webSockets, defaultOrigins, refused } as const)
-  const logIn = login && logInBy(login["~login"], refused)
+  const memory = new Memory(options)
+  const webSockets = options.webSockets && ({ ...options.webSockets, defaultOrigins, memory, refused } as const)
+  const logins = new LoginQueue(wholeOption("maxLogins", options.maxLogins ?? 32, 1), handshakeMillis, yield* Effect.scope)
+  const logIn = login && logInBy(login["~login"], refused, logins, options.watchSocket!)
   return admitClients(webSockets === undefined ? secured : acceptWebSockets(secured, webSockets), {
     refused,
     state,
@@ -107,12 +117,12 @@ export const listen = Effect.fnUntraced(function* (
     handshakeMillis,
     maxConnections,
     maxRequestBytes: wholeOption("maxRequestBytes", options.maxRequestBytes ?? 1024 * 1024, 4096),
-    identify: (socket, knowsToken, claims) =>
+    identify: (socket, knowsToken, claims, waitFor) =>
       Effect.flatMap(Upgraded, (upgraded) => {
         const refusal = terminator?.refusalOf(socket)
         if (refusal !== undefined) return Effect.fail(refusal)
         if (logIn !== undefined && upgraded !== undefined && knowsToken === undefined)
-          return logIn(upgraded.request, claims)
+          return waitFor(logIn(upgraded, claims))
         return Effect.map(authenticator.identify(socket, knowsToken), (user) =>
           user === undefined ? administrator : userNamed(user)
         )

@@ -6,14 +6,29 @@ import * as Layer from "effect/Layer"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
+import * as RpcSchema from "effect/rpc/RpcSchema"
 import * as RpcServer from "effect/rpc/RpcServer"
 import type * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
+import { payloadBytes } from "../../protocol/payloadBytes.ts"
 import { layerSerialization } from "../../protocol/StoreRpcs.ts"
 import { layerJsonLines } from "../../protocol/webSocketFrames.ts"
+import { CurrentAccount } from "../limits/Memory.ts"
 import { WebSocketStream } from "./webSockets.ts"
 
 type Handler = (socket: Socket.Socket) => Effect.Effect<unknown, unknown, any>
+
+/** What a call and a stream take in memory beside their request. */
+const [callBytes, streamBytes] = [8 * 1024, 32 * 1024]
+
+/** Counts each request of a WebSocket until it ends, wherever it waits. A character may take two bytes. */
+const counting =
+  ({ requests }: RpcGroup.RpcGroup<any>) =>
+  <A, E, R>(call: Effect.Effect<A, E, R>, request: { readonly tag: string }): Effect.Effect<A, E, R> => {
+    const own = RpcSchema.isStreamSchema(requests.get(request.tag).successSchema) ? streamBytes : callBytes
+    const bytes = own + 2 * payloadBytes(request, Number.POSITIVE_INFINITY)
+    return Effect.flatMap(CurrentAccount, (account) => account!.during(bytes, call))
+  }
 
 /** Runs until the scope ends. `around` wraps the work for each connection. */
 export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
@@ -27,7 +42,7 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   }
 ) {
   // An `RpcServer` has one format. Each gets the connections in its own.
-  const start = Effect.fnUntraced(function* (serialization: Layer.Layer<RpcSerialization>) {
+  const start = Effect.fnUntraced(function* (serialization: Layer.Layer<RpcSerialization>, onRequest?: ReturnType<typeof counting>) {
     const handler = yield* Deferred.make<Handler>()
     const part = SocketServer.of({
       address: server.address,
@@ -38,12 +53,12 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       Layer.succeed(SocketServer, part)
     ])
     yield* Layer.build(
-      Layer.fresh(Layer.provide(RpcServer.layer(group, options), [protocol, Layer.succeedContext(options.handlers)]))
+      Layer.fresh(Layer.provide(RpcServer.layer(group, { ...options, onRequest }), [protocol, Layer.succeedContext(options.handlers)]))
     )
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
   })
-  const [binary, json] = [yield* start(layerSerialization), yield* start(layerJsonLines)]
+  const [binary, json] = [yield* start(layerSerialization), yield* start(layerJsonLines, counting(group))]
   yield* Effect.forkScoped(
     server.run((socket) =>
       Effect.flatMap(WebSocketStream, (stream) => options.around((stream === undefined ? binary : json)(socket)))

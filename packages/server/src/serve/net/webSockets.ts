@@ -4,16 +4,21 @@
  */
 import * as http from "node:http"
 import type * as net from "node:net"
-import { Duplex } from "node:stream"
+import type { Duplex } from "node:stream"
 import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import { type WebSocket, WebSocketServer } from "@effect/platform-node/NodeWS"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as SocketServer from "effect/socket/SocketServer"
 import { isLoopback } from "@weft/raft/internal"
+import { payloadBytes } from "../../protocol/payloadBytes.ts"
 import { chunksOf, maxChunkBytes, maxResponseChunkBytes } from "../../protocol/webSocketFrames.ts"
 import type { Refused } from "../../auth/refusals.ts"
+import { maxUnreadBytes } from "../limits/backpressure.ts"
+import { Account, CurrentAccount, type Memory, unauthenticated } from "../limits/Memory.ts"
+import { CountedStream } from "./CountedStream.ts"
 import { Upgraded } from "./Upgraded.ts"
+import { visitorAddress } from "./visitorAddress.ts"
 
 /** The bytes of the present connection, if it is a WebSocket. */
 export const WebSocketStream = Context.Reference<Duplex | undefined>("@weft/server/WebSocketStream", {
@@ -42,6 +47,7 @@ export interface WebSocketOptions {
 interface Options extends WebSocketOptions {
   /** Which pages may connect without `origins`. */
   readonly defaultOrigins: "all" | "loopback" | "same"
+  readonly memory: Memory
   readonly refused: Refused
 }
 
@@ -85,9 +91,11 @@ export interface MessageStream extends Duplex {
   respondAtOnce?: (message: Buffer) => string | undefined
 }
 
-const streamOf = (webSocket: WebSocket): MessageStream => {
-  const stream: MessageStream = new Duplex({
+const streamOf = (webSocket: WebSocket, account: Account): MessageStream => {
+  const stream: MessageStream = new CountedStream(account, {
     allowHalfOpen: false,
+    // A call that waits for room would keep its result and its JSON in the heap, beside these bytes.
+    writableHighWaterMark: maxUnreadBytes,
     read: () => webSocket.resume(),
     writev: (writes, done) => {
       const chunks = [...chunksOf(Buffer.concat(writes.map(({ chunk }) => chunk)), maxResponseChunkBytes)]
@@ -106,12 +114,15 @@ const streamOf = (webSocket: WebSocket): MessageStream => {
   // A message within a line must reach the parser. Otherwise the line would go on, and `limitLines` would count anew.
   let isWithinLine = false
   webSocket.on("message", (bytes: Buffer) => {
+    if (stream.destroyed) return
     const isIdle = !isWithinLine && stream.readableLength + stream.writableLength === 0
     const response = isIdle ? stream.respondAtOnce?.(bytes) : undefined
     if (bytes.length > 0) isWithinLine = bytes.at(-1) !== newline
     if (response !== undefined && sendNow(webSocket, response)) return
     if (!stream.push(bytes)) webSocket.pause()
   })
+  // Pongs pass no stream, so nothing would count those that a client does not read.
+  webSocket.on("ping", (bytes) => void (webSocket.bufferedAmount === 0 && webSocket.pong(bytes)))
   webSocket.on("error", (error) => stream.destroy(error)).on("close", () => stream.destroy())
   // An error that nobody listens to ends the process.
   return stream.on("error", () => {})
@@ -134,6 +145,26 @@ const beginsWithGet = (socket: net.Socket): Effect.Effect<boolean> =>
     return Effect.sync(stop)
   })
 
+/** Most fragments of a message, and most reads for a fragment. No account counts a message before it is whole. */
+const maxParts = 256
+
+/** What an idle WebSocket takes in memory, beside its request. */
+const connectionBytes = 48 * 1024
+
+/** Opens the account of a socket, until that closes. */
+const accountOf = (socket: net.Socket, { memory, refused }: Options) =>
+  Effect.map(Effect.context<never>(), (context) => {
+    const who = socket.remoteAddress ?? ""
+    const account = new Account(memory, who, (message) => {
+      socket.destroy()
+      Effect.runForkWith(context)(refused({ what: "client", reason: "maxClientBytes", who, message }))
+    })
+    socket.once("close", () => account.close())
+    if (socket.destroyed) account.close()
+    account.add(connectionBytes)
+    return account
+  })
+
 const notUpgraded = "This is the port of a Weft server. It takes WebSockets, but no other HTTP requests\n"
 
 /** Returns a function that waits for the WebSocket of a connection, or for the reason why there is none. */
@@ -141,13 +172,20 @@ const upgrader = (options: Options) => {
   type Result =
     | { readonly webSocket: WebSocket; readonly stream: Duplex; readonly request: http.IncomingMessage }
     | string
-  const waiting = new WeakMap<Duplex, (result: Result) => void>()
-  const webSockets = new WebSocketServer({ noServer: true, clientTracking: false, maxPayload: maxChunkBytes })
+  const waiting = new WeakMap<Duplex, { readonly account: Account; readonly finish: (result: Result) => void }>()
+  const webSockets = new WebSocketServer({
+    noServer: true,
+    autoPong: false,
+    clientTracking: false,
+    maxPayload: maxChunkBytes,
+    maxFragments: maxParts,
+    maxBufferedChunks: maxParts
+  })
   const upgrade = (request: http.IncomingMessage, socket: Duplex, head: Buffer): void => {
-    const finish = waiting.get(socket)!
+    const { account, finish } = waiting.get(socket)!
     if (isAllowed(request.headers, options))
       return webSockets.handleUpgrade(request, socket, head, (webSocket) =>
-        finish({ webSocket, stream: streamOf(webSocket), request })
+        finish({ webSocket, stream: streamOf(webSocket, account), request })
       )
     const origin = JSON.stringify(request.headers.origin?.slice(0, 200))
     socket.on("error", () => {}).end("HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n")
@@ -156,10 +194,10 @@ const upgrader = (options: Options) => {
   // It does not listen.
   const parser = http.createServer((_, response) => response.writeHead(426, { connection: "close" }).end(notUpgraded))
   parser.on("upgrade", upgrade)
-  return (socket: net.Socket, pending: Upgrade | undefined) =>
+  return (socket: net.Socket, pending: Upgrade | undefined, account: Account) =>
     Effect.callback<Result>((resume) => {
       const finish = (result: Result) => resume(Effect.succeed(result))
-      waiting.set(socket, finish)
+      waiting.set(socket, { account, finish })
       if (socket.destroyed) return finish("it has left")
       socket.once("close", () => finish("it sent an HTTP request that opens no WebSocket"))
       if (pending !== undefined) return upgrade(pending.request, socket, pending.head)
@@ -185,18 +223,24 @@ export const acceptWebSockets = (
           if (pending === undefined && !(yield* Effect.onInterrupt(beginsWithGet(socket), close)))
             return yield* handler(connection)
           const who = socket.remoteAddress
-          const result = yield* Effect.onInterrupt(upgrade(socket, pending), close)
+          const account = yield* accountOf(socket, options)
+          const result = yield* Effect.onInterrupt(upgrade(socket, pending, account), close)
           if (typeof result === "string") {
             socket.destroySoon()
             return yield* options.refused({ what: "client", reason: "WebSocket", who, message: result })
           }
           const { request, stream, webSocket } = result
+          const address = visitorAddress(request)
+          account.assignTo(unauthenticated, address)
+          account.add(2 * payloadBytes([request.url, request.rawHeaders, request.headers], Number.POSITIVE_INFINITY))
           const limit = (maxBytes: number) => limitLines(webSocket, maxBytes, () => stream.destroy())
           const upgraded = yield* NodeSocket.fromDuplex(Effect.succeed(stream), { disableReconnects: true })
           return yield* handler(upgraded).pipe(
             Effect.provideService(WebSocketStream, stream),
+            Effect.provideService(CurrentAccount, account),
             Effect.provideService(Upgraded, {
               request,
+              address,
               limitLines: limit,
               sendNow: (line) => sendNow(webSocket, line)
             }),

@@ -1,0 +1,83 @@
+/**
+ * Runs only so many checks of logins at once. After a restart, all pages connect together. In the queue of the
+ * application's database, their lookups would outlast their clients, and each retry would add another one.
+ *
+ * A `Lane` would refuse calls that wait for long, and take a lookup for ended when its client has left.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import type * as Scope from "effect/Scope"
+
+/** The time limit of a check grows by at most this factor. */
+const maxPatience = 4
+
+type Start = () => void
+
+export class LoginQueue {
+  readonly #maxLogins: number
+  readonly #timeoutMillis: number
+  readonly #scope: Scope.Scope
+  /** The queue of each address, in the order of their turns. None is empty. */
+  readonly #queues = new Map<string, Set<Start>>()
+  #running = 0
+  /** A lookup that has timed out may still load the database, and make the next ones late. So these get more time. */
+  #patience = 1
+
+  /** The end of `scope` interrupts all checks. */
+  constructor(maxLogins: number, timeoutMillis: number, scope: Scope.Scope) {
+    this.#scope = scope
+    this.#maxLogins = maxLogins
+    this.#timeoutMillis = timeoutMillis
+  }
+
+  /**
+   * Runs a check when it is the turn of its address. Returns `None` if it has run for too long. A check that has begun
+   * keeps its slot if the caller is interrupted, because a Promise would go on, too.
+   */
+  run<A, E>(address: string, check: Effect.Effect<A, E>): Effect.Effect<Option.Option<A>, E> {
+    const timed = Effect.raceFirst(Effect.asSome(check), Effect.andThen(this.#untilLate(), Effect.succeedNone))
+    return Effect.contextWith((context: Context.Context<never>) =>
+      Effect.callback<Option.Option<A>, E>((resume) => {
+        const start = () => {
+          // Without the yield, thousands of checks that end at once would each start the next one on the same stack.
+          const fiber = Effect.runForkWith(context)(Effect.andThen(Effect.yieldNow, timed))
+          fiber.addObserver((exit) => {
+            this.#running--
+            this.#startNext()
+            if (this.#running === 0 && Exit.isSuccess(exit) && Option.isSome(exit.value)) this.#patience = 1
+            resume(exit)
+          })
+          Fiber.runIn(fiber, this.#scope)
+        }
+        this.#queues.set(address, (this.#queues.get(address) ?? new Set<Start>()).add(start))
+        this.#startNext()
+        return Effect.sync(() => this.#dequeue(address, start))
+      })
+    )
+  }
+
+  #startNext(): void {
+    if (this.#running >= this.#maxLogins || this.#queues.size === 0) return
+    const [address, queue] = this.#queues.entries().next().value!
+    const start = queue.values().next().value!
+    this.#dequeue(address, start)
+    if (this.#queues.delete(address)) this.#queues.set(address, queue)
+    this.#running++
+    start()
+  }
+
+  #dequeue(address: string, start: Start): void {
+    const queue = this.#queues.get(address)
+    if (queue?.delete(start) === true && queue.size === 0) this.#queues.delete(address)
+  }
+
+  #untilLate(): Effect.Effect<void> {
+    return Effect.gen({ self: this }, function* () {
+      for (let periods = 0; periods < this.#patience; periods++) yield* Effect.sleep(this.#timeoutMillis)
+      this.#patience = Math.min(maxPatience, 2 * this.#patience)
+    })
+  }
+}

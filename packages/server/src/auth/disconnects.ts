@@ -1,0 +1,83 @@
+/**
+ * Ends the connections of an end user on all servers. The store has a numbered log of the last such users, which each
+ * server follows with one waiting transaction. So a connection costs no read.
+ */
+import type { Duplex } from "node:stream"
+import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import * as DMap from "@weft/domain/DMap"
+import { inBackground } from "@weft/domain/internal"
+import type { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
+import { reserved } from "./needs.ts"
+
+const log = DMap.make(`${reserved}disconnects`, { key: Schema.Int, value: Schema.String })
+
+/** Entries that the log keeps. */
+export const logLength = 1000
+
+/** Backoff after a failure of the store, in milliseconds. */
+const retryMillis = 250
+
+type Entry = readonly [number: number, user: string]
+
+/** Joins a transaction. */
+export const disconnect = (user: string): Effect.Effect<void, StoreError, Store> =>
+  Tx.transact(
+    Effect.gen(function* () {
+      const [last = 0] = yield* log.keys({ reverse: true, limit: 1 })
+      yield* log.set(last + 1, user)
+      yield* log.remove(last + 1 - logLength)
+    })
+  )
+
+type IsEnded = (user: string) => boolean
+
+/** Waits until the log ends with another entry than `seen`. */
+const newsAfter = Effect.fnUntraced(function* (seen: Entry | undefined) {
+  const [last] = yield* log.entries({ reverse: true, limit: 1 })
+  yield* Tx.check(!Equal.equals(last, seen))
+  const entries = yield* log.entries({ from: seen?.[0] ?? 0 })
+  const users = new Set(entries.slice(seen === undefined ? 0 : 1).map(([, user]) => user))
+  // After a long outage or a restore, the server can't tell whom it has missed. So all users must log in again.
+  const isComplete = seen === undefined ? entries[0]?.[0] === 1 : Equal.equals(entries[0], seen)
+  const isEnded: IsEnded = (user) => !isComplete || users.has(user)
+  return { last, isEnded }
+})
+
+/**
+ * Call it before `authenticate`, and its result with the user. That closes the socket at once if the user was disconnected
+ * in between, because `authenticate` may have read a session that has ended since.
+ */
+export type WatchSocket = (socket: Duplex) => (user: string | undefined) => void
+
+/** Follows the log until the scope ends. Its first read counts as news, which can cost an early client one more login. */
+export const followDisconnects: Effect.Effect<WatchSocket, never, Store | Scope.Scope> = Effect.gen(function* () {
+  const listeners = new Map<Duplex, (isEnded: IsEnded) => void>()
+  let seen: Entry | undefined
+  const news = Tx.transactWith(
+    Effect.suspend(() => newsAfter(seen)),
+    { label: log.name }
+  )
+  const next = Effect.map(news, ({ isEnded, last }) => {
+    seen = last
+    for (const listener of listeners.values()) listener(isEnded)
+  })
+  yield* Effect.forkScoped(inBackground(Effect.forever(Effect.retry(next, Schedule.spaced(retryMillis)))))
+  return (socket) => {
+    if (socket.destroyed) return () => {}
+    const meanwhile: Array<IsEnded> = []
+    listeners.set(socket, (isEnded) => meanwhile.push(isEnded))
+    socket.once("close", () => listeners.delete(socket))
+    return (user) => {
+      if (user === undefined || socket.destroyed) return void listeners.delete(socket)
+      const listener = (isEnded: IsEnded) => void (isEnded(user) && socket.destroy())
+      listeners.set(socket, listener)
+      for (const isEnded of meanwhile.splice(0)) listener(isEnded)
+    }
+  }
+})

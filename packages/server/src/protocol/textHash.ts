@@ -1,0 +1,22 @@
+/**
+ * Returns the length of a text and a hash of 64 bits. A page must name the results that it has while it opens a stream,
+ * and Web Crypto is asynchronous, and missing without HTTPS. This hash is no cryptographic one. So `salt` must be random,
+ * and unknown to the writers of the text.
+ */
+export const textHash = (salt: string, text: string): string => {
+  let [low, high] = [1, 2]
+  for (const part of [salt, text]) {
+    for (let i = 0; i < part.length; i++) {
+      low = mix(low ^ part.charCodeAt(i)) + high
+      high = mix(high ^ low)
+    }
+  }
+  return `${text.length} ${low >>> 0} ${high >>> 0}`
+}
+
+/** The finalizer of MurmurHash3. */
+const mix = (word: number): number => {
+  const first = Math.imul(word ^ (word >>> 16), 0x85ebca6b)
+  const second = Math.imul(first ^ (first >>> 13), 0xc2b2ae35)
+  return second ^ (second >>> 16)
+}

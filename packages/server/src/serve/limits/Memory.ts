@@ -1,0 +1,176 @@
+/**
+ * Bounds the memory that all pages of a server take together. Each connection has an account for all that it causes: its
+ * calls, its messages in both directions, and the results of its live queries. `Workload` refuses the next call instead,
+ * but a result or a response has its size only afterwards, and the next caller is rarely the greedy one.
+ *
+ * While there is capacity, anyone may use it. Beyond `maxClientBytes`, the server takes the user who has the most, that
+ * user's address with the most, and closes its largest connection. All visitors without a login are one user.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { wholeOption } from "@weft/domain/extension"
+
+export interface MemoryLimits {
+  /**
+   * Bytes of memory for all WebSockets together, with their calls, messages and live results. Beyond it, the user with the
+   * most loses its largest connection. Default: a quarter of the heap's limit.
+   */
+  readonly maxClientBytes?: number | undefined
+  /**
+   * Bytes of memory for the live results of one connection, with the data that they have read. A query beyond it fails
+   * with `LimitExceeded`. Default: a quarter of `maxClientBytes`, and at most 64 MiB.
+   */
+  readonly maxLiveBytes?: number | undefined
+}
+
+/** What several connections may hold, such as the result of a shared query. Its size never changes. */
+export interface Shared {
+  readonly bytes: number
+}
+
+/** The memory of the server, a user, an address or a connection. Each counts a shared thing once. */
+class Share {
+  bytes = 0
+  readonly parts = new Map<string | Account, Share>()
+  /** How often each thing is held: by a connection itself, or else by parts. */
+  readonly #held = new Map<Shared, number>()
+  readonly #parent: Share | undefined
+  readonly #key: string | Account
+
+  constructor(parent?: Share, key: string | Account = "") {
+    this.#parent = parent
+    this.#key = key
+    parent?.parts.set(key, this)
+  }
+
+  part(key: string | Account): Share {
+    return this.parts.get(key) ?? new Share(this, key)
+  }
+
+  add(bytes: number): void {
+    this.bytes += bytes
+    this.#parent?.add(bytes)
+  }
+
+  hold(thing: Shared, times: number): void {
+    const before = this.#held.get(thing) ?? 0
+    const after = before + times
+    if (after === 0) this.#held.delete(thing)
+    else this.#held.set(thing, after)
+    if (before > 0 && after > 0) return
+    this.bytes += Math.sign(times) * thing.bytes
+    this.#parent?.hold(thing, Math.sign(times))
+  }
+
+  /** Of equal connections, this is the newest. So the older ones get their responses in the end. */
+  get largest(): Account {
+    if (typeof this.#key !== "string") return this.#key
+    return this.parts.values().reduce((most, part) => (part.bytes >= most.bytes ? part : most)).largest
+  }
+
+  remove(): void {
+    for (const [thing, times] of this.#held) this.hold(thing, -times)
+    this.add(-this.bytes)
+    this.#parent?.parts.delete(this.#key)
+    if (this.#parent?.parts.size === 0) this.#parent.remove()
+  }
+}
+
+/** Pages import the handlers of a server, and their bundlers would refuse an import of `node:v8`. */
+const heapBytes = (): number => process.getBuiltinModule("node:v8").getHeapStatistics().heap_size_limit
+
+export class Memory {
+  readonly limits: { readonly [Name in keyof MemoryLimits]-?: number }
+  readonly total = new Share()
+
+  /** Throws `RangeError` if a limit is no whole number. */
+  constructor({ maxClientBytes = Math.ceil(heapBytes() / 4), maxLiveBytes }: MemoryLimits) {
+    this.limits = {
+      maxClientBytes: wholeOption("maxClientBytes", maxClientBytes, 1),
+      maxLiveBytes: wholeOption("maxLiveBytes", maxLiveBytes ?? Math.min(Math.ceil(maxClientBytes / 4), 2 ** 26), 1)
+    }
+  }
+}
+
+/** No user has this name. It has all connections until their handshakes have ended. */
+export const unauthenticated = "\0unauthenticated"
+
+/** The memory of one connection. Any growth may evict this account or others. A closed account counts nothing. */
+export class Account {
+  /** The part that counts towards `maxLiveBytes`. `KeptResult` keeps it. */
+  liveBytes = 0
+  readonly memory: Memory
+  readonly #onEviction: (why: string) => void
+  readonly #calls = new Set<{ interruptUnsafe(): void }>()
+  #share: Share | undefined
+
+  /** `onEviction` must end the connection. It is called in the middle of the work of any connection. */
+  constructor(memory: Memory, address: string, onEviction: (why: string) => void) {
+    this.memory = memory
+    this.#onEviction = onEviction
+    this.#share = memory.total.part(unauthenticated).part(address).part(this)
+  }
+
+  get isClosed(): boolean {
+    return this.#share === undefined
+  }
+
+  /** Call it before the account holds anything shared. `undefined` is the administrator. */
+  assignTo(user: string | undefined, address: string): void {
+    if (this.#share === undefined) return
+    const { bytes } = this.#share
+    this.#share.remove()
+    const ofUser = this.memory.total.part(user ?? "")
+    this.#share = ofUser.part(address).part(this)
+    this.#share.add(bytes)
+  }
+
+  /** A negative number gives bytes back. */
+  add(bytes: number): void {
+    this.#share?.add(bytes)
+    this.#evictExcess()
+  }
+
+  replace(before: Shared | undefined, after: Shared | undefined): void {
+    if (before === after) return
+    if (before !== undefined) this.#share?.hold(before, -1)
+    if (after !== undefined) this.#share?.hold(after, 1)
+    this.#evictExcess()
+  }
+
+  /** Counts bytes while a call runs. An eviction interrupts the call. */
+  during<A, E, R>(bytes: number, call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    return Effect.withFiber((fiber) => {
+      const counted = Effect.suspend(() => {
+        this.#calls.add(fiber)
+        this.add(bytes)
+        return this.isClosed ? Effect.interrupt : call
+      })
+      return Effect.onExitPrimitive(counted, () => void (this.#calls.delete(fiber) && this.add(-bytes)))
+    })
+  }
+
+  /** Idempotent. */
+  close(): void {
+    this.#share?.remove()
+    this.#share = undefined
+    // The end of a socket reaches its calls only after the server has read all other sockets. By then, these could have
+    // taken the same memory many times over.
+    queueMicrotask(() => this.#calls.forEach((call) => call.interruptUnsafe()))
+  }
+
+  #evictExcess(): void {
+    const { limits, total } = this.memory
+    while (total.bytes > limits.maxClientBytes) {
+      const { largest } = total
+      const why = `clients took more than ${limits.maxClientBytes} bytes of memory (maxClientBytes). The user with the most has lost a connection of ${largest.#share!.bytes} bytes`
+      largest.close()
+      largest.#onEviction(why)
+    }
+  }
+}
+
+/** The account of the present connection, if it is one of Weft's own WebSockets. */
+export const CurrentAccount = Context.Reference<Account | undefined>("@weft/server/CurrentAccount", {
+  defaultValue: () => undefined
+})

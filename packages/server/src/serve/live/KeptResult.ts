@@ -1,0 +1,64 @@
+/** Counts what the server keeps for one live query of one client. */
+import { limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Wanted } from "../../protocol/liveFrames.ts"
+import type { Account, Shared } from "../limits/Memory.ts"
+
+/** A subscription with its fibers, and a query that it shares with no other. */
+const subscriptionBytes = 12 * 1024
+
+/** A payload is kept as JSON, in keys, and decoded. */
+const bytesPerCharacter = 16
+
+/** `bytes` are those of its read set. */
+interface Result extends Shared {
+  readonly text: Shared | undefined
+}
+
+const bytesOf = (result: Result | undefined): number => (result?.bytes ?? 0) + (result?.text?.bytes ?? 0)
+
+export class KeptResult {
+  readonly #account: Account
+  readonly #ownBytes: number
+  #newest: Result | undefined
+  #sent: Shared | undefined
+
+  constructor(account: Account, { payload, tag }: Wanted) {
+    this.#account = account
+    this.#ownBytes = subscriptionBytes + bytesPerCharacter * (payload.length + tag.length)
+    account.add(this.#ownBytes)
+  }
+
+  /** Counts the newest result of the query, or returns why the connection may not have it. */
+  setNewest(result: Result | undefined): StoreError | undefined {
+    const [account, before] = [this.#account, this.#newest]
+    const { maxLiveBytes } = account.memory.limits
+    const liveBytes = account.liveBytes + bytesOf(result) - bytesOf(before)
+    if (liveBytes > maxLiveBytes) return tooLarge(maxLiveBytes)
+    account.liveBytes = liveBytes
+    this.#newest = result
+    account.replace(before, result)
+    account.replace(before?.text, result?.text)
+    return undefined
+  }
+
+  /** Counts the text that the client has. The next patch needs it, even if a slow client keeps it for long. */
+  setSent(text: Shared | undefined): void {
+    this.#account.replace(this.#sent, text)
+    this.#sent = text
+  }
+
+  /** Call it once. */
+  release(): void {
+    this.setNewest(undefined)
+    this.setSent(undefined)
+    this.#account.add(-this.#ownBytes)
+  }
+}
+
+/** The actual size could tell of data that the query has read, and does not show. */
+const tooLarge = (max: number): StoreError =>
+  limitExceeded(
+    `With this query, the live results of the connection would take more than ${max} bytes on the server (maxLiveBytes). Only this query has ended. Follow fewer queries, read with a limit, or raise maxLiveBytes`,
+    { limit: "maxLiveBytes", max, actual: max + 1 }
+  )

@@ -1,0 +1,74 @@
+/** Counts the messages that wait in a WebSocket, in both directions, in the account of its connection. */
+import { Duplex, type DuplexOptions } from "node:stream"
+import type { Account } from "../limits/Memory.ts"
+
+/** What a message takes in memory beside its bytes. */
+const messageBytes = 256
+
+/** The account is exact to so many bytes. Most messages are smaller, and then cost no work. */
+const stepBytes = 16 * 1024
+
+/** An incoming byte may take two in a string. An outgoing one may be copied once, to join it with others. */
+const bytesOf = (length: number): number => messageBytes + 2 * length
+
+export class CountedStream extends Duplex {
+  readonly #account: Account
+  /** Bytes that have arrived and that the server has not read. */
+  #unread = 0
+  /** Bytes of a line whose end has not arrived. The parser keeps them. */
+  #unfinished = 0
+  #unsent = 0
+  /** What was unsent at the end of a turn of the event loop. */
+  #stuck = 0
+  #counted = 0
+  #isScheduled = false
+
+  constructor(account: Account, options: DuplexOptions) {
+    super(options)
+    this.#account = account
+  }
+
+  override push(message: Buffer): boolean {
+    const end = message.lastIndexOf("\n")
+    this.#unfinished = (end < 0 ? this.#unfinished : 0) + bytesOf(message.length - end - 1)
+    this.#unread += bytesOf(message.length)
+    this.#count()
+    return super.push(message)
+  }
+
+  override read(size?: number): unknown {
+    const bytes: unknown = super.read(size)
+    if (this.readableLength === 0) this.#unread = 0
+    this.#count()
+    return bytes
+  }
+
+  /** No writer of a connection passes a callback. */
+  override write(message: Uint8Array | string): boolean {
+    const bytes = bytesOf(Buffer.byteLength(message))
+    this.#unsent += bytes
+    this.#countUnsentSoon()
+    return super.write(message, () => {
+      this.#unsent -= bytes
+      this.#countUnsentSoon()
+    })
+  }
+
+  #count(): void {
+    const growth = this.#unread + this.#unfinished + this.#stuck - this.#counted
+    if (Math.abs(growth) < stepBytes) return
+    this.#counted += growth
+    this.#account.add(growth)
+  }
+
+  /** One commit may send a large frame to each of thousands of pages. Only what the network does not take at once counts. */
+  #countUnsentSoon(): void {
+    if (this.#isScheduled || Math.abs(this.#unsent - this.#stuck) < stepBytes) return
+    this.#isScheduled = true
+    setImmediate(() => {
+      this.#isScheduled = false
+      this.#stuck = this.#unsent
+      this.#count()
+    })
+  }
+}
