@@ -16,22 +16,50 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
 import { checkFeatures, liveQuery, readOnly } from "@weft/domain/internal"
+import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import type { ServerQuery } from "./collections/query.ts"
-import type { Options } from "./collections/serverFunction.ts"
+import type { Options as CommonOptions } from "./collections/serverFunction.ts"
 import { wire } from "./protocol/Wire.ts"
 
 export type { Query, RemoteQuery, ServerQuery } from "./collections/query.ts"
-export type { Options } from "./collections/serverFunction.ts"
+
+/** The options of `make`. `RA`: the services of `authorize`. */
+export interface Options<
+  F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint,
+  R,
+  Id,
+  RA = R
+> extends CommonOptions<F, S, ES, R, Id> {
+  /**
+   * Decides whether the caller may have the result, at the same version of the store. Return `true` to admit the caller.
+   * Return `false` for `Denied`, or fail with the declared `error`. It may only read.
+   *
+   * Ask for the identity here instead of in `run`, and all admitted readers share one run. For a live query, it runs for
+   * each reader, and again only when something that it has read changes.
+   */
+  readonly authorize?:
+    | ((payload: NoInfer<Schema.Struct.Type<F>>) => Effect.Effect<boolean, NoInfer<ES["Type"]> | StoreError, RA>)
+    | undefined
+}
+
+/** Code without types may return an `Option`, or nothing. So only `true` admits. */
+const requireTrue = (name: string, verdict: unknown): Effect.Effect<void, StoreError> => {
+  if (verdict === true) return Effect.void
+  const message = `The query ${JSON.stringify(name)} does not authorize this caller for this payload. It gives no result. Ask for access to the data`
+  return Effect.fail(denied(message, { code: "MissingRight" }))
+}
 
 /**
  * Makes a query. A user needs its name among the `functions` of `Rights.rights`, and no right to the collections that it
  * reads. A stream ends with `Denied` when the user loses the right, and has no result from after that.
  *
- * - Errors: the declared `error`, or `StoreError` as for a transaction. `Denied` without the right.
- *   `InvalidInput` if `run` writes.
+ * - Errors: the declared `error`, or `StoreError` as for a transaction. `Denied` without the right, or if `authorize`
+ *   returns `false`. `InvalidInput` if `run` writes.
  * - Conflicts: none for others, because it only reads.
  * - Cost: the reads of `run` on the server. `live` repeats them after each change of what it has read.
  *   Clients with the same payload share that run, unless it reads their identity.
@@ -41,20 +69,29 @@ export const make = <
   S extends Schema.Constraint,
   ES extends Schema.Constraint = Schema.Never,
   R = never,
-  Id = Store
+  Id = Store,
+  RA = never
 >(
   name: string,
-  options: Options<F, S, ES, R, Id>
-): ServerQuery<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R, Id>> => {
-  checkFeatures("ServerQuery.make", options, [])
-  const { error, payload, run, store: given, success } = options
+  options: Options<F, S, ES, R, Id, RA>
+): ServerQuery<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R | RA, Id>> => {
+  checkFeatures("ServerQuery.make", options, ["authorize"])
+  const { authorize: decide, error, payload, run, store: given, success } = options
   type Input = Schema.Struct.Type<F>
   const store: StoreKey<any> = given ?? Store
   const body = (input: Input) => Effect.suspend(() => run(input))
+  const authorize =
+    decide &&
+    ((input: Input) =>
+      Effect.flatMap(
+        Effect.suspend(() => decide(input)),
+        (verdict) => requireTrue(name, verdict)
+      ))
+  const whole = (input: Input) => Effect.andThen(authorize?.(input) ?? Effect.void, body(input))
   const call = (input: Input): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
-    Tx.transactWith(readOnly(body(input), name), { label: name, store })
+    Tx.transactWith(readOnly(whole(input), name), { label: name, store })
   const equivalence = Schema.toEquivalence(wire<S["Type"]>(success))
   const live = (input: Input): Stream.Stream<S["Type"], ES["Type"] | StoreError, any> =>
-    Stream.map(liveQuery(body(input), store, { equivalence, label: name }), ({ value }) => value)
-  return Object.assign(call, { live, "~serverQuery": { name, store, payload, success, error, body } })
+    Stream.map(liveQuery(whole(input), store, { equivalence, label: name }), ({ value }) => value)
+  return Object.assign(call, { live, "~serverQuery": { name, store, payload, success, error, body, authorize } })
 }

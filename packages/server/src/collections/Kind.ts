@@ -202,8 +202,10 @@ export interface Stub<T> {
 /** A query, as a server runs it for live readers. */
 export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" | "payload" | "success"> {
   readonly name: string
-  /** The body of its transaction. */
+  /** The body of its transaction, without `authorize`. */
   readonly body: (payload: P) => Effect.Effect<A, E | StoreError, any>
+  /** Fails unless the caller may have the result of `body` at the same version. */
+  readonly authorize?: ((payload: P) => Effect.Effect<void, E | StoreError, any>) | undefined
 }
 
 /** One member of a record, as RPC sees it. */

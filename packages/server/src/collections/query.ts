@@ -102,7 +102,7 @@ export const queryMember = (declaration: Declaration, local?: AnyQuery): Member 
   need: "function",
   store: declaration.store,
   table: queryTable(local!, declaration),
-  query: { ...declaration, body: (payload) => local!["~serverQuery"].body(payload) },
+  query: local?.["~serverQuery"] ?? { ...declaration, body: () => Effect.never },
   client: (stub, tag) => queryHandle(stub, tag, declaration)
 })
 

@@ -5,7 +5,7 @@ import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { requireRights } from "../../auth/permitted.ts"
-import { Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
+import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../../protocol/liveFrames.ts"
 import { protocolError } from "../../protocol/protocolError.ts"
@@ -150,7 +150,7 @@ export class LiveQueries {
       present,
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
       checkOf: ({ name }) =>
-        caller._tag === "Administrator"
+        caller._tag === "Administrator" || isGranted(caller, [{ kind: "function", name }])
           ? undefined
           : Effect.catch(requireRights([{ kind: "function", name }]), this.#failForCaller),
       admit: ({ payload, tag }, follow) => {
@@ -184,7 +184,11 @@ export class LiveQueries {
   #admitted(served: ServedQuery, payload: string, call: Call, follow: Parameters<Surroundings["admit"]>[1]) {
     const { label, name } = served
     const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
-    const followed = Effect.flatMap(served.bodyOf(payload), (body) => follow(served, body))
+    const followed = Effect.flatMap(served.bodyOf(payload), (body) =>
+      Effect.flatMap(served.authorization?.bodyOf(payload) ?? Effect.undefined, (authorize) =>
+        follow(served, body, authorize)
+      )
+    )
     // A wrong payload is about the caller, so its error passes the redaction as a result.
     const guarded = this.#guard.call(label, target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))

@@ -16,6 +16,7 @@ import {
   maxLiveQueries,
   type Opening,
   type Update,
+  valueMark,
   type Wanted
 } from "../../protocol/liveFrames.ts"
 import { agree, type Agreement } from "./agreement.ts"
@@ -35,7 +36,7 @@ export interface Surroundings {
   /** Runs `follow` in a fiber of its own, for as long as the user has the right. It counts as a call that waits. */
   readonly admit: (
     wanted: Wanted,
-    follow: (served: ServedQuery, body: Body) => Effect.Effect<never>
+    follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
   ) => Fiber.Fiber<never, StoreError>
   /** Returns the query with a key. `isPersonal`: it is to run for this reader alone. */
   readonly join: (follower: Follower, key: string, served: ServedQuery, body: Body, isPersonal: boolean) => SharedQuery
@@ -52,12 +53,15 @@ class Subscription implements Follower {
   readonly user: string | undefined
   readonly inTurn: Follower["inTurn"]
   readonly wake: () => void
-  /** Opens when there is a `query` or a `refusal`. */
+  /** Opens when there is a `query`, an `authorization` or a `refusal`. */
   readonly admitted = Latch.makeUnsafe()
   fiber: Fiber.Fiber<unknown, unknown> | undefined
+  /** A reader that `authorization` refuses has none, so it causes no runs. */
   query: SharedQuery | undefined
-  /** Replaces `query` by one that runs for this reader alone. */
-  runAlone: (() => void) | undefined
+  /** The step `authorize` of the query, which runs for this reader alone. */
+  authorization: SharedQuery | undefined
+  /** Sets `query`. If it has one, which has asked for the identity, the new one runs for this reader alone. */
+  join: (() => void) | undefined
   refusal: StoreError | undefined
   /** What the client has, and whether it takes that for the result at the version of its last frame. */
   text: ResultText | undefined
@@ -82,11 +86,34 @@ class Subscription implements Follower {
     return isSame ? [this.id, Number(isCurrent)] : [this.id, Number(isCurrent), ...text.patchFrom(earlier)]
   }
 
-  updateBy({ behind, results, version }: Agreement): Update | undefined {
-    const result = results.get(this.query!)
+  /** Whether the newest result of `authorization` admits the reader. It may be behind. */
+  isAuthorized({ results }: Agreement): boolean {
+    return this.authorization !== undefined && results.get(this.authorization)?.text?.mark === valueMark
+  }
+
+  mustJoin(agreement: Agreement): boolean {
+    return this.query?.readsIdentity ?? this.isAuthorized(agreement)
+  }
+
+  /** Returns the query whose result the client may have, if any. */
+  sourceIn(agreement: Agreement): SharedQuery | undefined {
+    const { authorization, query } = this
+    if (authorization === undefined) return query
+    if (!this.isAuthorized(agreement)) return authorization
+    const { behind, results } = agreement
+    // The result of a late run may be from before the reader was admitted.
+    const isTooOld = (results.get(query!)?.until ?? -1) < results.get(authorization)!.from
+    return isTooOld || behind.includes(authorization) ? undefined : query
+  }
+
+  updateBy(agreement: Agreement): Update | undefined {
+    if (this.query === undefined && this.authorization === undefined) return undefined
+    const { behind, results, version } = agreement
+    const source = this.sourceIn(agreement)
+    const result = source && results.get(source)
     const minVersion = (this.minVersion ??= version)
     if (result === undefined) return this.update(undefined, false)
-    const holds = !behind.includes(this.query!)
+    const holds = !behind.includes(source!)
     if (!holds && result.until < minVersion) return this.update(undefined, false)
     this.minVersion = holds ? version : result.until
     return this.update(result.text, holds && result.text !== undefined)
@@ -182,6 +209,13 @@ export class Reader implements Holder {
   }
 
   #leave(subscription: Subscription): void {
+    const { authorization } = subscription
+    subscription.authorization = undefined
+    this.#leaveQuery(subscription)
+    if (authorization !== undefined) this.#around.leave(subscription, authorization)
+  }
+
+  #leaveQuery(subscription: Subscription): void {
     const { query } = subscription
     subscription.query = undefined
     if (query !== undefined) this.#around.leave(subscription, query)
@@ -192,15 +226,23 @@ export class Reader implements Holder {
     const subscription = new Subscription(wanted.id, this.#around, this.#wake)
     this.#subscriptions.set(wanted.id, subscription)
     const isWanted = () => this.#subscriptions.get(wanted.id) === subscription
-    const follow = (served: ServedQuery, body: Body) => {
+    const follow = (served: ServedQuery, body: Body, authorize: Body | undefined) => {
       const key = JSON.stringify([wanted.tag, wanted.payload])
-      const join = (isPersonal: boolean) => this.#around.join(subscription, key, served, body, isPersonal)
       if (!isWanted()) return Effect.never
-      subscription.query = join(false)
-      subscription.runAlone = () => {
-        this.#leave(subscription)
-        subscription.query = join(true)
+      subscription.join = () => {
+        const isPersonal = subscription.query !== undefined
+        this.#leaveQuery(subscription)
+        if (isWanted()) subscription.query = this.#around.join(subscription, key, served, body, isPersonal)
       }
+      if (authorize === undefined) subscription.join()
+      else
+        subscription.authorization = this.#around.join(
+          subscription,
+          `authorize ${key}`,
+          served.authorization!,
+          authorize,
+          true
+        )
       return Effect.andThen(subscription.admitted.open, Effect.never)
     }
     return () => {
@@ -254,21 +296,20 @@ export class Reader implements Holder {
       const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
       this.#version = agreement.version
       if (agreement.isOutdated) this.#wake()
-      const alone = subscriptions.filter(({ query }) => query?.readsIdentity === true)
-      for (const subscription of alone) subscription.runAlone!()
-      if (alone.length > 0) continue
+      const joining = subscriptions.filter((subscription) => subscription.mustJoin(agreement))
+      for (const subscription of joining) subscription.join!()
+      if (joining.length > 0) continue
       for (const check of this.#checksOf(subscriptions, agreement)) yield* check
       if (this.calls.isHolding) yield* this.calls.untilReleased
       if (this.#failure !== undefined) return yield* this.#failure
       if (this.calls.mayBeAhead) continue
       const updates: Array<Update> = []
       for (const subscription of subscriptions) {
-        const { id, query, refusal } = subscription
+        const { authorization, id, refusal } = subscription
+        if (authorization !== undefined && !subscription.isAuthorized(agreement)) this.#leaveQuery(subscription)
         if (refusal !== undefined) this.#remove(id)
         const update =
-          refusal === undefined
-            ? query && subscription.updateBy(agreement)
-            : [id, 1, (yield* failureText(refusal)).text]
+          refusal === undefined ? subscription.updateBy(agreement) : [id, 1, (yield* failureText(refusal)).text]
         if (update !== undefined) updates.push(update)
       }
       this.#countBacklog()
@@ -284,11 +325,14 @@ export class Reader implements Holder {
   }
 
   /** The user may have lost a right with the commit that has changed a result. So the check follows the run. */
-  #checksOf(subscriptions: ReadonlyArray<Subscription>, { results }: Agreement): ReadonlyArray<Effect.Effect<void>> {
+  #checksOf(subscriptions: ReadonlyArray<Subscription>, agreement: Agreement): ReadonlyArray<Effect.Effect<void>> {
     const checks: Array<Effect.Effect<void>> = []
     for (const subscription of subscriptions) {
-      const { query, text } = subscription
-      const check = query && results.get(query)?.text !== text ? this.#around.checkOf(query.served) : undefined
+      const query = subscription.sourceIn(agreement)
+      const check =
+        query && agreement.results.get(query)?.text !== subscription.text
+          ? this.#around.checkOf(query.served)
+          : undefined
       if (check !== undefined)
         checks.push(Effect.catch(check, (error) => Effect.sync(() => this.#refuse(subscription, error))))
     }
@@ -298,7 +342,10 @@ export class Reader implements Holder {
 
 const queriesOf = (subscriptions: ReadonlyArray<Subscription>): ReadonlySet<SharedQuery> => {
   const queries = new Set<SharedQuery>()
-  for (const { query } of subscriptions) if (query !== undefined) queries.add(query)
+  for (const { authorization, query } of subscriptions) {
+    if (authorization !== undefined) queries.add(authorization)
+    if (query !== undefined) queries.add(query)
+  }
   return queries
 }
 

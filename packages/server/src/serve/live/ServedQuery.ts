@@ -37,6 +37,8 @@ export class ServedQuery {
   readonly label: string
   /** The name by which users have the right. */
   readonly name: string
+  /** The step `authorize`, as a query of its own. Any value admits the reader, and an error replaces the result. */
+  readonly authorization: ServedQuery | undefined
   readonly #query: QueryBody<unknown, unknown, unknown>
   readonly #decode: (json: string) => Effect.Effect<unknown, Schema.SchemaError>
   readonly #valueText: Encoder
@@ -47,6 +49,9 @@ export class ServedQuery {
     this.label = `${tag}.live`
     this.name = query.name
     this.#query = query
+    this.authorization =
+      query.authorize &&
+      new ServedQuery(tag, { ...query, success: Schema.Void, body: query.authorize, authorize: undefined }, hasEndUsers)
     this.#decode = Schema.decodeUnknownEffect(Schema.fromJsonString(JsonCodec.of(wire(Schema.Struct(query.payload)))))
     this.#valueText = encoderOf("result", valueMark, query.success)
     const errorText = encoderOf("error", errorMark, failuresOf(query.error))

@@ -1,0 +1,192 @@
+/** Members share the runs of a private query, and nobody gets a result of a version at which it was no member. */
+import { Cause, Effect, Exit, Latch, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import { type Backend, DCounter, DMap, Store, Tx } from "@weft/domain"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { until } from "@weft/domain/testing/until"
+import * as Collections from "../../src/Collections.ts"
+import * as Login from "../../src/Login.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { run, serve } from "../support/served.ts"
+import { world } from "./world.ts"
+
+class Banned extends Schema.TaggedError<Banned>()("Banned", {}) {}
+
+const members = DMap.make("members", { key: Schema.String, value: Schema.Boolean })
+const edits = DCounter.make("edits")
+const login = Login.make({
+  authenticate: ({ token }) => Effect.succeed({ user: token! }),
+  rights: { default: { functions: ["*"] } }
+})
+
+/** One commit changes both a membership and the result. */
+const edit = (user: string, isMember: boolean) =>
+  Tx.transact(Effect.andThen(isMember ? members.set(user, true) : Effect.asVoid(members.remove(user)), edits.add(1)))
+
+const textOf = (exit: Exit.Exit<unknown, unknown>) => {
+  if (Exit.isSuccess(exit)) return exit.value
+  const error: any = Cause.squash(exit.cause)
+  return error.reason?._tag ?? error._tag
+}
+
+const team = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] = {}) {
+  const counts = { runs: 0, checks: 0 }
+  const gates = { run: Latch.makeUnsafe(true), check: Latch.makeUnsafe(true) }
+  const board = ServerQuery.make("board", {
+    payload: {},
+    success: Schema.Int,
+    error: Banned,
+    authorize: Effect.fnUntraced(function* () {
+      const { user } = yield* login.identity
+      if (user === "banned") return yield* new Banned()
+      const isMember = yield* members.has(user)
+      counts.checks++
+      return yield* Effect.as(gates.check.await, isMember)
+    }),
+    run: () =>
+      Effect.tap(edits.get, () => {
+        counts.runs++
+        return gates.run.await
+      })
+  })
+  const outer = ServerQuery.make("outer", { payload: {}, success: Schema.Int, error: Banned, run: () => board({}) })
+  const made = yield* world({ board, outer }, { login, ...options })
+  const remote = Collections.remote({ board, outer })
+  const query = remote.board.with({})
+  const visit = Effect.fnUntraced(function* (user: string) {
+    const client = yield* made.client({ credentials: Effect.succeed(user) })
+    const seen: Array<unknown> = []
+    client.live.onSnapshot((snapshot) => {
+      const exit = snapshot.latest(query)
+      if (exit !== undefined && textOf(exit) !== seen.at(-1)) seen.push(textOf(exit))
+    })
+    yield* client.follow(query)
+    const untilBlocked = until(() => client.live.snapshot().get(query) === undefined)
+    return { ...client, seen, untilBlocked, shows: (last: unknown) => until(() => seen.at(-1) === last) }
+  })
+  return { ...made, board, counts, gates, remote, visit }
+})
+
+const places = {
+  "in memory": Effect.succeed({}),
+  "far away": Effect.succeed({ viewOf: (store: Backend["Service"]) => FarStore.remote(store) }),
+  "behind a read cache": Effect.map(serve({}), (port) => ({
+    open: RemoteStore.layer({ url: `weft://127.0.0.1:${port}` })
+  }))
+}
+
+it.each(Object.entries(places))("a write runs a private query once, and checks no member again: %s", (_, place) =>
+  run(
+    Effect.gen(function* () {
+      const { counts, local, visit } = yield* team(yield* place)
+      const users = ["ada", "bob", "cy", "dee"]
+      for (const user of users) yield* local(edit(user, true))
+      const readers = yield* Effect.forEach(users, visit)
+      Object.assign(counts, { runs: 0, checks: 0 })
+      for (let n = 5; n < 15; n++) {
+        yield* local(edits.add(1))
+        for (const { shows } of readers) yield* shows(n)
+      }
+      expect(counts).toEqual({ runs: 10, checks: 0 })
+    })
+  )
+)
+
+const seed = Prng.chooseSeed()
+
+it.each(Object.entries(places))(
+  `a reader gets only versions at which it is a member: %s (WEFT_SEED=${seed})`,
+  (_, place) =>
+    run(
+      Effect.gen(function* () {
+        const random = Prng.make(seed)
+        const { local, visit } = yield* team(yield* place)
+        const users = ["ada", "bob", "cy"]
+        const readers = yield* Effect.forEach(users, visit)
+        const history = [users.map(() => false)]
+        const settle = Effect.forEach(readers, ({ shows }, i) =>
+          shows(history.at(-1)![i] ? history.length - 1 : "Denied")
+        )
+        for (let step = 0; step < (isFullScale ? 2000 : 60); step++) {
+          const [i, isMember] = [random.below(users.length), random.chance(0.6)]
+          history.push(history.at(-1)!.with(i, isMember))
+          yield* local(edit(users[i]!, isMember))
+          if (random.chance(0.03)) yield* readers[i]!.failOver
+          yield* random.chance(0.3) ? settle : Effect.yieldNow
+        }
+        yield* settle
+        for (const [i, { seen }] of readers.entries())
+          expect(seen.filter((n) => n !== "Denied" && !history[Number(n)]?.[i])).toEqual([])
+      })
+    )
+)
+
+it("a refused reader causes no runs", () =>
+  run(
+    Effect.gen(function* () {
+      const { counts, local, visit } = yield* team()
+      const { shows } = yield* visit("ada")
+      expect(counts.runs).toBe(0)
+      yield* Effect.andThen(local(edit("ada", true)), shows(1))
+      yield* Effect.andThen(local(members.remove("ada")), shows("Denied"))
+      counts.runs = 0
+      yield* Effect.andThen(local(edits.add(1)), visit("bob"))
+      expect(counts.runs).toBe(0)
+    })
+  ))
+
+it("a check that is late admits no newer result", () =>
+  run(
+    Effect.gen(function* () {
+      const { gates, holdEnds, local, visit } = yield* team()
+      yield* local(edit("ada", true))
+      const { seen, shows, untilBlocked } = yield* visit("ada")
+      yield* Effect.all([gates.check.close, local(edit("ada", false)), holdEnds.open, untilBlocked])
+      yield* Effect.andThen(gates.check.open, shows("Denied"))
+      expect(seen).toEqual([1, "Denied"])
+    })
+  ))
+
+it("a new member does not get the earlier result of a query that is late", () =>
+  run(
+    Effect.gen(function* () {
+      const { gates, holdEnds, local, visit } = yield* team()
+      yield* local(edit("ada", true))
+      yield* visit("ada")
+      const { seen, shows, untilBlocked } = yield* visit("bob")
+      yield* Effect.all([gates.run.close, local(edit("bob", true)), holdEnds.open, untilBlocked])
+      yield* Effect.andThen(gates.run.open, shows(2))
+      expect(seen).toEqual(["Denied", 2])
+    })
+  ))
+
+it("every way to call a query authorizes its caller", () =>
+  run(
+    Effect.gen(function* () {
+      const { board, local, remote, visit } = yield* team()
+      yield* local(edit("ada", true))
+      const first = <E, R>(stream: Stream.Stream<number, E, R>) =>
+        Effect.map(Effect.flatten(Stream.toPull(stream)), ([n]) => n)
+      for (const [user, expected] of Object.entries({ ada: 1, bob: "Denied", banned: "Banned" })) {
+        const { use } = yield* visit(user)
+        const calls = [
+          ...[remote.board, remote.outer].flatMap((query) => [use(query({})), use(first(query.live({})))]),
+          ...[board({}), first(board.live({}))].map((call) => local(login.as({ user })(call)))
+        ]
+        for (const call of calls) expect(textOf(yield* Effect.exit(call))).toBe(expected)
+      }
+      expect(textOf(yield* Effect.exit(local(board({}))))).toBe("Unauthenticated")
+    })
+  ))
+
+it("only `true` admits, and a function refuses the option", async () => {
+  const options = { payload: {}, success: Schema.Int, run: () => edits.get, authorize: () => members.get("ada") }
+  // @ts-expect-error `Option.none()` is truthy
+  const query = ServerQuery.make("careless", options)
+  expect(textOf(await Effect.runPromiseExit(Effect.provide(query({}), Store.layerMemory)))).toBe("Denied")
+  expect(() => ServerFunction.make("careless", options)).toThrow("has no option `authorize`")
+})
