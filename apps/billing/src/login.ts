@@ -31,10 +31,11 @@ const verify = (token: string, audience: Use) =>
   )
 
 export const login = Login.make({
-  // If this fails or returns `undefined`, the visitor is not logged in.
+  // `undefined`: the visitor is not logged in. A failure would mean that the page should try again.
   authenticate: Effect.fnUntraced(function* ({ cookies }) {
-    if (cookies["login"] === undefined) return undefined
-    const { payload } = yield* verify(cookies["login"], "cookie")
+    const verified = yield* Effect.option(verify(cookies["login"] ?? "", "cookie"))
+    if (verified._tag === "None") return undefined
+    const { payload } = verified.value
     return { user: payload.sub, expiresAtMillis: payload.exp * 1000, customerId: Number(payload.sub) }
   }),
   rights: { default: { functions: ["account", "myInvoices", "pay"] } }

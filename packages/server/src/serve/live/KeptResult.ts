@@ -3,6 +3,7 @@ import { limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Wanted } from "../../protocol/liveFrames.ts"
 import type { Account, Shared } from "../limits/Memory.ts"
+import type { Result, SharedQuery } from "./SharedQuery.ts"
 
 /** A subscription with its fibers, and a query that it shares with no other. */
 const subscriptionBytes = 12 * 1024
@@ -10,17 +11,13 @@ const subscriptionBytes = 12 * 1024
 /** A payload is kept as JSON, in keys, and decoded. */
 const bytesPerCharacter = 16
 
-/** `bytes` are those of its read set. */
-interface Result extends Shared {
-  readonly text: Shared | undefined
-}
-
 const bytesOf = (result: Result | undefined): number => (result?.bytes ?? 0) + (result?.text?.bytes ?? 0)
 
 export class KeptResult {
   readonly #account: Account
   readonly #ownBytes: number
-  #newest: Result | undefined
+  /** Of the query, and of its step `authorize`. */
+  readonly #newest = new Map<SharedQuery | undefined, Result | undefined>()
   #sent: Shared | undefined
 
   constructor(account: Account, { payload, tag }: Wanted) {
@@ -30,16 +27,24 @@ export class KeptResult {
   }
 
   /** Counts the newest result of the query, or returns why the connection may not have it. */
-  setNewest(result: Result | undefined): StoreError | undefined {
-    const [account, before] = [this.#account, this.#newest]
-    const { maxLiveBytes } = account.memory.limits
-    const liveBytes = account.liveBytes + bytesOf(result) - bytesOf(before)
-    if (liveBytes > maxLiveBytes) return tooLarge(maxLiveBytes)
-    account.liveBytes = liveBytes
-    this.#newest = result
-    account.replace(before, result)
-    account.replace(before?.text, result?.text)
+  setNewest(query: SharedQuery): StoreError | undefined {
+    const [before, { result }] = [this.#newest.get(query), query]
+    const { maxLiveBytes } = this.#account.memory.limits
+    if (this.#account.liveBytes + bytesOf(result) - bytesOf(before) > maxLiveBytes) return tooLarge(maxLiveBytes)
+    this.#newest.set(query, result)
+    this.#replace(before, result)
     return undefined
+  }
+
+  drop(query: SharedQuery | undefined): void {
+    this.#replace(this.#newest.get(query), undefined)
+    this.#newest.delete(query)
+  }
+
+  #replace(before: Result | undefined, after: Result | undefined): void {
+    this.#account.liveBytes += bytesOf(after) - bytesOf(before)
+    this.#account.replace(before, after)
+    this.#account.replace(before?.text, after?.text)
   }
 
   /** Counts the text that the client has. The next patch needs it, even if a slow client keeps it for long. */
@@ -48,9 +53,8 @@ export class KeptResult {
     this.#sent = text
   }
 
-  /** Call it once. */
+  /** Call it once, after `drop`. */
   release(): void {
-    this.setNewest(undefined)
     this.setSent(undefined)
     this.#account.add(-this.#ownBytes)
   }

@@ -64,8 +64,8 @@ export interface Follower {
   readonly inTurn: (label: string) => InTurn
   /** Called when the query may have another result. */
   readonly wake: () => void
-  /** Called with each new result. The follower may leave then. */
-  readonly keep: (result: Result) => void
+  /** Called after each new result. The follower may leave then. */
+  readonly keep: (query: SharedQuery) => void
 }
 
 export interface Setting {
@@ -218,7 +218,7 @@ export class SharedQuery {
         )
         this.result = this.readsIdentity ? undefined : result
         this.#inTime = undefined
-        for (const follower of this.followers) follower.keep(result)
+        for (const follower of this.followers) follower.keep(this)
         if (!inTime.openUnsafe()) this.#wakeAll()
         if (run === undefined || this.readsIdentity) return Effect.void
         // If the wait fails, the next run shows whether that lasts.

@@ -1,0 +1,76 @@
+/** How the connection of an end user ends, and what the next one costs. In simulated time. */
+import { Clock, Effect } from "effect"
+import { expect, it } from "vitest"
+import { Tx } from "@weft/domain"
+import { logLength } from "../../src/auth/disconnects.ts"
+import { fill, posts, remote } from "../support/blog.ts"
+import { forEver, onSite } from "../support/simulatedSite.ts"
+
+const second = Effect.sleep(1000)
+
+/** Each lookup reads at its start, and takes 200 ms. */
+const sessionsOf = (...users: ReadonlyArray<string>) => {
+  const valid = new Set(users)
+  return { valid, lookUp: (user: string) => Effect.as(Effect.sleep(200), valid.has(user) ? forEver(user) : undefined) }
+}
+
+it("disconnect ends the connections of one user on all servers, if its transaction commits", () => {
+  const { lookUp, valid } = sessionsOf("ada", "bob")
+  return onSite(lookUp, function* ({ locally, login, page, serve }) {
+    yield* Effect.all([serve("one"), serve("two")])
+    const pages = [yield* page("ada"), yield* page("ada", { servers: ["two"] }), yield* page("bob")]
+    const opened = Effect.map(second, () => pages.map(({ sockets }) => sockets.length))
+    yield* second
+    yield* Effect.flip(locally(Tx.transact(Effect.andThen(login.disconnect("ada"), Effect.fail("no")))))
+    expect(yield* opened).toEqual([1, 1, 1])
+    yield* locally(login.disconnect("ada"))
+    expect(yield* opened).toEqual([2, 2, 1])
+    yield* locally(login.disconnect("bob"))
+    expect(yield* opened).toEqual([2, 2, 2])
+    valid.delete("ada")
+    yield* Effect.andThen(locally(login.disconnect("ada")), second)
+    expect(pages.map(({ state }) => state())).toEqual(["denied", "denied", "connected"])
+  })
+})
+
+it.for(["a login that is being checked", "a user whom the log has dropped"])("disconnect also ends %s", (kind) => {
+  const { lookUp, valid } = sessionsOf("ada")
+  return onSite(lookUp, function* ({ locally, login, page, serve }) {
+    yield* serve("one")
+    const { state } = yield* page("ada")
+    yield* Effect.andThen(second, second)
+    yield* locally(login.disconnect("ada"))
+    const [millis, others] = kind.includes("checked") ? [100, 0] : [1000, logLength]
+    yield* Effect.sleep(millis)
+    valid.clear()
+    const ended = Effect.andThen(login.disconnect("ada"), Effect.replicateEffect(login.disconnect("bob"), others))
+    yield* Effect.andThen(locally(Tx.transact(ended)), second)
+    expect(state()).toBe("denied")
+  })
+})
+
+it("a renewal sends no unchanged result again, and a failed lookup only delays it", () => {
+  let isDown = false
+  const lookUp = (user: string) =>
+    isDown ? Effect.fail("down") : Effect.map(Clock.currentTimeMillis, (now) => ({ user, expiresAtMillis: now + 10_000 }))
+  return onSite(lookUp, function* ({ locally, page, serve }) {
+    yield* Effect.all([serve("one"), locally(fill)])
+    const { live, sockets, state, valueOf } = yield* page("ada")
+    const [two, one] = [remote.posts.with({ from: 18 }), remote.posts.with({ from: 19 })]
+    for (const query of [two, one]) live.subscribe(query)
+    const received = () => Math.floor(sockets.reduce((sum, { bytesRead }) => sum + bytesRead, 0) / 50_000)
+    yield* Effect.sleep(15_000)
+    expect([sockets.length, received(), valueOf(two)?.length]).toEqual([3, 3, 2])
+
+    isDown = true
+    yield* Effect.sleep(10_000)
+    expect(state()).toBe("reconnecting")
+    yield* locally(posts.modify(18, (text) => text.replace("x", "y")))
+    isDown = false
+    yield* Effect.sleep(3000)
+    expect([valueOf(two), received()]).toEqual([yield* locally(posts.values({ from: 18 })), 5])
+    // A patch applies to the text that was not sent again.
+    yield* Effect.andThen(locally(posts.set(20, "new")), second)
+    expect([valueOf(one), received()]).toEqual([yield* locally(posts.values({ from: 19 })), 5])
+  })
+})
