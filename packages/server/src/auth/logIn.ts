@@ -57,7 +57,9 @@ export const logInBy = (login: Implementation<any>, refused: Refused, queue: Log
   const identityOf = (request: Request): Effect.Effect<Identity | undefined, Reason> =>
     Effect.suspend(() => login.authenticate(request) as Effect.Effect<Identity | undefined, unknown>).pipe(
       Effect.catch((error) =>
-        broken(StoreError.is(error) ? error : `it has failed with ${nameOf(error)}. For an invalid login, return undefined`)
+        broken(
+          StoreError.is(error) ? error : `it has failed with ${nameOf(error)}. For an invalid login, return undefined`
+        )
       ),
       Effect.catchDefect(broken),
       Effect.flatMap(

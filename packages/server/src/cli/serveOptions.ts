@@ -68,7 +68,10 @@ export const options = {
   maxQueueBytes: setting("max-queue-bytes", "Bytes of calls that each connection may have in flight. Default 64 MiB"),
   maxUserQueueBytes: setting("max-user-queue-bytes", "The same for all connections of a user. Default 256 MiB"),
   maxClientBytes: setting("max-client-bytes", "Bytes of memory for all WebSockets. Default: a quarter of the heap"),
-  maxLiveBytes: setting("max-live-bytes", "Bytes of memory for the live results of a connection. Default: up to 64 MiB"),
+  maxLiveBytes: setting(
+    "max-live-bytes",
+    "Bytes of memory for the live results of a connection. Default: up to 64 MiB"
+  ),
   maxSubscriptions: setting("max-subscriptions", "Streams of changes that each connection may have. Default 1,024"),
   handshakeMillis: setting("handshake-millis", "Time that a client has to say who it is. Default 10,000"),
   failoverMillis: setting(

@@ -83,7 +83,7 @@ const attempt = Effect.fnUntraced(function* <L extends Link>(
   const times = [steadyMillis(clock)]
   const connected = connect(Effect.sync(() => void times.push(steadyMillis(clock))))
   const silence = Effect.fnUntraced(function* (millis: number) {
-    for (let seen = 0; seen < times.length; ) {
+    for (let seen = 0; seen < times.length;) {
       seen = times.length
       yield* Effect.sleep(times.at(-1)! + millis - steadyMillis(clock))
     }

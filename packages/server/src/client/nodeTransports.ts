@@ -75,7 +75,10 @@ const connect = (
     // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
     socket.on("error", (cause) => resume(Effect.fail(certificateError(cause) ?? explained(cause))))
     socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
-  }).pipe(Effect.tap(heard), Effect.flatMap((socket) => Effect.map(introduce(socket, token, heard), (state) => ({ ...state, server, socket }))))
+  }).pipe(
+    Effect.tap(heard),
+    Effect.flatMap((socket) => Effect.map(introduce(socket, token, heard), (state) => ({ ...state, server, socket })))
+  )
 
 /** OpenSSL reports a server without TLS as one with a wrong version number. */
 const explained = (error: NodeJS.ErrnoException): Error =>

@@ -20,9 +20,13 @@ const listOf = <S extends Schema.Constraint>(item: S) => Schema.Array(item).chec
 const Numbers = listOf(Schema.Int)
 
 /** `tag` is the name of the query in the record, and `payload` is JSON. */
-const Wanted = Schema.Struct({ id: Schema.Int, tag: Schema.String, payload: Schema.String,
+const Wanted = Schema.Struct({
+  id: Schema.Int,
+  tag: Schema.String,
+  payload: Schema.String,
   /** The `textHash` of a result from an earlier stream, salted by the name of this one. The server does not send it again. */
-  has: Schema.optionalKey(Schema.String.check(Schema.isMaxLength(64))) })
+  has: Schema.optionalKey(Schema.String.check(Schema.isMaxLength(64)))
+})
 export type Wanted = typeof Wanted.Type
 
 const common = {

@@ -52,7 +52,9 @@ it.for(["a login that is being checked", "a user whom the log has dropped"])("di
 it("a renewal sends no unchanged result again, and a failed lookup only delays it", () => {
   let isDown = false
   const lookUp = (user: string) =>
-    isDown ? Effect.fail("down") : Effect.map(Clock.currentTimeMillis, (now) => ({ user, expiresAtMillis: now + 10_000 }))
+    isDown
+      ? Effect.fail("down")
+      : Effect.map(Clock.currentTimeMillis, (now) => ({ user, expiresAtMillis: now + 10_000 }))
   return onSite(lookUp, function* ({ locally, page, serve }) {
     yield* Effect.all([serve("one"), locally(fill)])
     const { live, sockets, state, valueOf } = yield* page("ada")

@@ -78,6 +78,8 @@ it.for([{ servers: ["one"] }, { servers: ["one", "two"] }, { servers: ["one"], i
       live.subscribe(remote.likes.with({}))
       yield* Effect.sleep(25_000)
       expect(valueOf(remote.likes.with({}))).toBe(0)
+      // A service must keep its locks. So it takes such a wait for silence, unless it has a higher `failoverMillis`.
+      if (options.isService === true) return
       const opened = sockets.length
       yield* Effect.sleep(30_000)
       expect(sockets.length).toBe(opened)

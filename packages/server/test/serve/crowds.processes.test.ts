@@ -17,11 +17,23 @@ const start = Effect.fnUntraced(function* <A>(file: string, args: ReadonlyArray<
   const kill = Effect.sync(() => child.kill("SIGKILL"))
   yield* Effect.addFinalizer(() => kill)
   const ended = new Promise((resolve) => child.once("exit", resolve))
-  const died = Effect.andThen(Effect.promise(() => ended), Effect.die(new Error(`${file} has died`)))
-  const message = Effect.callback<A>((resume) => void child.once("message", (sent) => resume(Effect.succeed(sent as A))))
+  const died = Effect.andThen(
+    Effect.promise(() => ended),
+    Effect.die(new Error(`${file} has died`))
+  )
+  const message = Effect.callback<A>(
+    (resume) => void child.once("message", (sent) => resume(Effect.succeed(sent as A)))
+  )
   const next = Effect.raceFirst(message, died)
   yield* next
-  return { died, kill, figures: Effect.andThen(Effect.sync(() => child.send("")), next) }
+  return {
+    died,
+    kill,
+    figures: Effect.andThen(
+      Effect.sync(() => child.send("")),
+      next
+    )
+  }
 })
 
 const site = Effect.map(Effect.all([freePort, directory]), ([port, folder]) => ({
@@ -33,7 +45,9 @@ const millisOf = <A, E, R>(work: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.timed(work), ([time]) => Math.round(Duration.toMillis(time)))
 
 const print = (text: string, { heapBytes, residentBytes }: Figures) =>
-  process.stderr.write(`${text}; heap ${Math.round(heapBytes / 1e6)} MB, resident ${Math.round(residentBytes / 1e6)} MB\n`)
+  process.stderr.write(
+    `${text}; heap ${Math.round(heapBytes / 1e6)} MB, resident ${Math.round(residentBytes / 1e6)} MB\n`
+  )
 
 const connectionsOf: Readonly<Record<string, number>> = { "an unfinished line": 1000, "idle connections": 9000 }
 const kinds = Object.keys(greeds)

@@ -35,7 +35,9 @@ const authenticate = Effect.fnUntraced(function* ({ cookies, headers, token }: L
   const jwt = cookies["jwt"] ?? token ?? headers["x-jwt"]
   if (jwt === undefined) return undefined
   const currentDate = new Date(yield* Clock.currentTimeMillis)
-  const verified = yield* Effect.option(Effect.tryPromise(() => jwtVerify<{ roles: Array<string> }>(jwt, secret, { currentDate })))
+  const verified = yield* Effect.option(
+    Effect.tryPromise(() => jwtVerify<{ roles: Array<string> }>(jwt, secret, { currentDate }))
+  )
   if (verified._tag === "None") return undefined
   const { payload } = verified.value
   return {

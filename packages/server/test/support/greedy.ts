@@ -34,7 +34,8 @@ export const greeds = {
   "unread frames": { text: (size) => times(size, () => follow("posts", 1, () => 0)), isDeaf: true },
   "unread responses": { text: (size) => times(size, () => request("posts.call", { args: { from: 0 } })), isDeaf: true },
   "large calls that wait": {
-    text: (size) => times(Math.min(size, 40), () => request("untilPost.call", { args: { from: -1 } }, [["x".repeat(200_000), ""]]))
+    text: (size) =>
+      times(Math.min(size, 40), () => request("untilPost.call", { args: { from: -1 } }, [["x".repeat(200_000), ""]]))
   },
   "an unfinished line": { text: () => "–".repeat(330_000) },
   "idle connections": { text: () => "" }

@@ -34,7 +34,11 @@ const openPage = Effect.fnUntraced(function* (world: World, network: Network, us
     sockets.push(socket)
     // TCP and TLS take a round trip each.
     const isFirst = roundTripMillis > 0 && sockets.every((each) => each.bytesRead === 0)
-    if (isFirst) world.sim.after(2.5 * roundTripMillis, network.partition((from) => from === user))
+    if (isFirst)
+      world.sim.after(
+        2.5 * roundTripMillis,
+        network.partition((from) => from === user)
+      )
     return socket
   }
   const transport = webSocketTransport({
@@ -46,7 +50,10 @@ const openPage = Effect.fnUntraced(function* (world: World, network: Network, us
   })
   const addresses = servers.map((name) => ({ host: name, port: 80 }))
   const protocol = layerProtocol(addresses, { ...transport, page: isService ? undefined : {} })
-  const live = yield* Effect.provide(Live.client, yield* Layer.build(Layer.provide(Collections.layerRemote(blog), protocol)))
+  const live = yield* Effect.provide(
+    Live.client,
+    yield* Layer.build(Layer.provide(Collections.layerRemote(blog), protocol))
+  )
   const valueOf = <A>(query: Live.LiveQuery<A, unknown>) => {
     const exit = live.snapshot().get(query)
     return exit !== undefined && Exit.isSuccess(exit) ? exit.value : undefined

@@ -71,7 +71,13 @@ export class LiveQueries {
   readonly #failForCaller = failForCaller("live queries")
   #opened = 0
 
-  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean, memory: Memory) {
+  constructor(
+    members: Plan["members"],
+    guard: Guards,
+    context: Context.Context<never>,
+    hasEndUsers: boolean,
+    memory: Memory
+  ) {
     this.#memory = memory
     this.#guard = guard
     this.#context = Context.omit(Caller)(context)

@@ -126,7 +126,8 @@ export class ResultText {
   patchFrom(earlier: ResultText | undefined): Patch {
     if (earlier === undefined) return [this.text]
     let patch = this.#patches?.get(earlier.#number)?.deref()
-    if (patch === undefined) (this.#patches ??= new Map()).set(earlier.#number, new WeakRef((patch = this.#compare(earlier))))
+    if (patch === undefined)
+      (this.#patches ??= new Map()).set(earlier.#number, new WeakRef((patch = this.#compare(earlier))))
     return patch
   }
 

@@ -27,7 +27,11 @@ export class ConnectionSlots<Connection> {
   }
 
   /** Adds a connection. Returns `"full"` if it gets no slot, or the connection that the caller must close for it. */
-  add(user: Identity, connection: Connection, address = ""): "full" | { user: string; connection: Connection } | undefined {
+  add(
+    user: Identity,
+    connection: Connection,
+    address = ""
+  ): "full" | { user: string; connection: Connection } | undefined {
     const own = this.#byUser.get(user) ?? new Set<Connection>()
     const isFull = this.size >= this.#max
     const evicted = isFull ? this.#evictedFor(user, address) : undefined

@@ -107,7 +107,11 @@ export const listen = Effect.fnUntraced(function* (
   const defaultOrigins = (login ?? mount) !== undefined ? "same" : authenticator.needsToken ? "all" : "loopback"
   const memory = new Memory(options)
   const webSockets = options.webSockets && ({ ...options.webSockets, defaultOrigins, memory, refused } as const)
-  const logins = new LoginQueue(wholeOption("maxLogins", options.maxLogins ?? 32, 1), handshakeMillis, yield* Effect.scope)
+  const logins = new LoginQueue(
+    wholeOption("maxLogins", options.maxLogins ?? 32, 1),
+    handshakeMillis,
+    yield* Effect.scope
+  )
   const logIn = login && logInBy(login["~login"], refused, logins, options.watchSocket!)
   return admitClients(webSockets === undefined ? secured : acceptWebSockets(secured, webSockets), {
     refused,

@@ -42,7 +42,10 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
   }
 ) {
   // An `RpcServer` has one format. Each gets the connections in its own.
-  const start = Effect.fnUntraced(function* (serialization: Layer.Layer<RpcSerialization>, onRequest?: ReturnType<typeof counting>) {
+  const start = Effect.fnUntraced(function* (
+    serialization: Layer.Layer<RpcSerialization>,
+    onRequest?: ReturnType<typeof counting>
+  ) {
     const handler = yield* Deferred.make<Handler>()
     const part = SocketServer.of({
       address: server.address,
@@ -53,7 +56,12 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       Layer.succeed(SocketServer, part)
     ])
     yield* Layer.build(
-      Layer.fresh(Layer.provide(RpcServer.layer(group, { ...options, onRequest }), [protocol, Layer.succeedContext(options.handlers)]))
+      Layer.fresh(
+        Layer.provide(RpcServer.layer(group, { ...options, onRequest }), [
+          protocol,
+          Layer.succeedContext(options.handlers)
+        ])
+      )
     )
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
