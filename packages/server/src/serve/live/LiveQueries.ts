@@ -5,16 +5,16 @@ import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { requireRights } from "../../auth/permitted.ts"
-import { Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
+import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../../protocol/liveFrames.ts"
 import { protocolError } from "../../protocol/protocolError.ts"
 import { pusher } from "../../protocol/pushes.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
+import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
-import { Backlogs } from "./Backlogs.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
@@ -65,12 +65,20 @@ export class LiveQueries {
   readonly #readers = new Map<string, Reader>()
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
-  readonly #backlogs = new Backlogs()
+  /** For readers whose connections have no account: those over TCP, or over a transport of the application. */
+  readonly #memory: Memory
   /** The read of a right can fail in the store. That error travels in a frame, and not as the end of the stream. */
   readonly #failForCaller = failForCaller("live queries")
   #opened = 0
 
-  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
+  constructor(
+    members: Plan["members"],
+    guard: Guards,
+    context: Context.Context<never>,
+    hasEndUsers: boolean,
+    memory: Memory
+  ) {
+    this.#memory = memory
     this.#guard = guard
     this.#context = Context.omit(Caller)(context)
     for (const [tag, { query, store }] of members)
@@ -146,11 +154,17 @@ export class LiveQueries {
     return {
       user,
       inTurn,
-      backlogs: this.#backlogs,
+      accountOf: (onEviction) => {
+        const ofConnection = Context.get(own, CurrentAccount)
+        if (ofConnection !== undefined) return { account: ofConnection, close: () => {} }
+        const account = new Account(this.#memory, "", onEviction)
+        account.assignTo(user, "")
+        return { account, close: () => account.close() }
+      },
       present,
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
       checkOf: ({ name }) =>
-        caller._tag === "Administrator"
+        caller._tag === "Administrator" || isGranted(caller, [{ kind: "function", name }])
           ? undefined
           : Effect.catch(requireRights([{ kind: "function", name }]), this.#failForCaller),
       admit: ({ payload, tag }, follow) => {
@@ -184,7 +198,11 @@ export class LiveQueries {
   #admitted(served: ServedQuery, payload: string, call: Call, follow: Parameters<Surroundings["admit"]>[1]) {
     const { label, name } = served
     const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
-    const followed = Effect.flatMap(served.bodyOf(payload), (body) => follow(served, body))
+    const followed = Effect.flatMap(served.bodyOf(payload), (body) =>
+      Effect.flatMap(served.authorization?.bodyOf(payload) ?? Effect.undefined, (authorize) =>
+        follow(served, body, authorize)
+      )
+    )
     // A wrong payload is about the caller, so its error passes the redaction as a result.
     const guarded = this.#guard.call(label, target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
