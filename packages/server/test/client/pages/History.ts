@@ -30,7 +30,7 @@ class History implements Stage {
   readonly world: World
   readonly network: Network
   readonly cluster: Cluster
-  readonly ledger = new Ledger(() => this.cluster.machine.version)
+  readonly ledger = new Ledger(() => ({ millis: this.world.sim.elapsedMillis, version: this.cluster.machine.version }))
   readonly conditions: Conditions
   readonly #plan: Plan
   readonly #pages = new Map<number, Page>()

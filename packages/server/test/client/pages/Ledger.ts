@@ -4,6 +4,7 @@ import type { Edit, FunctionName, Payload, QueryName, Release, Row } from "./mod
 export interface Moment {
   /** Orders all events of a history. */
   readonly tick: number
+  readonly millis: number
   /** The version that the store has. */
   readonly version: number
 }
@@ -61,15 +62,15 @@ export class Ledger {
   readonly visits: Array<Visit> = []
   /** The releases that servers have had. */
   readonly releases = new Set<Release>()
-  readonly #version: () => number
+  readonly #present: () => Omit<Moment, "tick">
   #ticks = 0
 
-  constructor(version: () => number) {
-    this.#version = version
+  constructor(present: () => Omit<Moment, "tick">) {
+    this.#present = present
   }
 
   now(): Moment {
-    return { tick: this.#ticks++, version: this.#version() }
+    return { tick: this.#ticks++, ...this.#present() }
   }
 }
 

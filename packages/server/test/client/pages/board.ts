@@ -10,7 +10,7 @@ import * as Model from "./model.ts"
 
 /** What a history changes in the application. */
 export interface Conditions {
-  /** How long a query, a function or the `login` takes, in milliseconds. */
+  /** How long a query, a function, `authorize` or the `login` takes, in milliseconds. */
   readonly delays: Map<string, number>
   readonly loginMillis: number
   isLoginDown: boolean
@@ -59,6 +59,9 @@ const member = Effect.fnUntraced(function* (team: string, op = "") {
   return (yield* formerMembers.has([team, user])) ? yield* new Refused({ why: "NotMember", op }) : user
 })
 
+const authorize = ({ team }: { readonly team: string }) =>
+  member(team).pipe(Effect.andThen(delay("authorize")), Effect.as(true))
+
 /** Makes an edit within a transaction. Returns the number of the run. */
 export const apply = Effect.fnUntraced(function* (edit: Model.Edit) {
   const { id, name, op, rank, team, user } = edit
@@ -86,13 +89,17 @@ const editsOf = Effect.fnUntraced(function* (team: string) {
 const oldPayload = { op, team, id, rank }
 const oldRow = { key: Schema.String, text: Schema.String }
 
-const recordOf = (payload: typeof oldPayload, row: typeof oldRow, moreColumns: object) => {
-  const widen = (rows: ReadonlyArray<Model.Row>) => rows.map((each) => ({ ...each, ...moreColumns }))
+const recordOf = (payload: typeof oldPayload, row: typeof oldRow, isNew: boolean) => {
+  const widen = (rows: ReadonlyArray<Model.Row>) => (isNew ? rows.map((each) => ({ ...each, color: "green" })) : rows)
+  // The old release checks the membership within each query, so only the new one shares runs.
+  const guarded = isNew ? { authorize } : {}
+  const checkWithin = (team: string) => (isNew ? Effect.void : Effect.asVoid(member(team)))
   const ofRows = { payload: { team }, success: Schema.Array(Schema.Struct(row)), error: Refused }
   const query = <R>(name: string, read: (team: string) => Effect.Effect<ReadonlyArray<Model.Row>, any, R>) =>
     ServerQuery.make(name, {
       ...ofRows,
-      run: ({ team }) => Effect.andThen(member(team), read(team)).pipe(Effect.map(widen), Effect.tap(delay(name)))
+      ...guarded,
+      run: ({ team }) => Effect.andThen(checkWithin(team), read(team)).pipe(Effect.map(widen), Effect.tap(delay(name)))
     })
   const long = { payload: { millis: Schema.Int }, success: Schema.Void }
   return {
@@ -105,8 +112,9 @@ const recordOf = (payload: typeof oldPayload, row: typeof oldRow, moreColumns: o
       payload: { team, ...Paging.payload },
       success: Paging.page(Schema.Struct(row)),
       error: Refused,
+      ...guarded,
       run: Effect.fnUntraced(function* ({ team, ...span }) {
-        yield* member(team)
+        yield* checkWithin(team)
         const page = yield* tasks.by.rank.page({ ...span, prefix: [team], limit: Model.pageSize })
         yield* delay("tasks")
         return { ...page, entries: widen(page.entries.map(([, task]) => Model.rowOfTask(task))) }
@@ -149,8 +157,8 @@ const newPayload = { ...oldPayload, isPrivate: Schema.optionalKey(Schema.Boolean
 const newRow = { ...oldRow, color: Schema.optionalKey(Schema.String) }
 
 export const records = {
-  old: recordOf(oldPayload, oldRow, {}),
-  new: { ...recordOf(newPayload, newRow, { color: "green" }), pin: functionOf("pin", newPayload) }
+  old: recordOf(oldPayload, oldRow, false),
+  new: { ...recordOf(newPayload, newRow, true), pin: functionOf("pin", newPayload) }
 }
 
 export const apis = { old: Api.of(records.old), new: Api.of(records.new) }

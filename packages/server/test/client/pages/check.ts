@@ -12,6 +12,9 @@ interface Version extends State {
 
 type Versions = ReadonlyArray<Version>
 
+/** After this time without a response, a call may fail as unknown. */
+const expiryMillis = 24 * 3_600_000
+
 /** Calls that share a commit have run one after the other. */
 const commitsOf = ({ commits }: Ledger) => commits.toSorted((a, b) => a.version - b.version || a.run - b.run)
 
@@ -121,6 +124,7 @@ const isJustified = (ledger: Ledger, visit: Visit, { began, ended, name, outcome
   if (outcome === "ServerDefect") return name === "crash"
   if (outcome === "SchemaMismatch") return ledger.releases.has("old") && (name === "pin" || "isPrivate" in payload)
   if (outcome === "Unauthenticated") return visit.hadOtherCookie === true
+  if (outcome === "CommitUnknown" && ended!.millis - began.millis >= expiryMillis) return true
   if (["Closed", "CommitUnknown", "interrupted"].includes(String(outcome)))
     return visit.ended !== undefined && visit.ended.tick < ended!.tick
   // A declared error must hold at the call's place in the order of its page.

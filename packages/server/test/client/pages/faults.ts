@@ -6,8 +6,8 @@ import * as Api from "../../../src/Api.ts"
 import * as BrowserClient from "../../../src/BrowserClient.ts"
 import { OpenWebSocket } from "../../../src/client/webSocketTransport.ts"
 import type { Cluster } from "../simulation/Cluster.ts"
-import { during, isolate } from "../simulation/faults.ts"
-import { apis, type Conditions } from "./board.ts"
+import { during, hoursPass, isolate } from "../simulation/faults.ts"
+import { apis, type Conditions, login } from "./board.ts"
 import { type Edit, queryNames, type Release, users } from "./model.ts"
 import { openWebSocket, type Page, type Surroundings } from "./Page.ts"
 
@@ -37,6 +37,14 @@ const replace = (map: Map<string, number>, key: string, value: number) => () => 
   const before = map.get(key)
   map.set(key, value)
   return () => void (before === undefined ? map.delete(key) : map.set(key, before))
+}
+
+const deafen = (network: Stage["network"], host: Page["host"]) => () => {
+  const heal = network.partition((_, to) => to === host.name)
+  return () => {
+    network.cut(host)
+    heal()
+  }
 }
 
 const otherUser = ({ visit }: Page) => users.find((user) => user !== visit.user)!
@@ -70,25 +78,25 @@ const ofLinks = {
   "connection reset": ({ network }, { page }) => Effect.sync(() => network.cut(page.host)),
   "silent connection": ({ network }, { page }) => Effect.sync(() => network.silence(page.host)),
   "page partitioned": ({ network }, { lasts, page }) => during(lasts, () => network.partition(isolate(page.host.name))),
-  "responses lost": ({ network }, { lasts, page: { host } }) =>
-    during(lasts, () => {
-      const heal = network.partition((_, to) => to === host.name)
-      return () => {
-        network.cut(host)
-        heal()
-      }
-    }),
+  "responses lost": ({ network }, { lasts, page }) => during(lasts, deafen(network, page.host)),
+  "laptop closed": ({ network, world }, { choose, lasts, page: { host } }) =>
+    during(Effect.all([lasts, hoursPass(world, [choose([3, 23, 25, 100])]), Effect.sleep(500)]), deafen(network, host)),
   "requests late": ({ network }, { lasts, page, server }) =>
     during(lasts, () => network.partition((from, to) => from === page.host.name && to === server)),
   "slow link": ({ network }, { choose, lasts, page }) =>
     during(lasts, replace(network.latencies, page.host.name, choose([400, 700, 1200])))
 } satisfies Record<string, Fault>
 
+/** In milliseconds. A page goes on without a query that takes more than a second. */
+const delays = [30, 600, 1100, 2500]
+
 const ofLoad = {
   "slow query": ({ conditions }, { choose, lasts }) =>
-    during(lasts, replace(conditions.delays, choose(queryNames), choose([30, 600, 1100, 2500]))),
+    during(lasts, replace(conditions.delays, choose(queryNames), choose(delays))),
+  "slow authorization": ({ conditions }, { choose, lasts }) =>
+    during(lasts, replace(conditions.delays, "authorize", choose(delays))),
   "slow function": ({ conditions }, { choose, lasts }) =>
-    during(lasts, replace(conditions.delays, choose(["put", "rename", "remove"]), choose([30, 600, 1100, 2500]))),
+    during(lasts, replace(conditions.delays, choose(["put", "rename", "remove"]), choose(delays))),
   "store unreachable": ({ network }, { lasts }) => during(lasts, () => network.partition(isolate("store"))),
   // Another client of the same user fills a lane of the server.
   overload: ({ network, world }, { choose, millis, page, server }) => {
@@ -116,6 +124,7 @@ const ofUsers = {
       lasts,
       choose([Effect.void, stage.operate("join", "red", visit.user)])
     ]),
+  "user disconnected": (_, { page }) => login.disconnect(page.visit.user),
   "change of user": (_, { page }) => Effect.sync(() => page.logIn(otherUser(page))),
   // Before its first connection, a page can't know whose edits it has.
   "login in another tab": ({ network }, { choose, lasts, page }) =>

@@ -42,11 +42,11 @@ export const isolate = (name: string) => (from: string, to: string) => from === 
  * Three servers that idle for hours would cost more than all the rest. So all hosts stop for that time: the timers of
  * the servers are due afterwards, and those of the others have stood still.
  */
-const hoursPass = (world: World): Effect.Effect<void> =>
+export const hoursPass = (world: World, hours = [0.5, 0.9, 1.5, 2.5, 6]): Effect.Effect<void> =>
   Effect.callback((resume) => {
     const running = world.hosts.filter(({ isRunning }) => isRunning)
     for (const host of running) serverNames.includes(host.name) ? host.pause() : host.suspend()
-    world.sim.after(world.prng.pick([0.5, 0.9, 1.5, 2.5, 6]) * 3_600_000, () => {
+    world.sim.after(world.prng.pick(hours) * 3_600_000, () => {
       for (const host of running) host.wake()
       resume(Effect.void)
     })
