@@ -23,6 +23,7 @@ import { toData } from "@weft/tuplespace/internal/client"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { CatalogRpcs } from "../../packages/server/src/protocol/CatalogRpcs.ts"
 import { introduce } from "../../packages/server/src/protocol/handshake.ts"
+import { orderHeader } from "../../packages/server/src/protocol/callOrder.ts"
 import { liveHeader } from "../../packages/server/src/protocol/liveFrames.ts"
 import { MemberRpcs } from "../../packages/server/src/protocol/MemberRpcs.ts"
 import { waits } from "../../packages/server/src/protocol/Mode.ts"
@@ -173,6 +174,7 @@ const headersOf = (prng: Prng, sequence: number): ReadonlyArray<readonly [string
     [0.7, "weft-call", prng.chance(0.1) ? sharedCall : `s${prng.below(64)}:${sequence}`],
     [0.8, sessionHeader, JSON.stringify(session)],
     [0.3, liveHeader, `${sharedName} ${sequence}`],
+    [0.2, orderHeader, `${sharedName}:${sequence}:0!`],
     [0.03, fencesHeader, JSON.stringify([fence])]
   ] as const
   return all.flatMap(([chance, name, value]) =>

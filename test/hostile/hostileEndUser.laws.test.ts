@@ -73,7 +73,7 @@ const webCalls = (prng: Prng.Prng, cursors: ReadonlyArray<string | undefined>) =
   const save = () => ({ id: prng.below(4), cents: prng.pick([0, 0, 1, Number.MAX_SAFE_INTEGER]) })
   return () =>
     prng.pick<() => readonly [string, unknown]>([
-      () => [open, { ...stream(), running: [], minVersion: -1 }],
+      () => [open, { ...stream(), minVersion: -1 }],
       () => [change, { ...stream(), removed: [prng.below(20)] }],
       () => ((tag) => [`${tag}.call`, { args: argsOf(tag) }])(prng.pick(tags)),
       () => [prng.chance(0.7) ? "save.call" : prng.pick(["crash.call", "clash.call"]), save()],
@@ -101,7 +101,7 @@ const hostileRun = Effect.gen(function* () {
   yield* Effect.addFinalizer(() => Effect.forEach([...clients, control], ({ close }) => close))
   const added = Object.keys(queries).map((tag, id) => ({ id, tag, payload: "{}" }))
   const ofBob = [
-    make(open, { name: sharedName, added, answered: [], running: [], minVersion: -1 }),
+    make(open, { name: sharedName, added, answered: [], minVersion: -1 }),
     make("save.callWithKey", { idempotencyKey: sharedName, args: { id: 0, cents: 0 } }),
     make("save.call", { id: 1, cents: 0 })
   ]

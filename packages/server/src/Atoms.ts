@@ -10,6 +10,7 @@
  * const onClick = useAtomSet(like)
  * ```
  */
+import type { Exit } from "effect/Exit"
 import * as Layer from "effect/Layer"
 import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
@@ -66,6 +67,18 @@ export interface Pages<Entries> {
   readonly hasMore: boolean
 }
 
+/**
+ * A write to this atom calls a function. Its value is the state of all calls that overlap: the first failure, or else the
+ * value of the last call. It is `waiting` until all of them have ended. The `mode: "promise"` of React's hooks awaits that
+ * shared state, so use `promise` for the outcome of one call.
+ */
+export interface Mutation<P, A, E> extends Atom.Writable<AsyncResult<A, E>, P> {
+  /** Has a function that makes a call, and returns its own outcome: `const create = useAtomValue(add.promise)`. */
+  readonly promise: Atom.Atom<(payload: P) => Promise<A>>
+  /** Like `promise`, with typed errors. It never rejects. */
+  readonly promiseExit: Atom.Atom<(payload: P) => Promise<Exit<A, E>>>
+}
+
 /** The atoms of one connection. Each registry opens its own connection when it first needs one, and keeps it. */
 export interface Atoms<A extends Declarations> {
   /**
@@ -94,10 +107,11 @@ export interface Atoms<A extends Declarations> {
    * Makes an atom that calls a function with each payload that you write to it. Make it once, outside of components.
    *
    * The queries show the `optimistic` update at once. It ends in the same step in which they get the real change, or when
-   * the call fails. Neither a later call nor an unmount interrupts a call. Calls that overlap share one result: the first
-   * failure, or else the value of the last call. It is `waiting` until all of them have ended.
+   * the call fails. Neither a later call nor an unmount interrupts a call. The calls of all mutations take effect in the
+   * order in which the page has made them, and wait out outages and overload.
    *
-   * - Errors: those of the function.
+   * - Errors: those of the function. `Overloaded` beyond `maxPendingMutations`. `CommitUnknown` if a call was sent, and no
+   *   response has come for a day.
    */
   readonly mutation: <N extends Names<A, "mutation">>(
     name: N,
@@ -109,12 +123,14 @@ export interface Atoms<A extends Declarations> {
        */
       readonly idempotencyKey?: ((payload: Of<A, N>["payload"]) => string | undefined) | undefined
     }
-  ) => Atom.Writable<AsyncResult<Of<A, N>["success"], Of<A, N>["error"]>, Of<A, N>["payload"]>
+  ) => Mutation<Of<A, N>["payload"], Of<A, N>["success"], Of<A, N>["error"]>
+  /** How many calls of mutations have not ended. A reload of the page would lose those that were not sent. */
+  readonly pendingMutations: Atom.Atom<number>
   /** The state of the connection. Queries keep their results while it is `"reconnecting"`. */
   readonly connection: Atom.Atom<Snapshot["connection"]>
   /**
    * Runs the handles of `Api.remote` on the same connection. Refresh this atom after a login or a logout: the client then
-   * connects again, and forgets all results.
+   * connects again, forgets all results, and ends the pending mutations.
    */
   readonly runtime: Atom.AtomRuntime<Remote, StoreError>
 }
@@ -149,6 +165,7 @@ export const make = <const A extends Declarations>(
     query: (...key: Key) => queries(key),
     pages: (...key: Key) => lists(key),
     mutation: (name: PropertyKey, given?: MutationOptions<unknown>) => mutationAtom(view, handles[name], given),
+    pendingMutations: view.openCalls,
     connection: Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting"),
     runtime
   }

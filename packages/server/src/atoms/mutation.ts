@@ -3,7 +3,8 @@
  * show the result of the oldest call (`findings/effect-atom-concurrent-result.sh`).
  */
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as AsyncResult from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
@@ -51,18 +52,25 @@ export const mutationAtom = <P, A, E>(
   view: View,
   call: (payload: P, options: CallOptions) => Effect.Effect<A, E, Remote>,
   { idempotencyKey: keyOf, optimistic }: MutationOptions<P> = {}
-): Atom.Writable<Result<A>, P> => {
-  const send = (payload: P, key: string | undefined, client: Client, registry: AtomRegistry.AtomRegistry) => {
-    const { live, pending } = client
-    const called = call(payload, { idempotencyKey: key })
+) => {
+  const send = (payload: P, key: string | undefined, client: Client) => {
+    const { context, counts, live, pending } = client
     // After a double click, only one of the calls takes effect.
     const isRepeat = key !== undefined && [...pending].some((other) => other.handle === call && other.key === key)
-    if (optimistic === undefined || isRepeat) return called
-    const box = { updates: optimistic(payload), hasFailed: false, handle: call, key }
+    const box = { updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {}, hasFailed: false, handle: call, key }
     pending.add(box)
-    Atom.batch(() => registry.refresh(view.snapshot))
-    const sent = Effect.onError(called, () => Effect.sync(() => (box.hasFailed = true)))
-    return live.optimistic(sent, () => void pending.delete(box))
+    counts.open++
+    const called = Effect.suspend(() => call(payload, { idempotencyKey: key }))
+    const fiber = Effect.runForkWith(context)(live.mutate(called, () => void pending.delete(box)))
+    fiber.addObserver((exit) => {
+      box.hasFailed = Exit.isFailure(exit)
+      if (box.hasFailed) counts.failed++
+      counts.open--
+      client.show?.()
+    })
+    // A listener may make the next call, so this one must be in the queue by now.
+    client.show?.()
+    return Fiber.join(fiber)
   }
   const state = Atom.readable((get): State<A> => {
     // After a refresh of the runtime, the next user must not see the results of the previous one.
@@ -70,23 +78,31 @@ export const mutationAtom = <P, A, E>(
     const calls = before?.hasClient === false ? before.calls : new Calls<A>()
     return { calls, hasClient: get(view.client)._tag === "Success", registry: get.registry }
   })
-  return Atom.writable(
+  /** A write returns nothing, so it leaves its call here. */
+  let lastCall: Fiber.Fiber<A, unknown>
+  const atom = Atom.writable(
     (get) => get(state).calls.result,
-    (context, payload) => {
+    (context, payload: P) => {
       const { calls, registry } = context.get(state)
       const end = calls.start()
-      context.refreshSelf()
       const sent = Effect.suspend(() => {
         // The key may come from the state of a form, which can change while the call waits for a client.
         const key = keyOf?.(payload)
-        return Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) =>
-          Effect.provideContext(send(payload, key, client, registry), client.context)
-        )
+        return Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) => send(payload, key, client))
       })
-      Effect.runFork(sent).addObserver((exit) => {
+      const fiber = Effect.runFork(sent)
+      context.refreshSelf()
+      fiber.addObserver((exit) => {
         end(exit)
         context.refreshSelf()
       })
+      lastCall = fiber
     }
   )
+  const awaited = <B>(run: (call: Effect.Effect<A, unknown>) => Promise<B>) =>
+    Atom.readable(({ registry }) => (payload: P) => {
+      registry.set(atom, payload)
+      return run(Fiber.join(lastCall))
+    })
+  return Object.assign(atom, { promise: awaited(Effect.runPromise), promiseExit: awaited(Effect.runPromiseExit) })
 }

@@ -40,12 +40,17 @@ export interface Client {
   readonly live: Live.LiveClient
   /** In the order in which they began. */
   readonly pending: Set<Call>
+  /** How many calls have not ended, and how many have failed. */
+  readonly counts: { open: number; failed: number }
+  /** Call it after you have changed `pending` or `counts`. It is set while any atom reads them. */
+  show?: (() => void) | undefined
 }
 
 export interface View {
   readonly client: Atom.Atom<Result<Client>>
-  /** `undefined` while there is no client. Refresh it in a batch after you have added to `pending`. */
+  /** `undefined` while there is no client. */
   readonly snapshot: Atom.Atom<Live.Snapshot | undefined>
+  readonly openCalls: Atom.Atom<number>
   /** Returns an atom that shows the pending updates of the query `name` on top of its real result. */
   readonly withUpdates: <A>(
     name: PropertyKey,
@@ -65,7 +70,12 @@ const clientOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View["client"]
       if (built.waiting || built._tag === "Initial") return AsyncResult.initial(true)
       if (built._tag === "Failure") return AsyncResult.failure(built.cause)
       const context = built.value
-      const client = Effect.map(Live.client, (live): Client => ({ context, live, pending: new Set() }))
+      const client = Effect.map(Live.client, (live): Client => ({
+        context,
+        live,
+        pending: new Set(),
+        counts: { open: 0, failed: 0 }
+      }))
       return AsyncResult.fromExit(Effect.runSyncExitWith(context)(client))
     })
   )
@@ -75,11 +85,15 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
   const state = Atom.readable((get) => {
     const result = get(client)
     if (result._tag !== "Success") return undefined
-    const { live, pending } = result.value
-    const now = () => ({ snapshot: live.snapshot(), pending: [...pending] })
-    get.addFinalizer(live.onSnapshot(() => Atom.batch(() => get.setSelf(now()))))
+    const { counts, live, pending } = result.value
+    const now = () => ({ snapshot: live.snapshot(), pending: [...pending], ...counts })
+    result.value.show = () => Atom.batch(() => get.setSelf(now()))
+    get.addFinalizer(live.onSnapshot(result.value.show))
+    get.addFinalizer(() => (result.value.show = undefined))
     return now()
   })
+
+  const failures = Atom.map(state, (now) => now?.failed)
 
   const withUpdates = <A>(name: PropertyKey, real: Atom.Atom<Result<A>>, apply: (value: A, update: Update) => A) => {
     const calls = Atom.readable((get) => get(state)?.pending.filter(({ updates }) => updates[name]) ?? [])
@@ -91,10 +105,13 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
       const ended = real.equals(AsyncResult.waiting(before), result)
         ? earlier.filter(({ hasFailed }) => !hasFailed)
         : []
+      // A snapshot may include a call before its failure is known.
+      if (result.waiting) get(failures)
       return [result, [...new Set([...ended, ...pending])]]
     })
+    const changed = Atom.withEquality(lacking, (a, b) => a[0] === b[0] && isSame(a[1], b[1]))
     return Atom.transform(real, (get): Result<A> => {
-      const [result, all] = get(lacking)
+      const [result, all] = get(changed)
       if (all.length === 0) return result
       try {
         return AsyncResult.map(result, (value) =>
@@ -107,7 +124,8 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
     })
   }
 
-  return { client, snapshot: Atom.map(state, (now) => now?.snapshot), withUpdates }
+  const openCalls = Atom.map(state, (now) => now?.open ?? 0)
+  return { client, openCalls, snapshot: Atom.map(state, (now) => now?.snapshot), withUpdates }
 }
 
 /**

@@ -9,6 +9,7 @@ import { applyPatch, type Change, type Frame, liveTag, maxHoldMillis, type Openi
 import { randomName } from "./CallIds.ts"
 import type { Client } from "./calls.ts"
 import type { LiveQuery } from "./LiveTypes.ts"
+import { SentMutations } from "./SentMutations.ts"
 
 /** The result of a query, and whether it holds at the version of the snapshot. */
 export interface Shown {
@@ -30,8 +31,8 @@ export interface Entry {
 /** A write, or any other moment with which the snapshot must catch up. */
 export class OwnCall {
   readonly number: number
-  /** Only for an optimistic call. */
-  onArrival: (() => void) | undefined
+  /** Only for a mutation. */
+  readonly onArrival: (() => void) | undefined
   /** Opens after the listeners have heard of the snapshot with the change. */
   readonly arrived = Latch.makeUnsafe()
   isAnswered = false
@@ -43,9 +44,9 @@ export class OwnCall {
     this.onArrival = onArrival
   }
 
-  /** The call has no change that could arrive. A server reports no failure by itself, because the client may retry it. */
+  /** A server reports no failure by itself, because the client may retry it. */
   noteRefusal(): void {
-    this.onArrival = this.knownTo = undefined
+    this.knownTo = undefined
   }
 }
 
@@ -61,10 +62,13 @@ export class LiveFeed {
   name = ""
   /** `opening`: the first stream has no frame yet. `broken`: a later one has none. */
   state: "closed" | "opening" | "open" | "broken" = "closed"
+  readonly mutations: SentMutations
   readonly #tag: string
   readonly #owner: Owner
   readonly #byId = new Map<number, Entry>()
   readonly #calls = new Map<number, OwnCall>()
+  /** The calls that have arrived in frames that the snapshot does not have yet. */
+  #arrived: ReadonlyArray<OwnCall> = []
   #removed: Array<number> = []
   #fiber: Fiber.Fiber<unknown, unknown> | undefined
   #nextId = 0
@@ -77,6 +81,21 @@ export class LiveFeed {
   constructor(store: string, owner: Owner) {
     this.#tag = liveTag(store)
     this.#owner = owner
+    this.mutations = new SentMutations(store, this, owner.fork)
+  }
+
+  /** The progress of mutations alone needs no stream. */
+  get hasQueries(): boolean {
+    return this.entries.size > (this.entries.has(this.mutations.key) ? 1 : 0)
+  }
+
+  /** Adds what the next snapshot shows. A result is never current unless the page knows which mutations it includes. */
+  addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
+    const { isKnown } = this.mutations
+    for (const [key, entry] of this.entries) {
+      const shown = isKnown === "soon" ? earlier.get(key) : entry.shown
+      if (shown !== undefined) results.set(key, isKnown === "no" ? { ...shown, isCurrent: false } : shown)
+    }
   }
 
   subscribe(query: LiveQuery<unknown, unknown>): () => void {
@@ -112,16 +131,31 @@ export class LiveFeed {
     if (call.knownTo !== this.name || this.state !== "open") this.#schedule()
   }
 
-  forget(call: OwnCall): void {
+  /** The caller waits no longer. */
+  end(call: OwnCall): void {
+    if (this.#forget(call)) this.#publish([call])
+  }
+
+  /** Returns whether the call has held back a frame. */
+  #forget(call: OwnCall): boolean {
     this.#calls.delete(call.number)
+    return this.mutations.remove(call)
+  }
+
+  #publish(calls: ReadonlyArray<OwnCall>): void {
+    const all = this.#arrived.concat(calls)
+    const isHeld = this.mutations.isKnown === "soon"
+    this.#arrived = isHeld ? all : []
+    this.#owner.publish(isHeld ? [] : all)
   }
 
   /** No frame has come in time. The results lack a change, so the snapshot must not give them as present ones. */
   giveUp(call: OwnCall): void {
     for (const entry of this.entries.values()) entry.shown &&= { exit: entry.shown.exit, isCurrent: false }
-    this.forget(call)
+    this.#forget(call)
+    this.mutations.forgetFrame()
     this.#restart()
-    this.#owner.publish([call])
+    this.#publish([call])
   }
 
   /** Opens the stream again, if an error has closed it. */
@@ -148,15 +182,16 @@ export class LiveFeed {
   #flush(): void {
     const unused = [...this.entries.values()].filter(({ subscribers }) => subscribers === 0)
     for (const entry of unused) this.#drop(entry)
-    if (this.entries.size === 0) {
+    if (!this.hasQueries) {
+      this.mutations.forgetFrame()
       this.#stop()
       const calls = this.#takeAnswered()
-      if (unused.length + calls.length > 0) this.#owner.publish(calls)
+      if (unused.length + calls.length > 0) this.#publish(calls)
       return
     }
     if (this.state === "closed") this.#start()
     else if (this.state === "open" && this.#changing !== this.name) this.#change()
-    if (unused.length > 0) this.#owner.publish([])
+    if (unused.length > 0) this.#publish([])
   }
 
   #drop({ id, isTold, query }: Entry): void {
@@ -167,7 +202,7 @@ export class LiveFeed {
 
   #takeAnswered(): ReadonlyArray<OwnCall> {
     const calls = [...this.#calls.values()].filter(({ isAnswered }) => isAnswered)
-    for (const call of calls) this.forget(call)
+    for (const call of calls) this.#forget(call)
     return calls
   }
 
@@ -208,9 +243,8 @@ export class LiveFeed {
     this.name = randomName()
     this.#removed = []
     for (const entry of this.entries.values()) entry.isTold = false
-    const running = [...this.#calls.values()].filter(({ isAnswered, onArrival }) => !isAnswered && onArrival)
-    if (wasOpen) queueMicrotask(() => this.#owner.publish([]))
-    return { ...this.#news(), running: running.map(({ number }) => number), minVersion: this.#version }
+    if (wasOpen) queueMicrotask(() => this.#publish([]))
+    return { ...this.#news(), minVersion: this.#version }
   }
 
   #start(): void {
@@ -248,21 +282,24 @@ export class LiveFeed {
       entry.text = text
       entry.shown = exit && { exit, isCurrent: isCurrent === 1 }
     }
-    const calls = numbers.flatMap((number) => this.#calls.get(number) ?? [])
-    for (const call of calls) this.forget(call)
-    this.#owner.publish(calls)
+    const calls = numbers.flatMap((number) => this.#calls.get(number) ?? []).concat(this.mutations.compare())
+    for (const call of calls) this.#forget(call)
+    this.#publish(calls)
   }
 
   /** Returns whether the stream is to open again. During an outage, only queries without a result fail. */
   #fail(error: StoreError, isRetryable = error.isRetryable): boolean {
     this.state = isRetryable ? "broken" : "closed"
-    if (!isRetryable) this.name = ""
+    if (!isRetryable) {
+      this.name = ""
+      this.mutations.forgetFrame()
+    }
     for (const entry of this.entries.values()) {
       if (isRetryable && entry.shown !== undefined) continue
       entry.text = ""
       entry.shown = { exit: Exit.fail(error), isCurrent: true }
     }
-    this.#owner.publish(isRetryable ? [] : this.#takeAnswered())
+    this.#publish(isRetryable ? [] : this.#takeAnswered())
     return isRetryable
   }
 }

@@ -2,7 +2,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import { StoreError } from "@weft/domain/StoreError"
@@ -12,13 +12,22 @@ import type { Headers } from "./connection.ts"
 import { LiveFeed, type OwnCall, type Shown } from "./LiveFeed.ts"
 import type { LiveClient, LiveQuery, Snapshot } from "./LiveTypes.ts"
 import { notAnswered } from "./retry.ts"
+import type { SentMutation } from "./SentMutations.ts"
 import type { Servers } from "./Servers.ts"
-import { closedError } from "@weft/domain/internal/errors"
+import { closedError, overloaded } from "@weft/domain/internal/errors"
 
-/** Ends the optimistic update of the present call. Idempotent. */
+/** Ends the optimistic update of the present mutation. Idempotent. */
 const OnArrival = Context.Reference<(() => void) | undefined>("@weft/server/OnArrival", {
   defaultValue: () => undefined
 })
+
+export const isInMutation = (fiber: Fiber.Fiber<unknown, unknown>): boolean => fiber.getRef(OnArrival) !== undefined
+
+const tooManyMutations = (max: number): StoreError =>
+  overloaded(
+    `The mutation was not sent: ${max} others have not ended yet (maxPendingMutations). Nothing was changed. Wait until the server has taken them, or raise the limit`,
+    { limit: "maxPendingMutations", max }
+  )
 
 const snapshotOf = (results: ReadonlyMap<string, Shown>, connection: Snapshot["connection"]): Snapshot => {
   const exitOf = <A, E>({ key, "~request": { refusal } }: LiveQuery<A, E>, mayBeOld: boolean) => {
@@ -40,10 +49,15 @@ export class LiveQueries implements LiveClient {
   readonly #feeds = new Map<string, LiveFeed>()
   readonly #listeners = new Set<(snapshot: Snapshot) => void>()
   #snapshot: Snapshot
+  /** Those of `#snapshot`. */
+  #results = new Map<string, Shown>()
+  readonly #maxPendingMutations: number
+  #pendingMutations = 0
   #isClosed = false
   #interruption: ReturnType<Servers["interruption"]>
 
-  constructor(client: Client, servers: Servers, isOneServer: boolean) {
+  constructor(client: Client, servers: Servers, isOneServer: boolean, maxPendingMutations: number) {
+    this.#maxPendingMutations = maxPendingMutations
     this.#client = client
     this.#servers = servers
     this.#isOneServer = isOneServer
@@ -73,16 +87,25 @@ export class LiveQueries implements LiveClient {
     return () => void this.#listeners.delete(own)
   }
 
-  readonly optimistic = <A, E, R>(call: Effect.Effect<A, E, R>, onEnd: () => void): Effect.Effect<A, E, R> =>
-    Effect.suspend(() => {
+  readonly mutate = <A, E, R>(call: Effect.Effect<A, E, R>, onEnd?: () => void): Effect.Effect<A, E | StoreError, R> =>
+    Effect.uninterruptibleMask((restore) => {
       let hasEnded = false
       const end = () => {
         if (hasEnded) return
         hasEnded = true
-        onEnd()
+        onEnd?.()
       }
-      const endNow = () => void (hasEnded || this.#publish([], end))
-      return Effect.onExitPrimitive(Effect.provideService(call, OnArrival, end), endNow)
+      const max = this.#maxPendingMutations
+      const admitted: Effect.Effect<A, E | StoreError, R> =
+        this.#pendingMutations++ < max
+          ? Effect.provideService(call, OnArrival, end)
+          : Effect.fail(tooManyMutations(max))
+      const ended = Effect.onExitPrimitive(admitted, () => {
+        this.#pendingMutations--
+        return void (hasEnded || this.#publish([], end))
+      })
+      // An interrupted write waits for its outcome, which could take days here. Later mutations may rely on this one.
+      return Effect.flatMap(Effect.forkDetach(ended, { startImmediately: true }), (fiber) => restore(Fiber.join(fiber)))
     })
 
   /** Streams the results of a query, up to its first error. Each pull takes the newest one. Run it only once. */
@@ -116,35 +139,39 @@ export class LiveQueries implements LiveClient {
   write<A, E>(
     store: string | undefined,
     fiber: Fiber.Fiber<unknown, unknown>,
-    send: (headers: Headers | undefined) => Effect.Effect<A, E>
+    send: (headers: Headers | undefined, onMutation?: (sent: SentMutation) => void) => Effect.Effect<A, E>
   ): Effect.Effect<A, E> {
     if (store === undefined) return send(undefined)
     const feed = this.#feedOf(store)
     const onArrival = fiber.getRef(OnArrival)
     let call: OwnCall | undefined
     // A query may be added while the call is in flight.
-    const untilShown = () => (feed.entries.size === 0 ? Effect.void : this.#untilArrived(feed, call ?? feed.begin()))
-    if (feed.entries.size === 0 && onArrival === undefined) return Effect.tap(send(undefined), untilShown)
+    const untilShown = () => (!feed.hasQueries ? Effect.void : this.#untilArrived(feed, call ?? feed.begin()))
+    if (!feed.hasQueries && onArrival === undefined) return Effect.tap(send(undefined), untilShown)
     const sent = Effect.suspend(() => {
       const { name, state } = feed
       call = feed.begin(onArrival)
       if (state === "open" && this.#isOneServer) call.knownTo = name
-      return send({ [liveHeader]: headerOf({ name, call: call.number, isOptimistic: onArrival !== undefined }) })
+      const onMutation = onArrival && ((mutation: SentMutation) => feed.mutations.add(call!, mutation))
+      return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
     // If another user was faster, the page would show the old state between the refusal and that user's change.
+    // The same holds for a mutation that has failed, and may have taken effect.
     const onFailure = (error: E) => {
-      if (!isRefusal(error)) return Effect.fail(error)
+      const mayShow = onArrival !== undefined && StoreError.is(error) && error.mayHaveTakenEffect
+      if (!isRefusal(error) && !mayShow) return Effect.fail(error)
       call?.noteRefusal()
       return Effect.andThen(untilShown(), Effect.fail(error))
     }
     const shown = Effect.matchEffect(sent, { onSuccess: (value) => Effect.as(untilShown(), value), onFailure })
-    return Effect.onExitPrimitive(shown, () => void (call && feed.forget(call)))
+    return Effect.onExitPrimitive(shown, () => void (call && feed.end(call)))
   }
 
-  /** Returns `false` if the time of a call has passed first. */
+  /** Returns `false` if the time of a call has passed first. A mutation has no such time. */
   #untilArrived(feed: LiveFeed, call: OwnCall): Effect.Effect<boolean> {
     if (this.#isClosed || call.arrived.isOpen()) return Effect.succeed(!this.#isClosed)
     feed.answered(call)
+    if (call.onArrival !== undefined) return Effect.as(call.arrived.await, true)
     let isInTime = true
     const giveUp = Effect.sync(() => {
       isInTime = false
@@ -186,8 +213,8 @@ export class LiveQueries implements LiveClient {
 
   #publish(arrived: ReadonlyArray<OwnCall>, onEnd?: () => void): void {
     const results = new Map<string, Shown>()
-    for (const { entries } of this.#feeds.values())
-      for (const [key, { shown }] of entries) if (shown !== undefined) results.set(key, shown)
+    for (const feed of this.#feeds.values()) feed.addResults(results, this.#results)
+    this.#results = results
     const snapshot = (this.#snapshot = snapshotOf(results, this.#connection()))
     for (const { onArrival } of arrived) this.#tell(onArrival)
     this.#tell(onEnd)

@@ -50,12 +50,18 @@ export interface LiveClient {
   /** Calls `listener` once for each new snapshot, until the returned function is called. */
   onSnapshot(listener: (snapshot: Snapshot) => void): () => void
   /**
-   * Runs a call that makes one remote write, and tells when to drop its optimistic update. `onEnd` runs once: when the
-   * first snapshot with the change has become the present one, before the listeners hear of it. If the call fails, or the
-   * client has no queries, `onEnd` runs when the call ends, and the listeners hear of a snapshot after that, too.
-   * A call that fails with its declared error or `NotUnique` ends only when the snapshot has the data that it has seen.
+   * Runs a call that makes one remote write as a mutation. The mutations of a client in one store take effect in the order
+   * in which they began, each once. They wait out outages and overload without a time limit, and go on if their caller is
+   * interrupted. One that fails, or waits by `Tx.retry`, holds up no other.
    *
-   * The server holds this client's snapshots back while it runs the call, for a second at most.
+   * `onEnd` tells when to drop the optimistic update. It runs once: when the first snapshot that includes the mutation has
+   * become the present one, before the listeners hear of it. If the call ends before that, or the client has no queries,
+   * `onEnd` runs when the call ends, and the listeners hear of a snapshot after that, too. A call that fails with its
+   * declared error or `NotUnique` ends only when the snapshot has the data that it has seen.
+   *
+   * - Errors: those of the call. `Overloaded` beyond `maxPendingMutations`. `CommitUnknown` if it was sent, and no response
+   *   has come for a day, or the client was closed.
+   * - Cost: one more write in the call's transaction, and one more live query until 10 seconds after it.
    */
-  optimistic<A, E, R>(call: Effect.Effect<A, E, R>, onEnd: () => void): Effect.Effect<A, E, R>
+  mutate<A, E, R>(call: Effect.Effect<A, E, R>, onEnd?: () => void): Effect.Effect<A, E | StoreError, R>
 }

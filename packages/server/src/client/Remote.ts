@@ -23,6 +23,7 @@ import {
   closedError,
   commitUnknown,
   denied,
+  invalidInput,
   isOutage,
   isRefusedBy,
   isStoreFailure,
@@ -34,15 +35,17 @@ import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
 import { type Client, make as makeClient, type Route } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
-import type { Headers } from "./connection.ts"
+import type { Headers, Sent } from "./connection.ts"
 import { type DatedCalls, datedCalls } from "./datedCalls.ts"
 import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
-import { LiveQueries } from "./LiveQueries.ts"
+import { isInMutation, LiveQueries } from "./LiveQueries.ts"
 import type { LiveClient, LiveQuery } from "./LiveTypes.ts"
+import type { SentMutation } from "./SentMutations.ts"
 import { Servers } from "./Servers.ts"
 import { type Mode, writes } from "../protocol/Mode.ts"
 import { type CallId, deduplicationMillis, shownId } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
+import { orderHeader, orderOf } from "../protocol/callOrder.ts"
 import { isUnreadableResult } from "../protocol/protocolError.ts"
 import type { Resume } from "./resume.ts"
 import { notAnswered, whyUnanswered } from "./retry.ts"
@@ -55,7 +58,7 @@ export interface RemoteOptions {
    * How long a call is retried before it fails: a write that was sent with `CommitUnknown`, any other call with
    * `Unavailable`. Default: 15 times `failoverMillis`, so 30 seconds. At most half an hour, because servers keep results
    * for an hour. An interrupted write that was sent waits this long for its result. An interrupted take waits until the server has
-   * requeued what it took. Both stop waiting if the caller loses its lock or lease.
+   * requeued what it took. Both stop waiting if the caller loses its lock or lease. A mutation has no time limit.
    */
   readonly timeout?: Duration.Input | undefined
   /**
@@ -63,6 +66,11 @@ export interface RemoteOptions {
    * `Overloaded` and is not sent. Default 10,000.
    */
   readonly maxCalls?: number | undefined
+  /**
+   * Maximum number of mutations that have not ended, for example while a page is offline. The next one fails with
+   * `Overloaded` and is not sent. Default 1,000.
+   */
+  readonly maxPendingMutations?: number | undefined
 }
 
 /** Sends calls to the server. `tag` is the name of the remote operation. */
@@ -111,7 +119,8 @@ export const make = (
 ): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
   Effect.gen(function* () {
     const client = yield* makeClient(group, routes, { ...options, maxTimeoutMillis })
-    const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck)
+    const maxPending = wholeOption("maxPendingMutations", options.maxPendingMutations ?? 1000)
+    const live = new LiveQueries(client, yield* Servers, (yield* RpcClient.Protocol).supportsAck, maxPending)
     yield* Effect.addFinalizer(() => Effect.sync(() => live.close()))
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
     const { connection, hasSession, session } = yield* makeSessions({ call: client.ask, retry: client.retry })
@@ -238,18 +247,25 @@ const writer = (
   routes: ReadonlyMap<string, Route>,
   outages: Outages
 ) => {
-  const ids = new CallIds(connection.randomName)
   const { ask } = client
-  const { requeue, undoUnknown } = undoing(client, connection, ids, outages)
+  const newSeries = () => {
+    const ids = new CallIds(connection.randomName)
+    return { ids, ...undoing(client, connection, ids, outages) }
+  }
+  // The store keeps the outcomes of mutations longer, so they share no series with other calls.
+  const [ofCalls, ofMutations] = [newSeries(), newSeries()]
 
   return (tag: string, payload: unknown, mode: Mode, fiber: Fiber.Fiber<unknown, unknown>) => {
+    const { isTransaction, isUpkeep, store } = routes.get(tag)!
+    const isMutation = !isUpkeep && isInMutation(fiber)
+    if (isMutation && (!isTransaction || mode === "await")) return Effect.fail(noMutation(tag))
+    const { ids, requeue, undoUnknown } = isMutation ? ofMutations : ofCalls
     const id = ids.next()
     // A take that waits may be open for hours, so its age says nothing.
     const sinceMillis = mode === "take" ? connection.clock.currentTimeMillisUnsafe() : Number.POSITIVE_INFINITY
     let misunderstanding: string | undefined
     let isRequeued = false
     let wasSent = false
-    const onSend = () => void (wasSent = true)
     const lost = (loss: string, defect?: unknown) => {
       if (defect !== undefined) misunderstanding = loss
       return mode === "write" && isUnreadableResult(defect)
@@ -257,14 +273,26 @@ const writer = (
         : unknownOutcome(tag, id, loss)
     }
     const finishes = mode === "write" ? () => wasSent : undefined
-    const dated = date(id)
-    const send = (own: Headers = {}) =>
-      withSessionHeaders(fiber, connection, own, (headers) =>
-        ask(tag, payload, { headers, dated, unknown: lost, onSend, wasSent: finishes, cutOff: cutOffOf(fiber) })
+    const dated = date(id, isMutation)
+    const send = (own: Headers = {}, onMutation?: (sent: SentMutation) => void) => {
+      const onSend = ({ headers }: Sent) => {
+        wasSent = true
+        onMutation?.({ ...orderOf(headers?.[orderHeader])!, isExpired: dated.isExpired })
+      }
+      return withSessionHeaders(fiber, connection, own, (headers) =>
+        ask(tag, payload, {
+          headers,
+          dated,
+          isMutation,
+          unknown: lost,
+          onSend,
+          wasSent: finishes,
+          cutOff: cutOffOf(fiber)
+        })
       )
-    const route = routes.get(tag)
+    }
     // A take that is interrupted while it waits for the snapshot is requeued, too.
-    const sent = live.write(route?.isUpkeep === true ? undefined : route?.store, fiber, send)
+    const sent = live.write(isUpkeep ? undefined : store, fiber, send)
     const isUnanswered = (error: StoreError) =>
       error.mayHaveTakenEffect && misunderstanding === undefined && fiber.getRef(IsPatient)
     const known =
@@ -288,6 +316,9 @@ const writer = (
 /** Whether the server has read or taken too much for one response. */
 export const isTooLong = (error: unknown): boolean =>
   StoreError.is(error) && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
+
+const noMutation = (tag: string): StoreError =>
+  invalidInput(`${tag} is not one transaction, and so can't be a mutation. It was not sent. Call it without mutate`)
 
 const unreadableResult = (tag: string, why: string): StoreError =>
   undecodable(`${tag} has taken effect, but this client can't read its result. Do not repeat it. ${why}`, {

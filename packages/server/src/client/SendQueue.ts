@@ -1,11 +1,15 @@
 /**
  * Decides when a call may be sent. It waits here while there is no connection, while the send window is full, and while
  * an earlier call of its pipeline (`protocol/callOrder.ts`) is not sent. So a client knows which calls it has never
- * sent, and calls that are retried arrive in their first order.
+ * sent, and calls that are retried arrive in their first order. The mutations of a page wait here for as long as an
+ * outage lasts.
  */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import { orderToText } from "../protocol/callOrder.ts"
+import { maxSentMutations } from "../protocol/mutations.ts"
+import { denialOf } from "./retry.ts"
 import { SendWindow } from "./SendWindow.ts"
 
 interface Pipeline {
@@ -13,6 +17,8 @@ interface Pipeline {
   last: QueuedCall | undefined
   /** Whether a call has ended without an outcome. This stays set, because a later success may be a stored result. */
   followsUnknown: boolean
+  /** Only for the queue of a page: the calls that have a copy on its way. */
+  readonly mutations: Set<QueuedCall> | undefined
 }
 
 /** A call in the send queue. */
@@ -43,6 +49,8 @@ const previousOf = (call: QueuedCall): QueuedCall | undefined => {
 const hasPassed = (call: QueuedCall, earlier: QueuedCall | undefined): boolean =>
   earlier?.state === "sent" && earlier.sentUpTo < call.sentUpTo
 
+const isFull = (pipeline: Pipeline | undefined): boolean => (pipeline?.mutations?.size ?? 0) >= maxSentMutations
+
 export interface Options {
   readonly isConnected: () => boolean
   readonly randomName: () => string
@@ -64,19 +72,23 @@ export class SendQueue {
   #isDue = false
   /** Why the last attempt to connect has failed. */
   #failure: RpcClientError | undefined
+  /** Whether that failure ends mutations, too. */
+  #isFinal = false
+  #wasConnected: boolean
 
   constructor(options: Options) {
     this.#options = options
+    this.#wasConnected = options.isConnected()
   }
 
   /** Adds a call. The caller must `remove` it. */
-  add(bytes = 0, pipelineKey?: string): QueuedCall {
+  add(bytes = 0, pipelineKey?: string, isMutation = false): QueuedCall {
     let pipeline = pipelineKey === undefined ? undefined : this.#pipelines.get(pipelineKey)
-    if (pipelineKey !== undefined && pipeline === undefined)
-      this.#pipelines.set(
-        pipelineKey,
-        (pipeline = { name: this.#options.randomName(), last: undefined, followsUnknown: false })
-      )
+    if (pipelineKey !== undefined && pipeline === undefined) {
+      const mutations = isMutation ? new Set<QueuedCall>() : undefined
+      pipeline = { name: this.#options.randomName(), last: undefined, followsUnknown: false, mutations }
+      this.#pipelines.set(pipelineKey, pipeline)
+    }
     const number = ++this.#count
     const call: QueuedCall = {
       number,
@@ -93,7 +105,7 @@ export class SendQueue {
 
   /** Returns whether a call may be sent at once. If not, wait for its `turn`. */
   mayStart(call: QueuedCall): boolean {
-    if (this.#failure !== undefined || !this.#options.isConnected()) return false
+    if (this.#failure !== undefined || !this.#options.isConnected() || isFull(call.pipeline)) return false
     const isFirst = this.#unsent.size === 0 || (this.#unsent.size === 1 && this.#unsent.has(call))
     return (call.bytes === 0 && call.pipeline === undefined) || (isFirst && this.#window.hasRoom())
   }
@@ -104,6 +116,7 @@ export class SendQueue {
    */
   hold(call: QueuedCall): boolean {
     const wasSent = call.state === "sent"
+    call.pipeline?.mutations?.delete(call)
     call.state = "idle"
     this.#unsent.add(call)
     return wasSent
@@ -112,7 +125,7 @@ export class SendQueue {
   /** Waits until a call may be sent. Fails if an attempt to connect has failed. */
   turn(call: QueuedCall): Effect.Effect<void, RpcClientError> {
     return Effect.callback((resume) => {
-      if (this.#failure !== undefined) return resume(Effect.fail(this.#failure))
+      if (this.#failure !== undefined && this.#endsAtFailure(call)) return resume(Effect.fail(this.#failure))
       if (this.mayStart(call)) return resume(Effect.void)
       this.#unsent.add(call)
       call.state = "queued"
@@ -127,7 +140,15 @@ export class SendQueue {
     if (bytes > 0) call.sentUpTo = this.#window.add(bytes)
     if (pipeline === undefined) return void this.#markSent(call)
     const previous = previousOf(call)?.number ?? 0
-    const header = orderToText({ pipeline: pipeline.name, number, previous, followsUnknown: pipeline.followsUnknown })
+    const { followsUnknown, mutations, name } = pipeline
+    const header = orderToText({
+      pipeline: name,
+      number,
+      previous,
+      followsUnknown,
+      isMutation: mutations !== undefined
+    })
+    mutations?.add(call)
     call.state = "starting"
     this.#unsent.add(call)
     this.#starting.set(header, call)
@@ -157,28 +178,42 @@ export class SendQueue {
     call.pipeline = undefined
     if (pipeline === undefined) return
     if (outcome === "unknown" && call.sentUpTo > 0) pipeline.followsUnknown = true
+    if (pipeline.mutations?.delete(call) && this.#unsent.size > 0) this.wake()
+    // A mutation that waits stays in its queue, because the store keeps its number.
+    const passes = outcome === "succeeded" && pipeline.mutations === undefined
     // For other outcomes, `previousOf` still lets go of the calls that have ended.
-    while (hasPassed(call, previousOf(call)) && outcome === "succeeded") call.previous!.pipeline = undefined
+    while (hasPassed(call, previousOf(call)) && passes) call.previous!.pipeline = undefined
   }
 
   readonly connected = (): void => {
     this.#failure = undefined
+    this.#wasConnected = true
     this.#window.reset()
     this.wake()
   }
 
   notConnected(failure: RpcClientError): void {
-    if (!this.#options.isConnected()) this.#fail(failure)
+    if (this.#options.isConnected()) return
+    const denial = denialOf(Cause.fail(failure))
+    // The user may log in again. A client that has had a user never connects as another one (`ClientLogin.ts`).
+    const mayReturn = denial === undefined || (denial.reason._tag === "Unauthenticated" && this.#wasConnected)
+    this.#fail(failure, !mayReturn)
   }
 
   close(): void {
     const reason = new RpcClientDefect({ message: "the client was closed", cause: undefined })
-    this.#fail(new RpcClientError({ reason }))
+    this.#fail(new RpcClientError({ reason }), true)
   }
 
-  #fail(failure: RpcClientError): void {
+  #endsAtFailure(call: QueuedCall): boolean {
+    return this.#isFinal || call.pipeline?.mutations === undefined
+  }
+
+  #fail(failure: RpcClientError, isFinal: boolean): void {
+    this.#isFinal = isFinal
     this.#failure = failure
-    for (const call of this.#unsent) if (call.state === "queued") call.resume!(Effect.fail(failure))
+    for (const call of this.#unsent)
+      if (call.state === "queued" && this.#endsAtFailure(call)) call.resume!(Effect.fail(failure))
   }
 
   /** Looks soon for calls that may go. */
@@ -195,8 +230,8 @@ export class SendQueue {
     const heldPipelines = new Set<Pipeline | undefined>()
     for (const call of [...this.#unsent].sort((a, b) => a.number - b.number)) {
       const { bytes, pipeline } = call
-      if (call.state === "queued" && !heldPipelines.has(pipeline) && (bytes === 0 || this.#window.hasRoom()))
-        call.resume!(Effect.void)
+      const isHeld = heldPipelines.has(pipeline) || isFull(pipeline)
+      if (call.state === "queued" && !isHeld && (bytes === 0 || this.#window.hasRoom())) call.resume!(Effect.void)
       if (pipeline !== undefined && this.#unsent.has(call)) heldPipelines.add(pipeline)
     }
     if (this.#window.needsProbe) this.#options.probe(this.#window)

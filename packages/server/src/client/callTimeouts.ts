@@ -8,6 +8,7 @@ import type * as Scope from "effect/Scope"
 import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import type { RequestEncoded, FromServerEncoded } from "effect/rpc/RpcMessage"
 import type * as RpcClient from "effect/rpc/RpcClient"
+import { isOrderOfMutation } from "../protocol/callOrder.ts"
 
 type Protocol = RpcClient.Protocol["Service"]
 
@@ -22,7 +23,7 @@ const checksPerLimit = 8
 /** A time in milliseconds that does not change if somebody sets the clock. */
 export const steadyMillis = (clock: Clock.Clock): number => Number(clock.monotonicTimeNanosUnsafe()) / 1e6
 
-/** An overdue call fails with `RpcClientError`. Calls with a tag in `waits` may take any time. */
+/** An overdue call fails with `RpcClientError`. Mutations, and calls with a tag in `waits`, may take any time. */
 export const withCallTimeouts = (
   protocol: Protocol,
   limitMillis: () => number,
@@ -62,7 +63,7 @@ export const withCallTimeouts = (
     return {
       ...protocol,
       send: (clientId, request, transferables) => {
-        if (request._tag === "Request" && !waits.has(request.tag))
+        if (request._tag === "Request" && !waits.has(request.tag) && !request.headers.some(isOrderOfMutation))
           open.set(request.id, { clientId, sinceMillis: steadyMillis(clock) })
         else if (request._tag === "Interrupt") return interrupt(clientId, request.requestId)
         return protocol.send(clientId, request, transferables)

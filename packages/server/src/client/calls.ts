@@ -21,6 +21,8 @@ import type { Resume } from "./resume.ts"
 export interface Route {
   readonly mode: Mode
   readonly isUpkeep: boolean
+  /** Whether it runs in one transaction of its store. */
+  readonly isTransaction: boolean
   /** The key of its member's store. */
   readonly store: string | undefined
   /** The same for all operations of one collection or function. */
@@ -32,11 +34,11 @@ export type Client = Effect.Success<ReturnType<typeof make>>
 /** A call takes at least so many bytes of the send window, because its response needs room, too. */
 const minCallBytes = 1024
 
-interface How extends Pick<Call, "cutOff" | "dated" | "headers" | "unknown" | "wasSent"> {
+interface How extends Pick<Call, "cutOff" | "dated" | "headers" | "isMutation" | "unknown" | "wasSent"> {
   /** What the call takes of the send window at least. */
   readonly minBytes?: number | undefined
   /** Called when a copy leaves the client. */
-  readonly onSend?: () => void
+  readonly onSend?: (sent: Sent) => void
 }
 
 type Send = (tag: string, payload: unknown, sent: Sent) => unknown
@@ -96,15 +98,18 @@ export const make = Effect.fnUntraced(function* (
   const ask = (tag: string, payload: unknown, how: How = {}): Effect.Effect<unknown, StoreError> => {
     const route = routes.get(tag)
     if (route === undefined) return Effect.fail(notInLayer(tag))
-    const { isUpkeep, member, mode } = route
+    const { isUpkeep, member, mode, store } = route
+    const { cutOff, dated, headers, isMutation, unknown, wasSent } = how
     const bytes = isUpkeep ? 0 : Math.max(how.minBytes ?? minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
-    const pipeline = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
+    const pipeline = isMutation ? store : writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
     const explain = () => unencodable(tag, payload)
-    const { cutOff, dated, headers, unknown, wasSent } = how
-    return connection.ask({ tag, bytes, pipeline, explain, cutOff, dated, headers, unknown, wasSent }, (sent) => {
-      how.onSend?.()
-      return sendCopy(send, tag, payload, sent)
-    })
+    return connection.ask(
+      { tag, bytes, pipeline, explain, cutOff, dated, headers, isMutation, unknown, wasSent },
+      (sent) => {
+        how.onSend?.(sent)
+        return sendCopy(send, tag, payload, sent)
+      }
+    )
   }
 
   /** Opens a stream. With `resume`, it goes on after a lost connection. A function gives the payload of each copy. */

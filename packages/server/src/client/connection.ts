@@ -232,8 +232,8 @@ const asking = (opened: Opened) => {
     first?: Cause.Cause<E>,
     spentMillis = 0
   ) => {
-    const { maxMillis = Number.POSITIVE_INFINITY, tag } = call
-    const millis = (waits.has(tag) ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
+    const { maxMillis = Number.POSITIVE_INFINITY, isMutation, tag } = call
+    const millis = (waits.has(tag) || isMutation ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
     // A call behind a long burst would be sent just before its time is over, and its outcome would then be unknown.
     let latestMillis = first === undefined ? steadyMillis(clock) + millis * maxQueuedShare : Number.POSITIVE_INFINITY
     const copy = Effect.flatMap(sendQueue.turn(queued), (): Effect.Effect<A, E | StoreError> =>
@@ -247,6 +247,7 @@ const asking = (opened: Opened) => {
       return sendQueue.hold(queued)
     }
     if (first === undefined) sendQueue.hold(queued)
+    if (isMutation) hurry()
     return Retry.untilAnswered<A, unknown>(copy, {
       ...call,
       endCopy,
@@ -262,9 +263,13 @@ const asking = (opened: Opened) => {
 
   return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
     Effect.uninterruptibleMask((restore) => {
-      const { wasSent } = call
-      // The requests of HTTP, which has no acknowledgements, arrive in any order.
-      const queued = sendQueue.add(call.bytes, protocol.supportsAck ? call.pipeline : undefined)
+      const { isMutation, wasSent } = call
+      // The requests of HTTP, which has no acknowledgements, arrive in any order. Mutations may do that.
+      const queued = sendQueue.add(
+        call.bytes,
+        protocol.supportsAck || isMutation ? call.pipeline : undefined,
+        isMutation
+      )
       const removed = (asked: Effect.Effect<A, StoreError>) =>
         Effect.onExitPrimitive(asked, (exit) => void sendQueue.remove(queued, outcomeOf(exit)))
       if (call.cutOff !== undefined || call.maxMillis !== undefined || !sendQueue.mayStart(queued)) {

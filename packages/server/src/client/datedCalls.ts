@@ -2,10 +2,13 @@
  * Gives each call that writes the time at which it began, by the server's clock (`protocol/callId.ts`). A client takes
  * its own clock for that, until a server refuses a call and tells its time. The call is then retried like any other, so
  * it keeps its place in its pipeline.
+ *
+ * A mutation may wait for days before it is sent. So it has the time of its first copy that may have taken effect.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { type CallId, maxLeadMillis, toHeaders } from "../protocol/callId.ts"
+import { mutationExpiryMillis } from "../protocol/mutations.ts"
 import { isClockSkew } from "../protocol/protocolError.ts"
 
 /** The id and the time of one call. */
@@ -16,26 +19,33 @@ export interface Dated {
   readonly freeze: () => void
   /** Learns the server's time from a refusal. Returns whether another copy may follow. */
   readonly corrects: (error: unknown) => boolean
+  /** Whether a mutation is too old to run, as far as the client can tell. */
+  readonly isExpired: () => boolean
 }
 
 export const datedCalls = Effect.map(Clock.Clock, (clock) => {
   let offsetMillis = 0
-  return ({ sequence, series }: CallId): Dated => {
-    const sinceMillis = clock.currentTimeMillisUnsafe()
+  return ({ sequence, series }: CallId, isMutation = false): Dated => {
+    let sinceMillis = clock.currentTimeMillisUnsafe()
     let atMillis = 0
     let isFrozen = false
     let wasCorrected = false
     return {
       headers: () => {
+        if (!isFrozen && isMutation) sinceMillis = clock.currentTimeMillisUnsafe()
         if (!isFrozen) atMillis = Math.round(sinceMillis + offsetMillis)
         return toHeaders({ series, sequence, atMillis })
       },
       freeze: () => void (isFrozen = true),
+      isExpired: () => isFrozen && clock.currentTimeMillisUnsafe() - sinceMillis > mutationExpiryMillis,
       corrects: (error) => {
+        if (!isClockSkew(error)) return false
+        // No copy has run whose time is still in the future, and the queue would refuse a late one.
+        if (isMutation && atMillis > error.serverMillis) isFrozen = false
         const now = clock.currentTimeMillisUnsafe()
         // The time of a call that is really old must not be renewed.
         const isOld = Math.abs(now - sinceMillis) > maxLeadMillis
-        if (!isClockSkew(error) || isFrozen || wasCorrected || isOld) return false
+        if (isFrozen || (!isMutation && (wasCorrected || isOld))) return false
         offsetMillis = error.serverMillis - now
         return (wasCorrected = true)
       }

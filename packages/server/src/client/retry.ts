@@ -8,9 +8,9 @@ import { RpcClientError } from "effect/rpc/RpcClientError"
 import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { make, StoreError } from "@weft/domain/StoreError"
-import { hasCode, isRefusedBy, unavailable } from "@weft/domain/internal/errors"
+import { hasCode, isRefusedBy, isTransient, unavailable } from "@weft/domain/internal/errors"
 import { speaksOfOneCopy } from "../protocol/callId.ts"
-import { type ClockSkew, isClockSkew } from "../protocol/protocolError.ts"
+import { type ClockSkew, isClockSkew, isOutOfTurn, isTooEarly, type OutOfTurn } from "../protocol/protocolError.ts"
 import type { Dated } from "./datedCalls.ts"
 import { isFinalRefusal } from "../protocol/introduction.ts"
 
@@ -53,7 +53,10 @@ export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined =>
 
 /** Whether no other copy of a call could have another result. */
 export const isFinal = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
-  isAnswer(cause) && refusalForNow(cause) === undefined && !isClockSkew(Cause.squash(cause))
+  isAnswer(cause) &&
+  refusalForNow(cause) === undefined &&
+  !isClockSkew(Cause.squash(cause)) &&
+  !isOutOfTurn(Cause.squash(cause))
 
 export const notAnswered = (tag: string, loss: string): StoreError =>
   unavailable(`${tag} was not answered: ${loss}. Nothing was changed. Check that the server runs, and try again`)
@@ -69,6 +72,8 @@ export interface Retried {
   /** Called when a copy is lost that may have taken effect. */
   readonly onLoss?: (() => void) | undefined
   readonly dated?: Dated | undefined
+  /** A mutation has no time limit, and is retried after each refusal that can pass (`protocol/mutations.ts`). */
+  readonly isMutation?: boolean | undefined
   /** When this ends, the call ends as if its time were over. */
   readonly cutOff?: Effect.Effect<void> | undefined
 }
@@ -90,21 +95,31 @@ interface Retries<E> extends Retried {
   readonly endCopy: () => boolean
 }
 
+/** A refusal of the last copy must not hide that a lost one may have taken effect. */
+const errorAfter = (
+  refusal: StoreError | ClockSkew | OutOfTurn,
+  isLost: boolean,
+  { tag, unknown, waits }: Retries<unknown>
+): StoreError => {
+  if (isClockSkew(refusal) || isOutOfTurn(refusal)) {
+    const loss = isClockSkew(refusal) ? refusal.message : "the server can't tell its outcome any more"
+    return unknown?.(loss) ?? notAnswered(tag, loss)
+  }
+  const isOfOneCopy = speaksOfOneCopy(refusal, waits) || refusalForNow(Cause.fail(refusal)) !== undefined
+  return unknown !== undefined && isLost && isOfOneCopy ? unknown(refusal.reason.message) : refusal
+}
+
 /**
  * Sends copies of a call until there is a result or the time is over. A server that shuts down interrupts its calls, which
  * counts as a loss.
  */
 export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<E>): Effect.Effect<A, StoreError> => {
-  const { cutOff, dated, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown, waits } = retries
+  const { cutOff, dated, endCopy, explained, first, leave, millis, onLoss, retry, tag, unknown } = retries
   let isLost = false
   let lastLoss: string | undefined
   /** The last response, if that was a refusal. */
   let refusal: StoreError | undefined
-  /** A refusal of the last copy must not hide that a lost one may have taken effect. */
-  const refused = (error: StoreError | ClockSkew): StoreError => {
-    if (isClockSkew(error)) return unknown?.(error.message) ?? notAnswered(tag, error.message)
-    return unknown !== undefined && isLost && speaksOfOneCopy(error, waits) ? unknown(error.reason.message) : error
-  }
+  const refused = (error: StoreError) => errorAfter(error, isLost, retries)
   /** Returns the end of the call, or fails if it needs another copy. */
   const judge = (cause: Cause.Cause<E>): Effect.Effect<Effect.Effect<A, StoreError>, void> => {
     const wasSent = endCopy()
@@ -112,8 +127,13 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       refusal = refusalForNow(cause)
       // A test's clock is wrong, too, and would never end a backoff.
       if (dated?.corrects(Cause.squash(cause))) return next
+      if (isTooEarly(Cause.squash(cause))) return again
       const leaving = hasLostStore(refusal) ? leave : undefined
-      if (refusal === undefined || !(isLost || leaving !== undefined || hasCode(refusal, "StoreLost")))
+      // A fault of one mutation would block its queue for ever.
+      const goesOn = retries.isMutation
+        ? isTransient(refusal)
+        : isLost || leaving !== undefined || hasCode(refusal, "StoreLost")
+      if (refusal === undefined || !goesOn)
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))
       lastLoss = refusal.message
       retries.onRetry?.(lastLoss)

@@ -67,8 +67,9 @@ export const layerRemoteOf = (
     Effect.suspend(() => {
       const { group, served } = plan()
       const routes = served.flatMap(([tag, { name, store, table }]) =>
-        Object.entries(table).map(([operation, { isUpkeep = false, mode }]) => {
-          const route = { mode, isUpkeep, store: store?.key, member: `${store?.key} ${name}` }
+        Object.entries(table).map(([operation, { isUpkeep = false, mode, runs }]) => {
+          const isTransaction = store !== undefined && runs === undefined
+          const route = { mode, isUpkeep, isTransaction, store: store?.key, member: `${store?.key} ${name}` }
           return [`${tag}.${operation}`, route] as const
         })
       )

@@ -15,14 +15,25 @@ export interface Order {
   readonly previous: number
   /** Whether an earlier call has ended without an outcome. A copy of it may still be on its way. */
   readonly followsUnknown: boolean
+  /** Whether the pipeline is the queue of a page (`mutations.ts`). */
+  readonly isMutation?: boolean | undefined
 }
 
-export const orderToText = ({ followsUnknown, pipeline, number, previous }: Order): string =>
-  `${pipeline}:${number}:${previous}${followsUnknown ? "?" : ""}`
+export const orderToText = ({ followsUnknown, isMutation, pipeline, number, previous }: Order): string =>
+  `${pipeline}:${number}:${previous}${isMutation ? "!" : followsUnknown ? "?" : ""}`
+
+export const isOrderOfMutation = ([header, text]: readonly [string, string]): boolean =>
+  header === orderHeader && text.endsWith("!")
 
 /** Returns `undefined` for a call that has no order. */
 export const orderOf = (text: string | undefined): Order | undefined => {
-  const match = text === undefined ? null : /^([\w-]{1,64}):(\d{1,15}):(\d{1,15})(\??)$/.exec(text)
+  const match = text === undefined ? null : /^([\w-]{1,64}):(\d{1,15}):(\d{1,15})([?!]?)$/.exec(text)
   if (match === null) return undefined
-  return { pipeline: match[1]!, number: Number(match[2]), previous: Number(match[3]), followsUnknown: match[4] !== "" }
+  return {
+    pipeline: match[1]!,
+    number: Number(match[2]),
+    previous: Number(match[3]),
+    followsUnknown: match[4] === "?",
+    isMutation: match[4] === "!"
+  }
 }

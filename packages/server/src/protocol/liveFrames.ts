@@ -11,7 +11,7 @@ export const liveTag = (store: string): string => `live queries of ${store}`
 /** Live queries that a client may have in one store. */
 export const maxLiveQueries = 10_000
 
-/** How long a query that runs, or an optimistic call, may hold back the frames of a client, in milliseconds. */
+/** How long a query that runs may hold back the frames of a client, in milliseconds. */
 export const maxHoldMillis = 1000
 
 const listOf = <S extends Schema.Constraint>(item: S) => Schema.Array(item).check(Schema.isMaxLength(maxLiveQueries))
@@ -33,8 +33,6 @@ const common = {
 
 export const Opening = Schema.Struct({
   ...common,
-  /** Optimistic calls that may have taken effect. No frame follows until they are answered. */
-  running: Numbers,
   /** The version of the client's last frame, or -1. */
   minVersion: Schema.Int
 })
@@ -80,13 +78,11 @@ export const liveHeader = "weft-live"
 export interface LiveCall {
   readonly name: string
   readonly call: number
-  /** Whether no frame may have the change before the frame that reports the call. */
-  readonly isOptimistic: boolean
 }
 
-export const headerOf = ({ call, isOptimistic, name }: LiveCall): string => `${name} ${call}${isOptimistic ? "!" : ""}`
+export const headerOf = ({ call, name }: LiveCall): string => `${name} ${call}`
 
 export const liveCallOf = (header: string | undefined): LiveCall | undefined => {
-  const match = header === undefined ? null : /^([\w-]{1,64}) (\d{1,15})(!?)$/.exec(header)
-  return match === null ? undefined : { name: match[1]!, call: Number(match[2]), isOptimistic: match[3] === "!" }
+  const match = header === undefined ? null : /^([\w-]{1,64}) (\d{1,15})$/.exec(header)
+  return match === null ? undefined : { name: match[1]!, call: Number(match[2]) }
 }

@@ -30,6 +30,7 @@ import { waits, writes } from "../protocol/Mode.ts"
 import { conforming } from "./conforming.ts"
 import { reportingDefects, streamReportingDefects } from "./errors/defects.ts"
 import * as idempotency from "./calls/idempotency.ts"
+import { Mutation } from "./calls/Mutation.ts"
 import { inOrder, type PipelinedCall } from "./calls/PipelinedCall.ts"
 import { type Call as Request, guards, type Guards } from "./calls/middleware.ts"
 import { atStore } from "./storeRefusal.ts"
@@ -66,6 +67,7 @@ class MemberCall implements ServerCall {
   taken: string | undefined
   key: IdempotencyKey | undefined
   pipelined: PipelinedCall | undefined
+  mutation: Mutation | undefined
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, request: Request) {
     this.#member = member
@@ -235,16 +237,15 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit, request)
     call.pipelined = pipelined
+    if (pipelined?.order.isMutation && store) call.mutation = new Mutation(pipelined, store, ordered.isFunction)
     call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
     const run = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
-    const handled = others.live.reporting(request, (onAttempt) =>
-      inOrder(pipelined, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) =>
-        around(checked, call)
-      )
-    )
+    const transact = (checked: typeof work) => around(checked, call)
+    const inTurn = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
+    const handled = others.live.reporting(request, inTurn)
     const discreet = Effect.catch(handled, ordered.isFunction && refusal === undefined ? failInFunction : fail)
     const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))

@@ -131,6 +131,53 @@ it.live("a failure takes back only its own update, and a later success does not 
   })
 )
 
+it.live("each of the calls that overlap has its own outcome", () =>
+  Effect.gen(function* () {
+    const { client, like, registry, watch } = yield* start
+    const pending = watch(client.pendingMutations, String)
+    const calls = [1, -1, 1].map((by) =>
+      registry
+        .get(like.promise)({ by })
+        .catch(({ _tag }) => _tag)
+    )
+    assert.deepStrictEqual(yield* Effect.promise(() => Promise.all(calls)), [1, "Negative", 2])
+    assert.deepStrictEqual(pending.texts, ["0", "1", "2", "3", "2", "1", "0"])
+    assert.strictEqual(yield* yield* Effect.promise(() => registry.get(like.promiseExit)({ by: 1 })), 3)
+  })
+)
+
+it.live("a call that a listener makes comes after the call of which it has heard", () =>
+  Effect.gen(function* () {
+    const { client, like, registry, watch } = yield* start
+    const count = client.query("likes", { times: 1 })
+    yield* watch(count, textOf).shows("0")
+    const stop = registry.subscribe(count, () => {
+      stop()
+      registry.set(like, { by: 10 })
+    })
+    assert.strictEqual(yield* Effect.promise(() => registry.get(like.promise)({ by: 1 })), 1)
+  })
+)
+
+it.live.each(["ada returns", "bob stays"])("a call never runs as another user: %s", (end) =>
+  Effect.gen(function* () {
+    const { client, like, link, local, registry, user, watch } = yield* start
+    const connection = watch(client.connection, String)
+    yield* connection.shows("connected")
+    user.token = "bob"
+    link.cut()
+    yield* connection.shows("denied")
+    const call = registry
+      .get(like.promise)({ by: 1 })
+      .catch(({ reason }) => reason._tag)
+    if (end === "ada returns") user.token = "ada"
+    else registry.refresh(client.runtime)
+    yield* connection.shows("connected")
+    const ended = [yield* Effect.promise(() => call), yield* local(likes.get)]
+    assert.deepStrictEqual(ended, end === "ada returns" ? [1, 1] : ["Closed", 0])
+  })
+)
+
 it.live("calls with one idempotency key show and count once", () =>
   Effect.gen(function* () {
     const { client, local, registry, watch } = yield* start

@@ -262,6 +262,28 @@ it("in the server's memory, a late copy does nothing, and a copy of a call that 
     })
   ))
 
+it("a copy of a mutation runs only in its turn, whatever its connection has seen", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { port } = yield* serveRecord(record, MemoryBackend.layer(), { rawStore: false })
+      const connection = yield* Layer.build(RemoteStore.layerConnection({ url: `weft://127.0.0.1:${port}` }))
+      const client = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(record)), connection)
+      const copy = (number: number, previous: number, needs = 0) => {
+        const order = orderToText({ pipeline: "page", number, previous, followsUnknown: false, isMutation: true })
+        const headers = { ...toHeaders({ series: `s${number}`, sequence: 1 }), [orderHeader]: order }
+        return client["step.call"]({ n: number, needs }, { headers })
+      }
+      expect(yield* Effect.flip(copy(2, 1))).toMatchObject({ isPast: false })
+      // The page gives up the first one, and later the third, which waits.
+      yield* copy(2, 0)
+      expect(yield* Effect.flip(copy(1, 0))).toMatchObject({ isPast: true })
+      const waiting = yield* Effect.forkChild(Effect.flip(copy(3, 0, 7)), { startImmediately: true })
+      yield* Effect.all([copy(4, 3), copy(2, 1), copy(5, 0)])
+      expect(yield* Fiber.join(waiting)).toMatchObject({ isPast: true })
+      expect(yield* client["log.values"]({})).toEqual([2, 4, 5])
+    })
+  ))
+
 it("the stored result of a later call does not take an earlier one out of the order", () =>
   simulated(
     Effect.gen(function* () {

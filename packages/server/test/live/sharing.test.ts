@@ -47,6 +47,7 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
         return last(room)
       }
     }),
+    hanging: ServerQuery.make("hanging", { payload: {}, success, run: () => Effect.never }),
     /** It reads the identity only once the lobby has a message, and hides what goes wrong there. */
     mine: ServerQuery.make("mine", {
       payload: {},
@@ -143,16 +144,20 @@ it("what the readers of a user have not been told is bounded, and the reader tha
       const { client, hall, local } = yield* chat({ users })
       const { follow, use, valueOf } = yield* client({ token: users.ada })
       yield* follow(hall)
-      const { feed } = yield* use(currentRemote)
+      const { call, feed } = yield* use(currentRemote)
       const ended: Array<string> = []
-      // The optimistic call never ends, so such a stream has only its greeting.
+      // One query never ends, so such a stream has no frame after its first.
       const stall = Effect.fnUntraced(function* (name: string, calls: number, refusals: number) {
         const answered = Array.from({ length: calls }, (_, i) => i)
         const added = Array.from({ length: refusals }, (_, id) => ({ id, tag: "unknown", payload: "{}" }))
-        const opening = { name, added, answered, running: [-1], minVersion: -1 }
+        const opening = { name, added: [], answered: [0], minVersion: -1 }
         const next = yield* Stream.toPull(feed(`${liveTag(Store.key)}.open`, opening))
         yield* next
         yield* Effect.forkScoped(Effect.catch(next, () => Effect.sync(() => ended.push(name))))
+        const change = (fields: object) =>
+          call(`${liveTag(Store.key)}.change`, { name, added, answered, removed: [], ...fields })
+        yield* change({ added: [{ id: -1, tag: "hanging", payload: "{}" }], answered: [] })
+        yield* change({})
       })
       yield* stall("first", 0, 10)
       yield* stall("second", maxLiveQueries, 0)

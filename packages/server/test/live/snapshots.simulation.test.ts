@@ -107,7 +107,7 @@ it.each(["in memory", "far away", ...(isFullScale ? ["behind a read cache"] : []
           const optimistic = Effect.suspend(() => {
             counts.begun++
             counts.pending++
-            return live.optimistic(use(remote.deposit({ name })), () => counts.pending--)
+            return live.mutate(use(remote.deposit({ name })), () => counts.pending--)
           })
           const plainly = (n: number) =>
             Effect.map(use(remote.accounts.set(`${name} plain`, n)), () => {
@@ -330,7 +330,7 @@ it("an optimistic call that waits holds back no snapshot, and ends with its chan
       const bob = remote.balance.with({ name: "bob" })
       yield* follow(ada, bob)
       const seen: Array<unknown> = []
-      const withdrawal = live.optimistic(use(remote.withdraw({ name: "ada" })), () => seen.push(valueOf(ada)))
+      const withdrawal = live.mutate(use(remote.withdraw({ name: "ada" })), () => seen.push(valueOf(ada)))
       const waiting = yield* Effect.forkChild(withdrawal, { startImmediately: true })
       yield* use(remote.deposit({ name: "bob" }))
       expect([valueOf(bob), seen]).toEqual([1, []])
@@ -348,7 +348,7 @@ it("an optimistic call that fails, or has no queries, ends with a notification",
       const events: Array<string> = []
       live.onSnapshot(() => events.push("snapshot"))
       for (const amount of [1, 0.5])
-        yield* Effect.exit(live.optimistic(use(remote.accounts.set("ada", amount)), () => events.push("end")))
+        yield* Effect.exit(live.mutate(use(remote.accounts.set("ada", amount)), () => events.push("end")))
       expect(events).toEqual(["end", "snapshot", "end", "snapshot"])
     })
   ))
@@ -367,7 +367,7 @@ it.each([true, false])(
         const seen: Array<unknown> = []
         const look = () => void seen.push(valueOf(ada))
         const call = use(Collections.remote({ claim }).claim({}))
-        const looking = isOptimistic ? live.optimistic(call, look) : Effect.ensuring(call, Effect.sync(look))
+        const looking = isOptimistic ? live.mutate(call, look) : Effect.ensuring(call, Effect.sync(look))
         expect(yield* Effect.flip(looking)).toEqual(new Negative())
         expect(seen).toEqual([7])
       })
@@ -472,7 +472,7 @@ it("after a lost response, the next server shows an optimistic call only togethe
         return states.push(connection)
       })
       link.losesResponses = true
-      const call = yield* Effect.forkChild(live.optimistic(use(remote.deposit({ name: "ada" })), () => pending--))
+      const call = yield* Effect.forkChild(live.mutate(use(remote.deposit({ name: "ada" })), () => pending--))
       yield* until(local(balanceOf("ada")), (n) => n === 1)
       yield* Effect.andThen(
         failOver,

@@ -23,46 +23,27 @@
  * | `checked` | An attempt has reached it. | Further attempts don't wait there. |
  * | `early` | The check has missed the previous call. | The call waits outside, and runs again as `checked`. |
  *
- * A local tuple space has no store, and so no entry (`RecentPipelines.ts`).
+ * A local tuple space has no store, and so no entry (`RecentPipelines.ts`). The queue of a page has a stricter
+ * check (`Mutation.ts`).
  */
-import * as Clock from "effect/Clock"
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
 import type * as Fiber from "effect/Fiber"
-import * as DMap from "@weft/domain/DMap"
 import { invariant } from "@weft/domain/core/invariant"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import type { StoreKey } from "@weft/domain/extension"
-import { isInTransaction, storeMillis } from "@weft/domain/internal"
+import { isInTransaction } from "@weft/domain/internal"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { reserved } from "../../auth/needs.ts"
 import { callerOf, currentCaller } from "../../auth/Caller.ts"
 import type { Order } from "../../protocol/callOrder.ts"
+import { readEntry, writeEntry } from "./pipelineEntries.ts"
 import { aloneInPipeline, lastOfPipeline } from "./RecentPipelines.ts"
 
 export type AnyEffect<A = any> = Effect.Effect<A, any, any>
 
-/** An entry stays at least so long after its last call, in milliseconds. No server runs a call that is so old. */
-const keepMillis = 3_600_000
-
 /** How long a call waits inside its transaction for the call before it, in milliseconds. */
 const briefMillis = 1000
-
-const maps = new Map<StoreKey<any>, DMap.DMap<string, string, any>>()
-
-/** For each pipeline, the number of its last call, and when the next call must prolong the life of the entry. */
-const entriesOf = (store: StoreKey<any>) => {
-  let map = maps.get(store)
-  if (map === undefined) {
-    const options = { key: Schema.String, value: Schema.String, store, timeToLive: 2 * keepMillis }
-    maps.set(store, (map = DMap.make(`${reserved}pipelines`, options)))
-  }
-  return map
-}
 
 /** How the work of a call has ended in one attempt. */
 type End = "success" | "failure" | "wait"
@@ -114,6 +95,10 @@ export class PipelinedCall {
     else higher.#previous = this
   }
 
+  get order(): Order {
+    return this.#order
+  }
+
   /** If so, the calls after it must fail, even if this one has a stored result. */
   get isBehindFailure(): boolean {
     return this.#state === "behindFailure"
@@ -127,6 +112,12 @@ export class PipelinedCall {
   /** Notes that a function waits. A later call may bring what it needs, so later calls pass it. */
   noteWait(fiber: Fiber.Fiber<unknown, unknown>): void {
     if (!this.#hasLeft) this.#leave("waiting", fiber)
+  }
+
+  /** Notes that an attempt writes the entry. */
+  noteWrite(fiber: Fiber.Fiber<unknown, unknown>): void {
+    this.#writes++
+    this.#wakeNext(fiber)
   }
 
   end(fiber: Fiber.Fiber<unknown, unknown>): void {
@@ -186,6 +177,24 @@ export class PipelinedCall {
     return Effect.suspend(() => {
       const before = this.#before
       return before === undefined ? run : Effect.andThen(before.#untilProgress(), this.afterEarlier(run))
+    })
+  }
+
+  /**
+   * Runs a call when the one before it has written the entry, so that both can share a batch. A conflict may undo that
+   * write. The call then fails as early, and runs again when all before it have ended.
+   */
+  afterEarlierWrite<A>(run: AnyEffect<A>, isEarly: (error: unknown) => boolean): AnyEffect<A> {
+    return Effect.flatMap(this.#untilEarlierWrite(), () =>
+      this.#before === undefined ? run : Effect.catchIf(run, isEarly, () => this.afterEarlier(run))
+    )
+  }
+
+  #untilEarlierWrite(): Effect.Effect<void> {
+    return Effect.suspend(() => {
+      const before = this.#before
+      if (before === undefined || before.#writes > 0) return Effect.void
+      return Effect.andThen(before.#untilProgress(), this.#untilEarlierWrite())
     })
   }
 
@@ -254,13 +263,9 @@ export class PipelinedCall {
   #briefWait(): Effect.Effect<unknown> {
     const isFirst = this.#timing === "unchecked"
     this.#timing = "checked"
-    const wait: Effect.Effect<void> = Effect.suspend(() => {
-      const before = this.#before
-      return before === undefined || before.#writes > 0 ? Effect.void : Effect.andThen(before.#untilProgress(), wait)
-    })
     const before = this.#before
     return isFirst && before !== undefined && before.#writes === 0
-      ? Effect.timeoutOption(wait, briefMillis)
+      ? Effect.timeoutOption(this.#untilEarlierWrite(), briefMillis)
       : Effect.void
   }
 
@@ -277,10 +282,8 @@ export class PipelinedCall {
     this.lastWrite = undefined
     // A function that waits would wake at each later call.
     if (this.#hasLeft && this.#before === undefined) return Effect.void
-    const entries = entriesOf(store)
-    const key = heldFor(callerOf(fiber).user, pipeline)
-    return Effect.flatMap(entries.get(key), (entry): AnyEffect => {
-      const [last = 0, renewMillis = 0] = Option.isSome(entry) ? entry.value.split(" ").map(Number) : []
+    return Effect.flatMap(readEntry(store, callerOf(fiber).user, pipeline), (entry): AnyEffect => {
+      const { last } = entry
       const before = mustSee(end)
       if (before !== undefined && last < before.#order.number) {
         this.#timing = "early"
@@ -294,14 +297,8 @@ export class PipelinedCall {
       // The next call waits for the end of one that has not written the entry.
       if (end !== "success" || !this.#mustRecordNumber) return Effect.void
       invariant(this.#state === "ordered" && last <= number, "calls write the entry of their pipeline in order")
-      this.#writes++
-      this.#wakeNext(fiber)
-      const now = storeMillis(Context.getUnsafe(fiber.context, store).capabilities, fiber.getRef(Clock.Clock))
-      // A new expiry time costs two more writes.
-      const write =
-        now < renewMillis
-          ? entries.modify(key, () => `${number} ${renewMillis}`)
-          : entries.set(key, `${number} ${now + keepMillis}`)
+      this.noteWrite(fiber)
+      const write = writeEntry(store, { ...entry, last: number })
       if (!takes) return write
       this.lastWrite = write
       return Effect.void

@@ -65,7 +65,10 @@ export class Pipelines {
       return Effect.onExitPrimitive(run(call), (exit) => {
         if (followers.delete(call) && followers.size === 0) pipeline.open.delete(order.previous)
         if (Exit.isSuccess(exit)) pipeline.successes++
-        if (call.isBehindFailure || (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain))) {
+        const isOwed =
+          call.isBehindFailure || (Exit.isFailure(exit) && Option.exists(Exit.findErrorOption(exit), mayComeAgain))
+        // The store knows which mutations are missing.
+        if (isOwed && order.isMutation !== true) {
           pipeline.owed.add(order.number)
           for (const next of pipeline.open.get(order.number) ?? []) next.noteFailure()
           if (++connection.failures % maxOwedCalls === 0) limitOwed(connection)

@@ -25,7 +25,10 @@ import * as Tx from "@weft/domain/Tx"
 import { ifPermitted, type Permit } from "../../auth/permitted.ts"
 import type { IdempotencyKey, Requeuing } from "../../collections/Kind.ts"
 import { type CallId, late, maxAgeMillis, maxLeadMillis, clockSkew } from "../../protocol/callId.ts"
+import { mutationExpiryMillis } from "../../protocol/mutations.ts"
+import { OutOfTurn } from "../../protocol/protocolError.ts"
 import { reportingDefects } from "../errors/defects.ts"
+import { keepMutationMillis, type Mutation } from "./Mutation.ts"
 import { finalErrorOf, hasGivenUp, type Outcome, outcomeCodec } from "./outcomes.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
 import { fingerprint } from "./secrets.ts"
@@ -125,6 +128,7 @@ interface Call extends Taker {
   readonly id: CallId | undefined
   readonly permit: Permit
   readonly key?: IdempotencyKey | undefined
+  readonly mutation?: Mutation | undefined
 }
 
 type Run<A> = Effect.Effect<A, unknown, any>
@@ -135,10 +139,20 @@ const usedKey = (name: string): StoreError =>
     { code: "IdempotencyKeyReused" }
   )
 
+/** How the outcomes of an operation are kept, and up to which age a call may run, in milliseconds. */
+const storageOf = <A>({ error, store, success }: Options, isOfMutations: boolean) => {
+  const codec = outcomeCodec<A>(success, error)
+  if (!isOfMutations) return { ...codec, calls: storedCalls(store), maxAge: maxAgeMillis }
+  // After `CommitUnknown`, a page would ask for an unreadable outcome for ever.
+  const decode = (text: string, secret: string, id: CallId) =>
+    Effect.mapError(codec.decode(text, secret, id), () => new OutOfTurn({ isPast: true }))
+  return { ...codec, decode, calls: storedCalls(store, keepMutationMillis), maxAge: mutationExpiryMillis }
+}
+
 /** Returns a function that runs calls, and stores their outcomes in the store. */
-const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
-  const { decode, encode } = outcomeCodec<A>(success, error)
-  const calls = storedCalls(store)
+const inStore = <A>(given: Options, isOfMutations: boolean) => {
+  const { label, name, store, takes } = given
+  const { calls, decode, encode, maxAge } = storageOf<A>(given, isOfMutations)
   const prefix = takenFrom(name)
 
   /** Returns the outcome of the first call with a key. If there is none, this call is the first. */
@@ -171,9 +185,9 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
       if (last !== undefined && last.sequence >= sequence)
         return last.sequence > sequence || last.outcome === left ? late(id) : decode(last.outcome, series, id)
       return Effect.flatMap(calls.now, (now) => {
-        if (atMillis !== undefined && (atMillis < now - maxAgeMillis || atMillis > now + maxLeadMillis))
+        if (atMillis !== undefined && (atMillis < now - maxAge || atMillis > now + maxLeadMillis))
           return Effect.fail(clockSkew(atMillis, now))
-        return Effect.tap(next, (outcome) =>
+        const step = Effect.tap(next, (outcome) =>
           Effect.flatMap(encode(outcome, series), (text) =>
             Effect.flatMap(
               takes && Exit.isSuccess(outcome) ? beforeLastWrite(takenBy(call), call) : nothingTaken,
@@ -190,6 +204,7 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
             )
           )
         )
+        return call.mutation?.inTurn(step, isRefused) ?? step
       })
     })
   }
@@ -218,9 +233,11 @@ const noId: CallId = { series: "", sequence: 0 }
  */
 export const deduplicate = <A>(given: Options) => {
   const options = { label: given.label, store: given.store }
-  const once = inStore<A>(given)
+  const ofCalls = inStore<A>(given, false)
+  let ofMutations: typeof ofCalls | undefined
+  const onceFor = ({ mutation }: Call) => (mutation === undefined ? ofCalls : (ofMutations ??= inStore<A>(given, true)))
   return (run: Run<A>, call: Call): Run<A> =>
     call.id === undefined && call.key === undefined
       ? Tx.transactWith(run, options)
-      : Effect.withFiber((fiber) => once(fiber, run, call))
+      : Effect.withFiber((fiber) => onceFor(call)(fiber, run, call))
 }

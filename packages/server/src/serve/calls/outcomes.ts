@@ -8,7 +8,13 @@ import { JsonCodec } from "@weft/domain/internal"
 import { commitUnknown, isRefusedBy, isStoreFailure } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { type CallId, shownId } from "../../protocol/callId.ts"
-import { failuresOf, isClockSkew, isRetriesExhausted, isTransactionTimeout } from "../../protocol/protocolError.ts"
+import {
+  failuresOf,
+  isClockSkew,
+  isOutOfTurn,
+  isRetriesExhausted,
+  isTransactionTimeout
+} from "../../protocol/protocolError.ts"
 import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { decrypt, encrypt, hasRedacted } from "./secrets.ts"
@@ -23,7 +29,7 @@ export const finalErrorOf = (cause: Cause.Cause<unknown>): Option.Option<unknown
   Option.filter(Cause.hasInterrupts(cause) ? Option.none() : Cause.findErrorOption(cause), (error) =>
     StoreError.is(error)
       ? isRefusedBy(error, "maxWaiters") || !(isStoreFailure(error) || hasNoSession(error))
-      : !isClockSkew(error)
+      : !isClockSkew(error) && !isOutOfTurn(error)
   )
 
 /** Whether a function has reached its `retry` or its `timeout`. */

@@ -83,8 +83,9 @@ const split = (text: string, length: number): ReadonlyArray<string> => {
   return [...parts, text.slice(start)]
 }
 
-/** The entries of one store. All methods join a transaction. */
-export const storedCalls = (store: StoreKey<any>) => {
+/** The entries of one store. All methods join a transaction. `keepMillis`: how long an outcome stays at least. */
+export const storedCalls = (store: StoreKey<any>, keepMillis = deduplicationMillis) => {
+  const usualLife = { timeToLive: keepMillis + deduplicationMillis }
   const calls = lastCallsOf(store)
 
   /** Returns an empty text if there is no entry. */
@@ -97,14 +98,14 @@ export const storedCalls = (store: StoreKey<any>) => {
     })
 
   /** `keep`: leaves the expiry time of the entry as it is. */
-  const write = (entry: string, text: string, life: "keep" | DMap.SetOptions = {}) =>
+  const write = (entry: string, text: string, life: "keep" | DMap.SetOptions = usualLife) =>
     Effect.flatMap(store, ({ capabilities }): Effect.Effect<unknown, StoreError, any> => {
       // A character has at most 3 bytes.
       const [first, ...rest] = split(text, Math.ceil(capabilities.limits.valueBytes / 4) + 1)
       const written = life === "keep" ? calls.modify(entry, () => first!) : calls.set(entry, first!, life)
       if (rest.length === 0) return written
       const parts = rest.map((part, i) => [keyOf(entry, i + 1), part] as const)
-      return Effect.andThen(written, calls.setMany(parts, life === "keep" ? {} : life))
+      return Effect.andThen(written, calls.setMany(parts, life === "keep" ? usualLife : life))
     })
 
   return {

@@ -8,9 +8,11 @@ import { requireRights } from "../../auth/permitted.ts"
 import { Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import type { Plan } from "../../collections/plan.ts"
 import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../../protocol/liveFrames.ts"
+import { progressTag } from "../../protocol/mutations.ts"
 import { protocolError } from "../../protocol/protocolError.ts"
 import { pusher } from "../../protocol/pushes.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
+import { progressQuery } from "../calls/Mutation.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
@@ -62,6 +64,8 @@ export class LiveQueries {
   /** That of the handlers' Layer. It has nothing of any reader, and no caller. */
   readonly #context: Context.Context<never>
   readonly #served = new Map<string, { readonly query: ServedQuery; readonly store: string }>()
+  /** The queries of the progress of mutations. They need no right, because a user reaches only its own entries. */
+  readonly #ofProgress = new Set<ServedQuery>()
   readonly #readers = new Map<string, Reader>()
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
@@ -76,6 +80,11 @@ export class LiveQueries {
     for (const [tag, { query, store }] of members)
       if (query !== undefined)
         this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })
+    for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
+      const query = new ServedQuery(progressTag(store.key), progressQuery(store), hasEndUsers)
+      this.#served.set(progressTag(store.key), { query, store: store.key })
+      this.#ofProgress.add(query)
+    }
   }
 
   /** Streams the frames of a new reader. */
@@ -112,16 +121,13 @@ export class LiveQueries {
     })
   }
 
-  /** Runs a call that writes, and lets the reader of its client report it. See `OwnCalls.run`. */
-  reporting<A, E, R>(
-    { headers }: Call,
-    handle: (onAttempt: Effect.Effect<void> | undefined) => Effect.Effect<A, E, R>
-  ): Effect.Effect<A, E, R> {
-    const call = liveCallOf(headers[liveHeader])
-    if (call === undefined) return handle(undefined)
-    return Effect.flatMap(
-      currentCaller,
-      ({ user }) => this.#readerOf(call.name, user)?.calls.run(call, handle) ?? handle(undefined)
+  /** Runs a call that writes. If it succeeds, the reader of its client reports it. */
+  reporting<A, E, R>({ headers }: Call, write: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    const named = liveCallOf(headers[liveHeader])
+    if (named === undefined) return write
+    return Effect.tap(
+      write,
+      Effect.map(currentCaller, ({ user }) => this.#readerOf(named.name, user)?.report(named.call))
     )
   }
 
@@ -149,10 +155,10 @@ export class LiveQueries {
       backlogs: this.#backlogs,
       present,
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
-      checkOf: ({ name }) =>
-        caller._tag === "Administrator"
+      checkOf: (served) =>
+        caller._tag === "Administrator" || this.#ofProgress.has(served)
           ? undefined
-          : Effect.catch(requireRights([{ kind: "function", name }]), this.#failForCaller),
+          : Effect.catch(requireRights([{ kind: "function", name: served.name }]), this.#failForCaller),
       admit: ({ payload, tag }, follow) => {
         const served = this.#served.get(tag)
         const admitted =
@@ -186,7 +192,7 @@ export class LiveQueries {
     const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
     const followed = Effect.flatMap(served.bodyOf(payload), (body) => follow(served, body))
     // A wrong payload is about the caller, so its error passes the redaction as a result.
-    const guarded = this.#guard.call(label, target, (_, __, permit) =>
+    const guarded = this.#guard.call(label, this.#ofProgress.has(served) ? undefined : target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
     )
     return guarded(payload, call) as Effect.Effect<never, StoreError, any> // as `followed`

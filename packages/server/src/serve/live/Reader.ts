@@ -20,7 +20,6 @@ import {
 } from "../../protocol/liveFrames.ts"
 import { agree, type Agreement } from "./agreement.ts"
 import type { Backlogs, Holder } from "./Backlogs.ts"
-import { OwnCalls } from "./OwnCalls.ts"
 import type { ResultText } from "./ResultText.ts"
 import { failureText, type Outcome, type ServedQuery } from "./ServedQuery.ts"
 import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
@@ -94,7 +93,6 @@ class Subscription implements Follower {
 }
 
 export class Reader implements Holder {
-  readonly calls: OwnCalls
   readonly #around: Surroundings
   readonly #subscriptions = new Map<number, Subscription>()
   /** Open if the client may need a frame. */
@@ -104,7 +102,8 @@ export class Reader implements Holder {
   /** Whether the next frame must be at the store's present version. A shared result may not have heard of a commit yet. */
   #needsPresent = false
   #isAfterOthers = false
-  #needsGreeting: boolean
+  /** The writes of the client that the next frame reports. */
+  readonly #answered: Array<number> = []
   #failure: StoreError | undefined
   /** The refused queries that the client has not heard of. */
   #refusals = 0
@@ -114,9 +113,6 @@ export class Reader implements Holder {
   constructor(opening: Opening, around: Surroundings) {
     this.#around = around
     this.#clientVersion = opening.minVersion
-    this.calls = new OwnCalls(opening.running, () => this.#catchUp())
-    // The client reports the answers to these calls only when it knows that the stream is open.
-    this.#needsGreeting = opening.running.length > 0
     this.change({ ...opening, removed: [] })
   }
 
@@ -126,6 +122,12 @@ export class Reader implements Holder {
 
   readonly #wake = (): void => void this.#isDue.openUnsafe()
 
+  /** Reports a write of the client in a frame that has its change. */
+  report(call: number): void {
+    this.#answered.push(call)
+    this.#catchUp()
+  }
+
   #catchUp(): void {
     this.#needsPresent = true
     this.#countBacklog()
@@ -133,8 +135,8 @@ export class Reader implements Holder {
   }
 
   #countBacklog(): void {
-    if (this.#failure !== undefined) this.calls.take()
-    const items = this.#refusals + this.calls.unreported
+    if (this.#failure !== undefined) this.#answered.length = 0
+    const items = this.#refusals + this.#answered.length
     if (items !== this.#backlog) this.#around.backlogs.set(this, (this.#backlog = items))
   }
 
@@ -156,18 +158,16 @@ export class Reader implements Holder {
     if (this.#failure !== undefined) return
     // One frame must answer the whole change, and a frame can begin as soon as anything wakes this reader.
     const starts = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
-    this.calls.addAnswered(answered)
+    this.#answered.push(...answered)
     this.#isAfterOthers ||= answered.length > 0
     this.#needsPresent ||= added.length + answered.length > 0
     for (const start of starts) start()
     if (this.#needsPresent) this.#catchUp()
-    this.calls.release()
   }
 
   close(): void {
     this.#failure ??= unavailable("The stream of live queries has ended")
     for (const id of this.#subscriptions.keys()) this.#remove(id)
-    this.calls.close()
     this.#countBacklog()
   }
 
@@ -229,10 +229,6 @@ export class Reader implements Holder {
   /** Waits for frames, and returns the first one that `push` does not take. */
   next(push: (frame: Frame) => boolean): Effect.Effect<Frame, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      if (this.#needsGreeting) {
-        this.#needsGreeting = false
-        return [-1, [], []] as const
-      }
       while (true) {
         yield* this.#isDue.await
         const frame = yield* this.#frame()
@@ -243,11 +239,9 @@ export class Reader implements Holder {
 
   *#frame(): Effect.fn.Return<Frame, StoreError> {
     let calls: ReadonlyArray<number> = []
-    this.calls.pause()
     while (true) {
-      if (this.calls.isHolding) yield* this.calls.untilReleased
       this.#isDue.closeUnsafe()
-      calls = calls.concat(this.calls.take())
+      calls = calls.concat(this.#answered.splice(0))
       const subscriptions = [...this.#subscriptions.values()]
       if (this.#needsPresent) yield* this.#readPresent()
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
@@ -258,9 +252,7 @@ export class Reader implements Holder {
       for (const subscription of alone) subscription.runAlone!()
       if (alone.length > 0) continue
       for (const check of this.#checksOf(subscriptions, agreement)) yield* check
-      if (this.calls.isHolding) yield* this.calls.untilReleased
       if (this.#failure !== undefined) return yield* this.#failure
-      if (this.calls.mayBeAhead) continue
       const updates: Array<Update> = []
       for (const subscription of subscriptions) {
         const { id, query, refusal } = subscription
@@ -272,7 +264,6 @@ export class Reader implements Holder {
         if (update !== undefined) updates.push(update)
       }
       this.#countBacklog()
-      this.calls.resume()
       return [agreement.version, updates, calls]
     }
   }

@@ -1,0 +1,28 @@
+/**
+ * What a page and a server say about mutations. Those of one store form one pipeline (`callOrder.ts`), the page's queue.
+ * docs/internals/LIVE.md has the design.
+ */
+
+/** A mutation that was sent longer ago than this never runs, because the store may have forgotten it. In milliseconds. */
+export const mutationExpiryMillis = 86_400_000
+
+/** Mutations of one queue that are sent and not answered. After an overload, the page sends at most so many again. */
+export const maxSentMutations = 100
+
+/** Mutations of one queue that may wait by `Tx.retry`. They count as sent, so they must leave room for others. */
+export const maxWaitingMutations = 50
+
+/** How far a queue has come at one version of the store. */
+export interface Progress {
+  /** The number of the last mutation that has had its turn, or 0. */
+  readonly last: number
+  /** Those that have begun to wait for data in their turn, and may still take effect. */
+  readonly waiting: ReadonlyArray<number>
+}
+
+/** Whether that version has all that the mutation with this number will ever change. */
+export const includes = ({ last, waiting }: Progress, number: number): boolean =>
+  number <= last && !waiting.includes(number)
+
+/** The live query of a queue's `Progress`. Its payload is `{ pipeline }`. No record has a member of this name. */
+export const progressTag = (store: string): string => `mutations of ${store}`

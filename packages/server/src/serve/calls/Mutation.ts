@@ -1,0 +1,107 @@
+/**
+ * Gives each mutation of a page one turn, in the order of its queue (`protocol/mutations.ts`). In its turn, a mutation
+ * succeeds, fails or begins to wait. Each of the three commits its number.
+ *
+ * A page retries whatever was refused for now, on any server. So no connection knows whether an earlier mutation will come
+ * again, and only the entry of the pipeline decides whose turn it is.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import type { StoreKey } from "@weft/domain/extension"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import * as Tx from "@weft/domain/Tx"
+import { currentCaller } from "../../auth/Caller.ts"
+import { reserved } from "../../auth/needs.ts"
+import { visibleCaller } from "../../auth/visibleCaller.ts"
+import type { QueryBody } from "../../collections/Kind.ts"
+import { deduplicationMillis } from "../../protocol/callId.ts"
+import { includes, maxWaitingMutations, mutationExpiryMillis, type Progress } from "../../protocol/mutations.ts"
+import { isTooEarly, OutOfTurn } from "../../protocol/protocolError.ts"
+import { Name } from "../../protocol/sessionHeaders.ts"
+import type { AnyEffect, PipelinedCall } from "./PipelinedCall.ts"
+import { type PipelineEntry, readEntry, writeEntry } from "./pipelineEntries.ts"
+
+/** The number and the outcome of a mutation outlive the last moment at which a copy could run. */
+export const keepMutationMillis = mutationExpiryMillis + deduplicationMillis
+
+/** Ends a transaction that would wait before the entry says so. It never leaves `Mutation.run`. */
+const wouldWait = new OutOfTurn({ isPast: false })
+
+export class Mutation {
+  readonly #call: PipelinedCall
+  readonly #store: StoreKey<any>
+  readonly #mayWait: boolean
+
+  constructor(call: PipelinedCall, store: StoreKey<any>, mayWait: boolean) {
+    this.#call = call
+    this.#store = store
+    this.#mayWait = mayWait
+  }
+
+  /** Runs the transactions of the mutation. Unless they find a stored outcome, they must use `inTurn`. */
+  run<A>(transactions: AnyEffect<A>): AnyEffect<A> {
+    const beginWait = () => {
+      const marked = Effect.flatMap(this.#entry, (entry) =>
+        this.#refusal(entry) === undefined ? this.#write(entry, true) : Effect.void
+      )
+      return Effect.andThen(Tx.transactWith(marked, { store: this.#store }), tried)
+    }
+    const tried: AnyEffect<A> = Effect.catchIf(transactions, (error) => error === wouldWait, beginWait)
+    return this.#call.afterEarlierWrite(tried, isTooEarly)
+  }
+
+  /** Runs the step that makes and stores the outcome. `isDenied`: the user lacks the right, and must not fill the store. */
+  inTurn<A>(step: AnyEffect<A>, isDenied: boolean): AnyEffect<A> {
+    return Effect.flatMap(this.#entry, (entry) => {
+      const refusal = this.#refusal(entry)
+      if (refusal !== undefined) return Effect.fail(refusal)
+      if (isDenied && entry.last === 0) return step
+      const insteadOfWait = () =>
+        Effect.fail(this.#others(entry).length < maxWaitingMutations ? wouldWait : tooManyWait())
+      const isFirstTurn = this.#call.order.number > entry.last
+      return Effect.tap(this.#mayWait && isFirstTurn ? Tx.orElse(step, insteadOfWait) : step, this.#write(entry, false))
+    })
+  }
+
+  get #entry(): AnyEffect<PipelineEntry> {
+    return Effect.flatMap(currentCaller, ({ user }) => readEntry(this.#store, user, this.#call.order.pipeline))
+  }
+
+  #refusal(progress: Progress): OutOfTurn | undefined {
+    const { number, previous } = this.#call.order
+    const isPast = includes(progress, number)
+    return isPast || progress.last < previous ? new OutOfTurn({ isPast }) : undefined
+  }
+
+  /** Returns the other mutations that wait. Without a `previous`, the page has given up all earlier ones. */
+  #others({ waiting }: Progress): ReadonlyArray<number> {
+    const { number, previous } = this.#call.order
+    return waiting.filter((other) => (previous === 0 ? other > number : other !== number))
+  }
+
+  #write(entry: PipelineEntry, waits: boolean): AnyEffect {
+    return Effect.withFiber((fiber) => {
+      const { number } = this.#call.order
+      const waiting = waits ? [...this.#others(entry), number] : this.#others(entry)
+      this.#call.noteWrite(fiber)
+      return writeEntry(this.#store, { ...entry, last: Math.max(entry.last, number), waiting }, keepMutationMillis)
+    })
+  }
+}
+
+const tooManyWait = () =>
+  limitExceeded(
+    `The mutation would wait for data, and ${maxWaitingMutations} others of this page do already (maxWaitingMutations). Nothing was changed. Give the function a timeout, or let it fail`,
+    { limit: "maxWaitingMutations", max: maxWaitingMutations, actual: maxWaitingMutations + 1 }
+  )
+
+/** The live query by which a page learns which of its mutations a snapshot includes. */
+export const progressQuery = (store: StoreKey<any>): QueryBody<any, Progress, never> => ({
+  name: `${reserved}mutations`,
+  payload: { pipeline: Name },
+  success: Schema.Struct({ last: Schema.Int, waiting: Schema.Array(Schema.Int) }),
+  body: ({ pipeline }: { readonly pipeline: string }) =>
+    Effect.flatMap(visibleCaller, ({ user }) =>
+      Effect.map(readEntry(store, user, pipeline), ({ last, waiting }) => ({ last, waiting }))
+    )
+})

@@ -1,0 +1,59 @@
+/** The entries in which a store keeps how far each pipeline has come. All functions join a transaction. */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import * as DMap from "@weft/domain/DMap"
+import type { StoreKey } from "@weft/domain/extension"
+import { storeMillis } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
+import { reserved } from "../../auth/needs.ts"
+import { deduplicationMillis } from "../../protocol/callId.ts"
+import type { Progress } from "../../protocol/mutations.ts"
+
+export interface PipelineEntry extends Progress {
+  readonly key: string
+  /** When the next call must prolong the life of the entry. */
+  readonly renewMillis: number
+}
+
+const maps = new Map<StoreKey<any>, DMap.DMap<string, string, any>>()
+
+const entriesOf = (store: StoreKey<any>) => {
+  let map = maps.get(store)
+  if (map === undefined) {
+    const options = { key: Schema.String, value: Schema.String, store, timeToLive: 2 * deduplicationMillis }
+    maps.set(store, (map = DMap.make(`${reserved}pipelines`, options)))
+  }
+  return map
+}
+
+/** If the store has no entry, `last` is 0. */
+export const readEntry = (
+  store: StoreKey<any>,
+  user: string | undefined,
+  pipeline: string
+): Effect.Effect<PipelineEntry, StoreError, any> => {
+  const key = heldFor(user, pipeline)
+  return Effect.map(entriesOf(store).get(key), (text) => {
+    const [last = 0, renewMillis = 0, ...waiting] = Option.isSome(text) ? text.value.split(" ").map(Number) : []
+    return { key, last, renewMillis, waiting }
+  })
+}
+
+/** The entry then stays for at least `keepMillis`. No server may run a call that is so old. */
+export const writeEntry = (
+  store: StoreKey<any>,
+  { key, last, renewMillis, waiting }: PipelineEntry,
+  keepMillis = deduplicationMillis
+): Effect.Effect<unknown, StoreError, any> =>
+  Effect.withFiber((fiber): Effect.Effect<unknown, StoreError, any> => {
+    const now = storeMillis(Context.getUnsafe(fiber.context, store).capabilities, fiber.getRef(Clock.Clock))
+    const textWith = (millis: number) => [last, millis, ...waiting].join(" ")
+    // A new expiry time costs two more writes.
+    return now < renewMillis
+      ? entriesOf(store).modify(key, () => textWith(renewMillis))
+      : entriesOf(store).set(key, textWith(now + deduplicationMillis), { timeToLive: keepMillis + deduplicationMillis })
+  })

@@ -1,0 +1,279 @@
+/** The queue of a page's mutations, against two real servers. `browser/atoms.test.ts` has changes of the user. */
+import { Clock, Effect, Equal, Exit, Fiber, Latch, Redacted, Schema, type Scope } from "effect"
+import { expect, it } from "vitest"
+import { type Backend, DMap, Tx } from "@weft/domain"
+import { unavailable } from "@weft/domain/internal/errors"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import { until } from "@weft/domain/testing/until"
+import { withoutReports } from "@weft/domain/testing/withoutReports"
+import type * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import { maxSentMutations, maxWaitingMutations, mutationExpiryMillis } from "../../src/protocol/mutations.ts"
+import { rights } from "../../src/Rights.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { run } from "../support/served.ts"
+import { world } from "./world.ts"
+
+class Refused extends Schema.TaggedError<Refused>()("Refused", {}) {}
+
+const texts = DMap.make("texts", { key: Schema.String, value: Schema.String })
+const stored = Effect.map(texts.get("log"), (found) => (found._tag === "Some" ? found.value : ""))
+const append = (letter: string) =>
+  Effect.flatMap(stored, (log) => Effect.as(texts.set("log", log + letter), log.length))
+
+/** Each function appends its letter after `first`, and returns the position. */
+const appending = <R>(name: string, first: Effect.Effect<unknown, any, R>) =>
+  ServerFunction.make(name, {
+    payload: { letter: Schema.String },
+    success: Schema.Int,
+    error: Refused,
+    run: ({ letter }) => Effect.andThen(first, append(letter))
+  })
+
+const functions = {
+  one: appending("one", Effect.void),
+  other: appending("other", Effect.void),
+  refused: appending("refused", Effect.fail(new Refused())),
+  faulty: appending("faulty", Effect.fail(unavailable("A bug", { code: "ServerFault" }))),
+  whenOpen: appending("whenOpen", Effect.flatMap(texts.has("open"), Tx.check))
+}
+const record = {
+  ...functions,
+  texts,
+  log: ServerQuery.make("log", { payload: {}, success: Schema.String, run: () => stored })
+}
+const remote = Collections.remote(record)
+const log = remote.log.with({})
+const hour = 3_600_000
+const upTo = (length: number) => Array.from({ length }, (_, i) => i)
+
+const start = Effect.fnUntraced(function* (servers: Parameters<typeof world>[1] = {}, options: Client.Options = {}) {
+  const real = yield* Clock.Clock
+  const skipped = { servers: 0, page: 0 }
+  const clockOf = (side: keyof typeof skipped): Clock.Clock =>
+    Object.assign(Object.create(real), {
+      currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + skipped[side]
+    })
+  const { client, holdEnds, local } = yield* Effect.provideService(
+    withoutReports(world(record, servers)),
+    Clock.Clock,
+    clockOf("servers")
+  )
+  yield* local(rights.set("ada", { functions: ["log", "one"] }))
+  const page = yield* Effect.provideService(client(options), Clock.Clock, clockOf("page"))
+  const { live, use, valueOf } = page
+  yield* page.follow(log)
+
+  /** What the page has shown: the real log, and then the letters of its pending mutations. */
+  const shown: Array<string> = []
+  const pending = new Set<{ readonly letter: string }>()
+  const render = () => {
+    const text = (valueOf(log) ?? "(old)") + Array.from(pending, ({ letter }) => letter).join("")
+    if (text !== (shown.at(-1) ?? "")) shown.push(text)
+  }
+  live.onSnapshot(render)
+  const calls: Array<Fiber.Fiber<unknown>> = []
+  const edit = (name: keyof typeof functions, letter: string, idempotencyKey?: string) => {
+    const payload = { letter }
+    pending.add(payload)
+    render()
+    const call = live.mutate(use(remote[name](payload, { idempotencyKey })), () => pending.delete(payload))
+    const fiber = Effect.runFork(
+      Effect.catch(call, (error) => Effect.succeed(("reason" in error ? error.reason : error)._tag))
+    )
+    calls.push(fiber)
+    return fiber
+  }
+  return {
+    ...page,
+    client,
+    edit,
+    holdEnds,
+    local,
+    shown,
+    skipped,
+    outcomes: Effect.suspend(() => Effect.forEach(calls, Fiber.join)),
+    untilStored: (text: string) => until(local(stored), (now) => now === text),
+    goOffline: Effect.andThen(
+      page.disconnect,
+      until(() => live.snapshot().connection !== "connected")
+    )
+  }
+})
+
+const test = (name: string, body: () => Effect.fn.Return<void, unknown, Scope.Scope>) =>
+  it(name, () => run(Effect.gen(body)))
+
+test("edits of several functions outlast the timeout offline, and take effect in order", function* () {
+  const { edit, failOver, goOffline, outcomes, shown, use } = yield* start({}, { timeout: 200 })
+  yield* goOffline
+  for (const i of upTo(4)) edit(i % 2 === 0 ? "one" : "other", String(i))
+  expect(yield* Effect.flip(use(remote.one({ letter: "x" })))).toMatchObject({ reason: { _tag: "Unavailable" } })
+  yield* failOver
+  expect(yield* outcomes).toEqual(upTo(4))
+  expect(shown).toEqual(["0", "01", "012", "0123"])
+})
+
+test("edits whose responses are lost show once, and the next server has their outcomes", function* () {
+  const { edit, failOver, link, outcomes, shown, untilStored } = yield* start()
+  link.losesResponses = true
+  edit("one", "a")
+  edit("refused", "x")
+  edit("other", "b")
+  yield* Effect.andThen(untilStored("ab"), failOver)
+  expect(yield* outcomes).toEqual([0, "Refused", 1])
+  expect(shown).toEqual(["a", "ax", "axb", "ab"])
+})
+
+test("edits wait out an overload in their order", function* () {
+  const { edit, outcomes } = yield* start({ maxCalls: 6, viewOf: (store) => FarStore.remote(store) })
+  for (const i of upTo(20)) edit(i % 2 === 0 ? "one" : "other", "a")
+  expect(yield* outcomes).toEqual(upTo(20))
+})
+
+test("no edit passes one at which the store has failed", function* () {
+  let failures = 0
+  const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
+    ...FarStore.remote(store),
+    read: (request) =>
+      request.keys.some((key) => key.includes("open")) && failures++ < 3
+        ? Effect.fail(unavailable("Down"))
+        : store.read(request)
+  })
+  const { edit, local, outcomes } = yield* start({ viewOf })
+  yield* local(texts.set("open", ""))
+  for (const name of ["whenOpen", "refused", "one"] as const) edit(name, "a")
+  expect(yield* outcomes).toEqual([0, "Refused", 1])
+})
+
+test("a burst shares commits, and a lone edit costs one", function* () {
+  let commits = 0
+  const viewOf = (store: Backend["Service"]): Backend["Service"] => ({
+    ...FarStore.remote(store),
+    read: store.read,
+    commit: (requests) => {
+      if (requests.some(({ writes }) => writes.length > 0)) commits++
+      return Effect.andThen(Effect.replicateEffect(Effect.yieldNow, 100), store.commit(requests))
+    }
+  })
+  const { edit, outcomes } = yield* start({ viewOf })
+  yield* Fiber.join(edit("one", "a"))
+  commits = 0
+  yield* Fiber.join(edit("one", "a"))
+  expect(commits).toBe(1)
+  for (const _ of upTo(2 * maxSentMutations)) edit("one", "a")
+  expect(yield* outcomes).toEqual(upTo(2 * maxSentMutations + 2))
+  expect(commits).toBeLessThan(maxSentMutations / 2)
+})
+
+test("a failure that the store does not keep blocks no other edit", function* () {
+  const { edit, outcomes } = yield* start()
+  for (const name of ["one", "faulty", "other"] as const) edit(name, "a")
+  expect(yield* outcomes).toEqual([0, "Unavailable", 1])
+})
+
+test("a denial blocks no other edit, and the progress needs no right", function* () {
+  const token = Redacted.make("a")
+  const { edit, outcomes, shown } = yield* start({ users: { ada: token } }, { token })
+  for (const name of ["other", "one", "other", "one"] as const) edit(name, "a")
+  expect(yield* outcomes).toEqual(["Denied", 0, "Denied", 1])
+  expect(shown.join()).not.toContain("old")
+})
+
+test("an edit that waits for data is passed, stays shown, and takes effect once after a failover", function* () {
+  const { edit, failOver, local, outcomes, shown } = yield* start()
+  edit("whenOpen", "w")
+  yield* Fiber.join(edit("one", "a"))
+  yield* failOver
+  yield* Fiber.join(edit("one", "b"))
+  yield* local(texts.set("open", ""))
+  expect(yield* outcomes).toEqual([2, 0, 1])
+  expect(shown).toEqual(["w", "wa", "aw", "awb", "abw"])
+})
+
+test("edits that wait for data leave room for others", function* () {
+  const { edit } = yield* start()
+  for (const _ of upTo(maxWaitingMutations)) edit("whenOpen", "w")
+  expect(yield* Fiber.join(edit("whenOpen", "w"))).toBe("LimitExceeded")
+  expect(yield* Fiber.join(edit("one", "a"))).toBe(0)
+})
+
+test("the queue has a limit, and keeps the edit of an interrupted caller", function* () {
+  const { edit, failOver, goOffline, untilStored } = yield* start({}, { maxPendingMutations: 2 })
+  yield* goOffline
+  yield* Fiber.interrupt(edit("one", "a"))
+  const second = edit("one", "b")
+  expect(yield* Fiber.join(edit("one", "x"))).toBe("Overloaded")
+  yield* Effect.andThen(failOver, Fiber.join(second))
+  edit("one", "c")
+  yield* untilStored("abc")
+})
+
+for (const [millis, outcome] of [
+  [mutationExpiryMillis - hour, 0],
+  [mutationExpiryMillis + 3 * hour, "CommitUnknown"]
+] as const)
+  test(`after ${millis / hour} hours, an edit that was sent gives ${outcome}, and an unsent one runs`, function* () {
+    const { edit, failOver, goOffline, link, outcomes, shown, skipped, untilStored } = yield* start()
+    link.losesResponses = true
+    edit("one", "a")
+    yield* Effect.andThen(untilStored("a"), goOffline)
+    edit("other", "b")
+    skipped.page = skipped.servers = millis
+    yield* failOver
+    expect(yield* outcomes).toEqual([outcome, 1])
+    expect(shown).toEqual(["a", "ab"])
+  })
+
+test("a page whose clock is ahead loses no edit, even if it misses the first refusal", function* () {
+  const { edit, failOver, link, outcomes, skipped } = yield* start()
+  skipped.page = 2 * hour
+  link.losesResponses = true
+  edit("one", "a")
+  edit("other", "b")
+  yield* failOver
+  expect(yield* outcomes).toEqual([0, 1])
+})
+
+test("a frame without the progress is not shown", function* () {
+  const mayAnswer = Latch.makeUnsafe(true)
+  // The second server is slow to read outcomes and the progress.
+  const viewOf = (store: Backend["Service"], server: number): Backend["Service"] => ({
+    ...FarStore.remote(store),
+    read: (request) =>
+      server === 1 && request.keys.some((key) => /weft\.(calls|pipelines)/.test(key))
+        ? mayAnswer.whenOpen(store.read(request))
+        : store.read(request)
+  })
+  const { client, edit, failOver, goOffline, holdEnds, link, live, outcomes, shown, untilStored } = yield* start({
+    viewOf
+  })
+  link.losesResponses = true
+  edit("one", "a")
+  yield* Effect.andThen(untilStored("a"), goOffline)
+  // Another reader has the result there already.
+  const other = yield* client()
+  yield* Effect.andThen(other.failOver, other.follow(log))
+  yield* Effect.all([mayAnswer.close, failOver, failOver])
+  yield* until(Effect.map(holdEnds.release, () => live.snapshot().connection === "connected"))
+  yield* Effect.andThen(mayAnswer.open, outcomes)
+  expect(shown).toEqual(["a"])
+})
+
+test("if the server refuses the query of the progress, results go on as not current", function* () {
+  const { edit, live, local, shown } = yield* start({ maxCalls: 2 })
+  edit("one", "a")
+  yield* local(append("z"))
+  yield* until(() => shown.at(-1) === "(old)a" && Equal.equals(live.snapshot().latest(log), Exit.succeed("z")))
+})
+
+test("a repeated idempotency key and a removal have their turns, too", function* () {
+  const { edit, live, outcomes, use } = yield* start()
+  edit("one", "a", "key")
+  edit("one", "a", "key")
+  const removal = Effect.runFork(live.mutate(use(remote.texts.remove("log"))))
+  edit("one", "b")
+  expect(yield* outcomes).toEqual([0, 0, 0])
+  yield* Fiber.join(removal)
+})
