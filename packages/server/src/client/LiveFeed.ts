@@ -8,14 +8,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { applyPatch, type Change, type Frame, liveTag, maxHoldMillis, type Opening } from "../protocol/liveFrames.ts"
 import { randomName } from "./CallIds.ts"
 import type { Client } from "./calls.ts"
-import type { LiveQuery } from "./LiveTypes.ts"
-import { SentMutations } from "./SentMutations.ts"
-
-/** The result of a query, and whether it holds at the version of the snapshot. */
-export interface Shown {
-  readonly exit: Exit.Exit<unknown, unknown>
-  readonly isCurrent: boolean
-}
+import type { LiveQuery, Shown } from "./LiveTypes.ts"
+import { type SentMutation, SentMutations } from "./SentMutations.ts"
 
 export interface Entry {
   id: number
@@ -62,7 +56,7 @@ export class LiveFeed {
   name = ""
   /** `opening`: the first stream has no frame yet. `broken`: a later one has none. */
   state: "closed" | "opening" | "open" | "broken" = "closed"
-  readonly mutations: SentMutations
+  readonly #mutations: SentMutations<OwnCall>
   readonly #tag: string
   readonly #owner: Owner
   readonly #byId = new Map<number, Entry>()
@@ -81,17 +75,17 @@ export class LiveFeed {
   constructor(store: string, owner: Owner) {
     this.#tag = liveTag(store)
     this.#owner = owner
-    this.mutations = new SentMutations(store, this, owner.fork)
+    this.#mutations = new SentMutations(store, this, owner.fork)
   }
 
   /** The progress of mutations alone needs no stream. */
   get hasQueries(): boolean {
-    return this.entries.size > (this.entries.has(this.mutations.key) ? 1 : 0)
+    return this.entries.size > (this.entries.has(this.#mutations.key) ? 1 : 0)
   }
 
   /** Adds what the next snapshot shows. A result is never current unless the page knows which mutations it includes. */
   addResults(results: Map<string, Shown>, earlier: ReadonlyMap<string, Shown>): void {
-    const { isKnown } = this.mutations
+    const { isKnown } = this.#mutations
     for (const [key, entry] of this.entries) {
       const shown = isKnown === "soon" ? earlier.get(key) : entry.shown
       if (shown !== undefined) results.set(key, isKnown === "no" ? { ...shown, isCurrent: false } : shown)
@@ -126,6 +120,11 @@ export class LiveFeed {
     return call
   }
 
+  /** Called for each copy of a mutation. A frame may have included it already. */
+  sent(call: OwnCall, mutation: SentMutation): void {
+    if (this.#calls.has(call.number)) this.#mutations.add(call, mutation)
+  }
+
   answered(call: OwnCall): void {
     call.isAnswered = true
     if (call.knownTo !== this.name || this.state !== "open") this.#schedule()
@@ -139,12 +138,12 @@ export class LiveFeed {
   /** Returns whether the call has held back a frame. */
   #forget(call: OwnCall): boolean {
     this.#calls.delete(call.number)
-    return this.mutations.remove(call)
+    return this.#mutations.remove(call)
   }
 
   #publish(calls: ReadonlyArray<OwnCall>): void {
     const all = this.#arrived.concat(calls)
-    const isHeld = this.mutations.isKnown === "soon"
+    const isHeld = this.#mutations.isKnown === "soon"
     this.#arrived = isHeld ? all : []
     this.#owner.publish(isHeld ? [] : all)
   }
@@ -153,7 +152,7 @@ export class LiveFeed {
   giveUp(call: OwnCall): void {
     for (const entry of this.entries.values()) entry.shown &&= { exit: entry.shown.exit, isCurrent: false }
     this.#forget(call)
-    this.mutations.forgetFrame()
+    this.#mutations.forgetFrame()
     this.#restart()
     this.#publish([call])
   }
@@ -183,7 +182,7 @@ export class LiveFeed {
     const unused = [...this.entries.values()].filter(({ subscribers }) => subscribers === 0)
     for (const entry of unused) this.#drop(entry)
     if (!this.hasQueries) {
-      this.mutations.forgetFrame()
+      this.#mutations.forgetFrame()
       this.#stop()
       const calls = this.#takeAnswered()
       if (unused.length + calls.length > 0) this.#publish(calls)
@@ -282,7 +281,8 @@ export class LiveFeed {
       entry.text = text
       entry.shown = exit && { exit, isCurrent: isCurrent === 1 }
     }
-    const calls = numbers.flatMap((number) => this.#calls.get(number) ?? []).concat(this.mutations.compare())
+    const included = this.#mutations.compare(this.entries.get(this.#mutations.key)?.shown)
+    const calls = numbers.flatMap((number) => this.#calls.get(number) ?? []).concat(included)
     for (const call of calls) this.#forget(call)
     this.#publish(calls)
   }
@@ -292,7 +292,7 @@ export class LiveFeed {
     this.state = isRetryable ? "broken" : "closed"
     if (!isRetryable) {
       this.name = ""
-      this.mutations.forgetFrame()
+      this.#mutations.forgetFrame()
     }
     for (const entry of this.entries.values()) {
       if (isRetryable && entry.shown !== undefined) continue

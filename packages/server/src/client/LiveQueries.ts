@@ -9,8 +9,8 @@ import { StoreError } from "@weft/domain/StoreError"
 import { headerOf, liveHeader } from "../protocol/liveFrames.ts"
 import type { Client } from "./calls.ts"
 import type { Headers } from "./connection.ts"
-import { LiveFeed, type OwnCall, type Shown } from "./LiveFeed.ts"
-import type { LiveClient, LiveQuery, Snapshot } from "./LiveTypes.ts"
+import { LiveFeed, type OwnCall } from "./LiveFeed.ts"
+import type { LiveClient, LiveQuery, Shown, Snapshot } from "./LiveTypes.ts"
 import { notAnswered } from "./retry.ts"
 import type { SentMutation } from "./SentMutations.ts"
 import type { Servers } from "./Servers.ts"
@@ -152,7 +152,7 @@ export class LiveQueries implements LiveClient {
       const { name, state } = feed
       call = feed.begin(onArrival)
       if (state === "open" && this.#isOneServer) call.knownTo = name
-      const onMutation = onArrival && ((mutation: SentMutation) => feed.mutations.add(call!, mutation))
+      const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
       return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
     })
     // If another user was faster, the page would show the old state between the refusal and that user's change.

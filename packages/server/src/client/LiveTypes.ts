@@ -1,4 +1,4 @@
-/** What a page sees of the live queries of a client. `Live.ts` exports these types. */
+/** What a page sees of the live queries of a client. `Live.ts` exports the public ones of these types. */
 import type * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -17,6 +17,12 @@ export interface LiveQuery<out A, out E> {
     readonly refusal: Exit.Exit<never, StoreError> | undefined
     readonly decode: (text: string) => Exit.Exit<A, E | StoreError>
   }
+}
+
+/** The result of a query, and whether it holds at the version of the snapshot. */
+export interface Shown {
+  readonly exit: Exit.Exit<unknown, unknown>
+  readonly isCurrent: boolean
 }
 
 /** The results of all live queries of a client. It never changes. */

@@ -8,8 +8,7 @@ import type { Order } from "../protocol/callOrder.ts"
 import { valueMark } from "../protocol/liveFrames.ts"
 import { includes, type Progress, progressTag } from "../protocol/mutations.ts"
 import type { Fork } from "./background.ts"
-import type { LiveFeed, OwnCall } from "./LiveFeed.ts"
-import type { LiveQuery } from "./LiveTypes.ts"
+import type { LiveClient, LiveQuery, Shown } from "./LiveTypes.ts"
 
 /** The page follows the query so long after a mutation, because the next one often comes soon. Then it costs nothing. */
 const lingerMillis = 10_000
@@ -19,21 +18,23 @@ export interface SentMutation extends Order {
   readonly isExpired: () => boolean
 }
 
+type Feed = Pick<LiveClient, "subscribe">
+
 const decode = (text: string) =>
   text.startsWith(valueMark) ? Exit.succeed(JSON.parse(text.slice(1))) : Exit.fail(text)
 
-export class SentMutations {
+export class SentMutations<Call> {
   /** The key of the query. */
   readonly key: string
   readonly #store: string
-  readonly #feed: LiveFeed
+  readonly #feed: Feed
   readonly #fork: Fork
-  readonly #sent = new Map<OwnCall, SentMutation & { readonly unsubscribe: () => void }>()
+  readonly #sent = new Map<Call, SentMutation & { readonly unsubscribe: () => void }>()
   /** Those of which the last frame does not say whether it has their changes. */
-  readonly #uncertain = new Set<OwnCall>()
+  readonly #uncertain = new Set<Call>()
   #isRefused = false
 
-  constructor(store: string, feed: LiveFeed, fork: Fork) {
+  constructor(store: string, feed: Feed, fork: Fork) {
     this.key = progressTag(store)
     this.#store = store
     this.#feed = feed
@@ -49,8 +50,8 @@ export class SentMutations {
   }
 
   /** Called for each copy. */
-  add(call: OwnCall, mutation: SentMutation): void {
-    if (this.#sent.has(call) || call.arrived.isOpen()) return
+  add(call: Call, mutation: SentMutation): void {
+    if (this.#sent.has(call)) return
     const payload = JSON.stringify({ pipeline: mutation.pipeline })
     const query: LiveQuery<Progress, string> = {
       key: this.key,
@@ -60,17 +61,16 @@ export class SentMutations {
   }
 
   /** Returns whether the last frame was uncertain about this call. */
-  remove(call: OwnCall): boolean {
+  remove(call: Call): boolean {
     const unsubscribe = this.#sent.get(call)?.unsubscribe
     if (unsubscribe !== undefined) this.#fork(Effect.delay(Effect.sync(unsubscribe), lingerMillis))
     this.#sent.delete(call)
     return this.#uncertain.delete(call)
   }
 
-  /** Called after each frame. Returns the mutations that it includes. */
-  compare(): ReadonlyArray<OwnCall> {
+  /** Called after each frame, with its result of the query. Returns the mutations that it includes. */
+  compare(shown: Shown | undefined): ReadonlyArray<Call> {
     if (this.#sent.size === 0) return []
-    const shown = this.#feed.entries.get(this.key)?.shown
     this.#isRefused = shown?.exit._tag === "Failure"
     if (shown?.isCurrent !== true || Exit.isFailure(shown.exit)) {
       for (const call of this.#sent.keys()) this.#uncertain.add(call)

@@ -47,7 +47,7 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
         return last(room)
       }
     }),
-    hanging: ServerQuery.make("hanging", { payload: {}, success, run: () => Effect.never }),
+    hanging: ServerQuery.make("hanging", { payload: { name: Schema.String }, success, run: () => Effect.never }),
     /** It reads the identity only once the lobby has a message, and hides what goes wrong there. */
     mine: ServerQuery.make("mine", {
       payload: {},
@@ -156,7 +156,7 @@ it("what the readers of a user have not been told is bounded, and the reader tha
         yield* Effect.forkScoped(Effect.catch(next, () => Effect.sync(() => ended.push(name))))
         const change = (fields: object) =>
           call(`${liveTag(Store.key)}.change`, { name, added, answered, removed: [], ...fields })
-        yield* change({ added: [{ id: -1, tag: "hanging", payload: "{}" }], answered: [] })
+        yield* change({ added: [{ id: -1, tag: "hanging", payload: JSON.stringify({ name }) }], answered: [] })
         yield* change({})
       })
       yield* stall("first", 0, 10)
