@@ -156,8 +156,13 @@ class History implements Stage {
   private readonly settle = Effect.gen({ self: this }, function* () {
     for (let millis = 20; ; millis *= 1.25) {
       yield* Effect.sleep(millis / 4)
-      const away = [...this.#pages.values()].filter(({ connection }) => connection !== "connected")
-      const found = [...away.map(({ connection, host }) => `${host.name} is ${connection}`), ...unsettled(this.ledger)]
+      const found = [...unsettled(this.ledger)]
+      for (const { connection, host, pending, visit } of this.#pages.values()) {
+        const mayBeOutdated = this.ledger.releases.has("old") && connection === "outdated"
+        if (connection !== "connected" && !mayBeOutdated) found.push(`${host.name} is ${connection}`)
+        if (pending !== visit.calls.filter(({ ended }) => ended === undefined).length)
+          found.push(`${host.name} says that ${pending} mutations wait`)
+      }
       if (found.length === 0) return
       if (millis > patienceMillis) return yield* Effect.fail(`progress: ${found.join("; ")}`)
     }

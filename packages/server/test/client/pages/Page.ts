@@ -7,7 +7,6 @@
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
-import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
@@ -79,7 +78,7 @@ export class Page {
   readonly #atoms: Atoms.Atoms<typeof apis.new>
   readonly #registry: AtomRegistry.AtomRegistry
   readonly #views = Atom.make<ReadonlyArray<View>>([])
-  readonly #mutations = new Map<string, Atom.Writable<AsyncResult<number, unknown>, Payload>>()
+  readonly #mutations = new Map<string, Atoms.Mutation<Payload, number, unknown>>()
 
   /** `context` has the clock and the random numbers of the host. */
   constructor(around: Surroundings, host: Host, context: Context.Context<never>, setup: PageSetup) {
@@ -107,6 +106,11 @@ export class Page {
     return this.#registry.get(this.#atoms.connection)
   }
 
+  /** How many mutations wait, as the page tells its user. */
+  get pending(): number {
+    return this.#registry.get(this.#atoms.pendingMutations)
+  }
+
   show(query: QueryName, team: string): void {
     this.#registry.update(this.#views, (views) =>
       views.some((view) => view.query === query && view.team === team) ? views : [...views, { query, team }]
@@ -126,9 +130,8 @@ export class Page {
     const { ledger, world } = this.#around
     const call: Call = { ...mutation, began: ledger.now() }
     this.visit.calls.push(call)
-    const atom = this.#mutationOf(mutation)
-    this.#registry.set(atom, mutation.payload)
-    Effect.runFork(AtomRegistry.getResult(this.#registry, atom, { suspendOnWaiting: true })).addObserver((exit) => {
+    const send = this.#registry.get(this.#mutationOf(mutation).promiseExit)
+    void send(mutation.payload).then((exit) => {
       call.ended = ledger.now()
       call.outcome = exit._tag === "Success" ? exit.value : nameOf(exit.cause)
       const kind = typeof call.outcome === "number" ? "ok" : call.outcome.split(" ")[0]
@@ -198,6 +201,7 @@ export class Page {
       this.hasConnected ||= state === "connected"
       world.note(`connection: ${state}`, this.host.name)
     }
+    this.#registry.mount(this.#atoms.pendingMutations)
     this.#registry.subscribe(screen, onScreen, { immediate: true })
     this.#registry.subscribe(connection, onConnection, { immediate: true })
   }
