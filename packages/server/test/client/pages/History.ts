@@ -115,6 +115,7 @@ class History implements Stage {
     for (const [i, setup] of pages.entries()) {
       if (!steps.some(({ page }) => page === i)) continue
       const host = world.addHost(`page${i}`)
+      host.aheadMillis = setup.aheadMillis
       network.latencies.set(host.name, setup.latencyMillis)
       this.#pages.set(i, new Page(this, host, yield* Fiber.join(host.start(Effect.context<never>())), setup))
     }

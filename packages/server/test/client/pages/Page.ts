@@ -56,6 +56,8 @@ export interface PageSetup {
   readonly release: Release
   /** Whether it has the address of a load balancer, instead of those of both servers. */
   readonly isBalanced: boolean
+  /** How far its clock is ahead. */
+  readonly aheadMillis: number
   /** Of each direction. */
   readonly latencyMillis: number
 }

@@ -100,6 +100,13 @@ function* checkScreens(versions: Versions, visit: Visit): Generator<string> {
       if (leaked) yield `privacy: ${where} shows ${user} the row ${leaked.key}=${leaked.text}`
       if (shown.updates.some((op) => !visit.calls.some(({ payload }) => payload.op === op)))
         yield `privacy: ${where} shows ${user} an update of another user`
+      if (!shown.isCurrent && shown.rows !== undefined) { // EXTRA
+        const fit = past.filter((state) => holds(state, user, shown))
+        const own = visit.calls.filter((c) => c.began.tick < screen.tick && typeof c.outcome === "number" && c.isOptimistic && updatedBy[c.name].includes(shown.view.query))
+        if (fit.length === 0) yield `xmixed: ${where}`
+        else if (fit.every((s) => own.some((c) => includes(s, c) && shown.updates.includes(c.payload.op)))) yield `xtwice: ${where} ${shown.view.query === "tasks"}`
+        else if (before?.rows && fit.every((s) => own.some((c) => !includes(s, c) && !shown.updates.includes(c.payload.op)))) yield `xundone: ${where} ${shown.view.query === "tasks"}`
+      }
       const lost = lostRow(past.slice(oldestOf.get(shown.view)), user, before, shown)
       if (lost) yield `list: ${where} has lost the row ${lost.key}, which is still in the query`
       if (shown.error !== undefined && !mayFail(visit, before, shown.error))
@@ -125,6 +132,8 @@ const isJustified = (ledger: Ledger, visit: Visit, { began, ended, name, outcome
   if (outcome === "SchemaMismatch") return ledger.releases.has("old") && (name === "pin" || "isPrivate" in payload)
   if (outcome === "Unauthenticated") return visit.hadOtherCookie === true
   if (outcome === "CommitUnknown" && ended!.millis - began.millis >= expiryMillis) return true
+  // A server that lacks the function can't look up what has become of an earlier copy.
+  if (outcome === "CommitUnknown" && name === "pin" && ledger.releases.has("old")) return true
   if (["Closed", "CommitUnknown", "interrupted"].includes(String(outcome)))
     return visit.ended !== undefined && visit.ended.tick < ended!.tick
   // A declared error must hold at the call's place in the order of its page.

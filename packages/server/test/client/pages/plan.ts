@@ -75,7 +75,8 @@ const stepsOf = (prng: Prng, pages: Plan["pages"]): Plan["steps"] => {
     steps.push({ atMillis, page: pageOf(), kind: "fault", name: prng.pick(faultNames), millis, choice: prng.below(60) })
     moments.push(atMillis, atMillis, atMillis + millis)
   }
-  for (let left = prng.between(6, 22); left > 0; left--) {
+  // A page sends only so many mutations at once, and some histories must have more.
+  for (let left = prng.chance(0.005) ? 300 : prng.between(6, 22); left > 0; left--) {
     const page = pageOf()
     const near = prng.pick(moments) + prng.pick([-1, 1, 1]) * Math.round(1500 ** prng.unit())
     const atMillis = prng.chance(0.25) ? steps.at(-1)!.atMillis : Math.max(0, near)
@@ -91,6 +92,7 @@ export const planOf = (seed: number): Plan => {
     user: prng.pick(Model.users),
     release: prng.pick(releases),
     isBalanced: prng.chance(0.7),
+    aheadMillis: prng.chance(0.1) ? prng.pick([-30, -2, 2, 30]) * 3_600_000 : 0,
     latencyMillis: prng.pick([0, 0, 20, 150])
   }))
   return {
