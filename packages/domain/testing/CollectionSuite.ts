@@ -41,6 +41,7 @@ import { idleLaws } from "./collections/idleLaws.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
 import { followLaws } from "./collections/followLaws.ts"
 import { listenLaws } from "./collections/listenLaws.ts"
+import { indexChangeTimeLaws } from "./collections/indexChangeLaws.ts"
 import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
 import { versionLaws } from "./collections/versionLaws.ts"
@@ -118,6 +119,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...atomicityLaws,
       ...optionLaws,
       ...liveTimeLaws,
+      ...indexChangeTimeLaws,
       ...timeLaws,
       ...topicTimeLaws,
       ...deliveryLaws,

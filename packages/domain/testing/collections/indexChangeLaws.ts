@@ -3,6 +3,7 @@ import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schema from "effect/Schema"
+import { TestClock } from "effect/testing"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Description from "../../src/collections/base/Description.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
@@ -355,6 +356,32 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
 
       yield* DMap.dropUnusedIndexes(DMap.make(name, { key: Schema.Int, value: User }))
       assert.equal((yield* cellsOf(name, null)).length, 1, "only the size is left")
+    })
+  }
+]
+
+/** These laws run with a `TestClock`. */
+export const indexChangeTimeLaws: ReadonlyArray<Law> = [
+  {
+    name: "index change: reads in transactions become cheap again after another release has written",
+    run: Effect.gen(function* () {
+      const [name, options] = ["changed-repaired", { key: Schema.Int, value: User }]
+      const byEmail = { key: Schema.String, of: lowerCase }
+      const users = DMap.indexed(name, { ...options, indexes: { email: byEmail }, totals: { uses: byEmail } })
+      const older = DMap.make(name, options)
+      const read = Tx.transact(Effect.all([keysOf(users.by.email.entries()), keysOf(users.totals.uses.entries())]))
+      yield* users.set(1, { email: "ada" })
+      const { length } = yield* cellsOf(name)
+      const later = Effect.all([TestClock.withLive(Effect.sleep(1)), TestClock.adjust(100)])
+      // The first change leaves notes. The second leaves only a stale cell and an empty counter.
+      for (const change of [
+        older.set(1, { email: "bob" }),
+        Effect.andThen(users.set(2, { email: "cy" }), older.remove(2))
+      ]) {
+        yield* change
+        assert.ok((yield* cellsOf(name)).length > length)
+        while ((yield* cellsOf(name)).length > length) assert.deepEqual(yield* Effect.tap(read, later), [[1], ["bob"]])
+      }
     })
   },
   {

@@ -58,7 +58,7 @@ export const totalLaws: ReadonlyArray<Law> = [
         const changes = [0, 1, 2, 3].map(() => randomChange(random, random.pick(maps), 6))
         yield* Effect.all(changes, { concurrency: "unbounded" })
         if (round === 6) yield* random.pick(maps).clear
-        // Only a read outside a transaction stores what it has caught up with.
+        // Only a read outside a transaction stores what it has caught up with at once.
         if (random.chance(0.4)) yield* random.pick([orders, doubled]).totals.sales.get(0)
         yield* isExact(orders, replay)
         yield* isExact(doubled, replay, 2)

@@ -46,6 +46,9 @@ interface Reading<K, V, P extends Plan = { readonly cells: CellRange }> {
  *
  * A read inside the caller's transaction must not add writes to it, and a user who may only read can't commit any. In
  * these cases the read undoes its writes once it has its result.
+ *
+ * All reads of a server's queries and functions are inside transactions. What another release has left would slow them for
+ * ever: notes, stale cells and empty counters. So the process repeats such a read in the background, and keeps its writes.
  */
 export const read = <K, V, P extends Plan, A>(
   indexes: MapIndexes<K, V>,
@@ -68,7 +71,7 @@ export const read = <K, V, P extends Plan, A>(
         : { keys: [listKey, ...plan.keys], ranges: [firstNotes(index)] }
     return (planned = { index, plan, reads })
   }
-  const operation = (maxWrites: number, keepsWrites: boolean) => {
+  const operation = (maxWrites: number, writes: "keep" | "undo" | "defer"): Effect.Effect<A, StoreError, any> => {
     const body = (tx: TxView) => {
       const { plan, reads } = plannedIn(tx)
       tx.prefetch(reads.keys, reads.ranges)
@@ -79,15 +82,20 @@ export const read = <K, V, P extends Plan, A>(
         unreadable.push(entry)
       })
       const result = run({ tx, index, plan, unreadable })
-      if (!keepsWrites) tx.undoWrites()
+      const hasUndone = writes !== "keep" && tx.undoWrites()
+      if (hasUndone && writes === "defer") {
+        // If this fails or leaves something, a later read schedules it again.
+        const evict = Effect.as(Effect.ignore(operation(maxIndexWrites, "keep")), undefined)
+        tx.scheduleEviction({ key: index.changedEntries, store: indexes.base.store, evict }, Infinity, "foreignWrite")
+      }
       return result
     }
     return indexes.reading(name, `${name}.${label}`, body, (tx) => plannedIn(tx).reads)
   }
   return Effect.withFiber((fiber) =>
     attemptOf(fiber) === undefined
-      ? Effect.catchIf(operation(maxIndexWrites, true), isDenial, () => operation(maxIndexWrites, false))
-      : operation(maxUndoneWrites, false)
+      ? Effect.catchIf(operation(maxIndexWrites, "keep"), isDenial, () => operation(maxIndexWrites, "undo"))
+      : operation(maxUndoneWrites, "defer")
   )
 }
 

@@ -615,8 +615,10 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.root.abandon({ keys: [], ranges: [], local: true })
   }
 
-  undoWrites(): void {
+  undoWrites(): boolean {
+    const { changeCount } = this.journal
     this.rollback(false)
+    return this.journal.changeCount !== changeCount
   }
 
   waitInQueue(waitsFor: object): never {

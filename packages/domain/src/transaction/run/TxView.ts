@@ -115,8 +115,8 @@ export interface TxView {
   readonly startOver: () => never
   /** Ends the attempt, so that the whole transaction runs again on a newer snapshot. */
   readonly restart: () => never
-  /** Drops what the running operation has written so far. Its reads stay in the read set. */
-  readonly undoWrites: () => void
+  /** Drops what the running operation has written so far, and returns whether it had. Its reads stay in the read set. */
+  readonly undoWrites: () => boolean
   /** Runs an effect once, after the transaction has committed. */
   readonly onCommit: (hook: { readonly effect: Effect.Effect<unknown> }) => void
   /** Whether the attempt before this one waited for a change (`retry`). */
