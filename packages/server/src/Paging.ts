@@ -1,6 +1,6 @@
 /**
  * Keeps a list with "load more" live, without a gap or a double entry between its pages. Each page is a live query.
- * Before the list loads another page, it fixes the end of the last one, so a new entry can't push an old one out.
+ * As soon as a page has loaded, the list fixes its end, so a new entry can't push an old one out.
  *
  * ```ts
  * const feed = ServerQuery.make("feed", {
@@ -14,6 +14,7 @@
  * their results change.
  */
 import * as Schema from "effect/Schema"
+import { withUnchangedRows } from "./client/unchanged.ts"
 
 /** The part of a range that one page has. Pass it to `page` of a map or an index. */
 export interface Span {
@@ -42,11 +43,11 @@ export const page = <S extends Schema.Constraint>(entry: S) =>
 
 /** The pages that a client has loaded, as one list. */
 export interface List<out A> {
-  /** The beginning of the range, without a gap. */
+  /** The beginning of the range, without a gap. An unchanged entry stays the same object. */
   readonly entries: ReadonlyArray<A>
   /** Whether there may be more behind `entries`. */
   readonly hasMore: boolean
-  /** Whether a page is on its way that will make `entries` longer. */
+  /** Whether `entries` waits for a page. It may be of an earlier version until then. */
   readonly isLoading: boolean
   /** The pages whose results `update` needs. A span stays the same object while it is needed. */
   readonly spans: ReadonlyArray<Span>
@@ -57,8 +58,8 @@ interface State {
   readonly shown: ReadonlyArray<Span>
   /** The spans that replace `shown` when all of them have a result. */
   readonly coming: ReadonlyArray<Span> | undefined
-  /** The shown spans that have had entries at some time. */
-  readonly filled: ReadonlyArray<Span>
+  /** The most entries that each shown span has had. */
+  readonly peaks: ReadonlyMap<Span, number>
   /** How far the last `loadMore` is. */
   readonly more: "done" | "wanted" | "coming"
   /** The pages that the user has asked for. */
@@ -71,6 +72,9 @@ interface State {
  */
 const maxExtraPages = 50
 
+/** The `untilCursor` of a page that reaches the end of its range. So a complete list stays complete. */
+const endOfRange = "end"
+
 const firstSpans: ReadonlyArray<Span> = [{}]
 
 /** A list that waits for its first page. Begin with it again if a page fails with `InvalidInput`, as after a new index. */
@@ -79,7 +83,7 @@ export const initial: List<never> = {
   hasMore: false,
   isLoading: true,
   spans: firstSpans,
-  "~state": { shown: firstSpans, coming: undefined, filled: [], more: "done", loads: 1 }
+  "~state": { shown: firstSpans, coming: undefined, peaks: new Map(), more: "done", loads: 1 }
 }
 
 /** Asks for one more page, unless the list is loading or has no more. Call `update` afterwards. */
@@ -89,18 +93,18 @@ export const loadMore = <A>(list: List<A>): List<A> => {
   return { ...list, isLoading: true, "~state": { ...state, more: "wanted", loads: state.loads + 1 } }
 }
 
-/** Returns where the pages of a list should end. The end of the last one is `undefined` if it isn't fixed. */
-const endsOf = ({ filled, loads, more, shown }: State, pages: ReadonlyArray<Page<unknown>>) =>
+/** Returns where the pages of a list should end. The end of the last one is `undefined` if it has yet to load. */
+const endsOf = ({ loads, more, peaks, shown }: State, pages: ReadonlyArray<Page<unknown>>) =>
   shown
     .flatMap((span, i): ReadonlyArray<string | undefined> => {
-      const { entries, next, splitAt } = pages[i]!
+      const { entries, next = endOfRange, splitAt } = pages[i]!
+      const { untilCursor = next } = span
       const isLast = i === shown.length - 1
-      // A page that has become empty joins the next one. A page that was always empty may have entries that its query
-      // filters out. The joined page could then be split and joined again for ever, so such a page stays.
-      if (!isLast && entries.length === 0 && next === span.untilCursor && filled.includes(span)) return []
-      const isExtended = isLast && more === "wanted" && next !== undefined
-      if (span.untilCursor === undefined) return isExtended ? [next, undefined] : [undefined]
-      const ends = [...new Set([splitAt, next, span.untilCursor])].filter((end) => end !== undefined)
+      // A page that has lost most of its entries joins the next one. A page that was always short may have entries that its
+      // query filters out. The joined page could then be split and joined again for ever, so such a page stays.
+      if (!isLast && next === untilCursor && entries.length < peaks.get(span)! / 2) return []
+      const isExtended = isLast && more === "wanted" && untilCursor !== endOfRange
+      const ends = [...new Set([splitAt ?? next, untilCursor])]
       return isExtended ? [...ends, undefined] : ends
     })
     .slice(0, loads + maxExtraPages)
@@ -125,8 +129,8 @@ const isSame = <A>(a: ReadonlyArray<A>, b: ReadonlyArray<A>): boolean =>
  * Returns the list for the present results of its `spans`. `resultOf` returns `undefined` for a page that has not loaded
  * yet. All results must be of one version of the store, or an entry that moves may be in two pages for a moment.
  *
- * It splits pages that have grown, and joins those that have become empty. A page stays until its replacements have
- * loaded. If a page grows so fast that the store cuts it, the list ends there until the rest has loaded.
+ * It splits pages that have grown, and joins those that have shrunk. A page stays until its replacements have
+ * loaded. If a page grows so fast that it loses entries before that, the list keeps its earlier `entries` meanwhile.
  */
 export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | undefined): List<A> => {
   let state = list["~state"]
@@ -135,8 +139,9 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
     if (state.coming !== undefined && isLoaded(state.coming)) {
       state = { ...state, shown: state.coming, coming: undefined, more: state.more === "coming" ? "done" : state.more }
     }
-    const { filled, shown } = state
-    state = { ...state, filled: shown.filter((span) => filled.includes(span) || resultOf(span)?.entries.length) }
+    const { peaks, shown } = state
+    const peakOf = (span: Span) => Math.max(peaks.get(span) ?? 0, resultOf(span)?.entries.length ?? 0)
+    state = { ...state, peaks: new Map(shown.map((span) => [span, peakOf(span)])) }
     if (state.coming !== undefined || !isLoaded(shown)) break
     state = plan(
       state,
@@ -149,14 +154,22 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
   for (const span of state.shown) {
     const found = resultOf(span)
     if (found !== undefined) pages.push(found)
-    hasGap = found === undefined || (span.untilCursor !== undefined && found.next !== span.untilCursor)
+    hasGap =
+      found === undefined || (found.next ?? endOfRange) !== (span.untilCursor ?? state.coming?.at(-1)?.untilCursor)
     if (hasGap) break
   }
-  const entries = pages.flatMap((each) => each.entries)
+  // A feed that outgrows its pages all the time would never show anything new. It soon has too many of them.
+  const isHeld = hasGap && state.shown.length < state.loads + maxExtraPages
+  const entries = isHeld
+    ? list.entries
+    : withUnchangedRows(
+        list.entries,
+        pages.flatMap((each) => each.entries)
+      )
   const spans = [...new Set([...state.shown, ...(state.coming ?? [])])]
   return {
     entries: isSame(entries, list.entries) ? list.entries : entries,
-    hasMore: pages.at(-1)?.next !== undefined,
+    hasMore: isHeld ? list.hasMore : pages.at(-1)?.next !== undefined,
     isLoading: hasGap || state.more !== "done",
     spans: isSame(spans, list.spans) ? list.spans : spans,
     "~state": state

@@ -148,6 +148,8 @@ export const pageLaws: ReadonlyArray<Law> = [
         const cut = yield* source.page({ ...newest, untilCursor })
         assert.equal(cut.entries.length, 8)
         assert.deepEqual(yield* keysOf({ cursor: cut.next, untilCursor }), [2, 1])
+        const last = yield* source.page({ ...newest, cursor: cut.next, untilCursor: "end" })
+        assert.deepEqual([last.entries.map(([key]) => key), last.next], [[2, 1, 0], undefined])
       }
     })
   },

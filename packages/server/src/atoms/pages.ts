@@ -22,6 +22,12 @@ const isInvalidInput = (error: unknown): boolean => StoreError.is(error) && erro
 
 class Pager<A> {
   #list: Paging.List<A> = Paging.initial
+  /** What the user sees. */
+  #shown: Loaded<A> | undefined
+  /** Whether the list has begun again, and is still shorter than `#shown`. */
+  #isReloading = false
+  /** The key of the page for which it has begun again. If that page fails once more, its cursors were not the cause. */
+  #refusedKey: string | undefined
   readonly #pages = new Map<Paging.Span, OpenPage<A>>()
   readonly #live: LiveClient
   readonly #queryOf: QueryOf<A>
@@ -60,20 +66,31 @@ class Pager<A> {
       else if (exit._tag === "Success") {
         results.set(span, exit.value)
         page.hasLoaded = true
-      } else if (page.hasLoaded && Option.exists(Exit.findErrorOption(exit), isInvalidInput)) {
+        if (page.query.key === this.#refusedKey) this.#refusedKey = undefined
+      } else if (page.query.key !== this.#refusedKey && Option.exists(Exit.findErrorOption(exit), isInvalidInput)) {
         // A deploy has rebuilt the index, so the cursors are void.
-        page.hasLoaded = false
+        this.#refusedKey = page.query.key
+        this.#isReloading = true
         this.#list = Paging.initial
         return this.read(snapshot)
-      } else return AsyncResult.failure(exit.cause)
+      } else {
+        this.#shown = undefined
+        return AsyncResult.failure(exit.cause)
+      }
     }
     // The list would end before a blocked page, and the browser would scroll. So the old list stays.
     if (!isBlocked) this.#list = Paging.update(this.#list, (span) => results.get(span))
     // The snapshot may have the new pages already, if another list shows them.
     if (this.#list.spans !== spans) return this.read(snapshot)
     const { entries, hasMore, isLoading } = this.#list
-    if (entries.length === 0 && isLoading) return AsyncResult.initial(true)
-    return AsyncResult.success({ entries, hasMore }, { waiting: isLoading || isBlocked })
+    if (this.#isReloading && !isLoading) {
+      this.#isReloading = hasMore && entries.length < (this.#shown?.entries.length ?? 0)
+      if (this.#isReloading) this.loadMore()
+      return this.read(snapshot)
+    }
+    if (this.#shown === undefined && (isLoading || isBlocked)) return AsyncResult.initial(true)
+    if (this.#shown === undefined || !this.#isReloading) this.#shown = { entries, hasMore }
+    return AsyncResult.success(this.#shown, { waiting: isLoading || isBlocked })
   }
 }
 

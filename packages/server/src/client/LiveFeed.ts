@@ -244,7 +244,7 @@ export class LiveFeed {
       if (entry === undefined) continue
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
       // After a reconnect the server sends all results again. A page need not render the equal ones.
-      const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text)
+      const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text, entry.shown?.exit)
       entry.text = text
       entry.shown = exit && { exit, isCurrent: isCurrent === 1 }
     }

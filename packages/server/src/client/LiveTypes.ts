@@ -15,7 +15,8 @@ export interface LiveQuery<out A, out E> {
     readonly payload: string
     /** Set if the payload does not fit its Schema. The query is then never sent. */
     readonly refusal: Exit.Exit<never, StoreError> | undefined
-    readonly decode: (text: string) => Exit.Exit<A, E | StoreError>
+    /** The result shares its unchanged parts with `earlier`. */
+    readonly decode: (text: string, earlier?: Exit.Exit<unknown, unknown>) => Exit.Exit<A, E | StoreError>
   }
 }
 
@@ -23,7 +24,7 @@ export interface LiveQuery<out A, out E> {
 export interface Snapshot {
   /**
    * Returns the result of a query. All results of one store are of one version. A result that has not changed is the same
-   * object as in the snapshot before.
+   * object as in the snapshot before, and so is each unchanged row of a result that has changed.
    *
    * Returns `undefined` if the query has no subscriber, is still loading, or is blocked. A query is blocked while it waits
    * by `Tx.retry`, and when a run takes more than a second.

@@ -10,6 +10,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { LiveQuery } from "../client/LiveTypes.ts"
 import { currentRemote, type Remote } from "../client/Remote.ts"
+import { withUnchangedParts } from "../client/unchanged.ts"
 import { valueMark } from "../protocol/liveFrames.ts"
 import { failuresOf, protocolError, ServerDefect } from "../protocol/protocolError.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
@@ -55,10 +56,11 @@ const liveQueriesOf = <P, A, E>(tag: string, { error, payload, store, success }:
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
   const unreadable = (cause: Cause.Cause<unknown>) => Exit.fail(protocolError(`${tag}.live`, Cause.squash(cause)))
-  const decode = (text: string): Exit.Exit<A, E | StoreError> => {
+  const decode = (text: string, earlier?: Exit.Exit<unknown, unknown>): Exit.Exit<A, E | StoreError> => {
     if (text.startsWith(valueMark)) {
       const value = decodeValue(text.slice(1))
-      return Exit.isSuccess(value) ? Exit.succeed(value.value) : unreadable(value.cause)
+      if (Exit.isFailure(value)) return unreadable(value.cause)
+      return Exit.succeed(earlier?._tag === "Success" ? withUnchangedParts(earlier.value, value.value) : value.value)
     }
     const failure = decodeError(text.slice(1))
     if (Exit.isFailure(failure)) return unreadable(failure.cause)

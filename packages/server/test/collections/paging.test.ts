@@ -8,6 +8,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { DMap, Store } from "@weft/domain"
 import * as Prng from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
 import * as Collections from "../../src/Collections.ts"
 import * as Paging from "../../src/Paging.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
@@ -81,7 +82,7 @@ it.live("five live pages over RPC equal the store after 1,000 random changes", (
         const all = yield* sources[order.source].entries(order)
         const isRight = () =>
           String(list.entries) === String(all.slice(0, list.hasMore ? list.entries.length : undefined))
-        while (list.isLoading || !isRight()) {
+        while (list.isLoading || list.spans.some(({ untilCursor }) => !untilCursor) || !isRight()) {
           yield* Effect.all(yield* Queue.takeAll(arrived))
           yield* update(list)
         }
@@ -140,7 +141,9 @@ for (const order of orders) {
       for (let step = 1; step <= 250; step++) {
         yield* change(random, step)
         if (step < 40) client.list = Paging.loadMore(client.list)
+        const earlier = client.list.entries
         const { entries, hasMore, isLoading, spans } = yield* client.step(() => random.chance(0.7))
+        if (isLoading && entries === earlier) continue
         const all = yield* sources[order.source].entries(order)
         const expected = hasMore || isLoading ? all.slice(0, entries.length) : all
         assert.deepStrictEqual(entries, expected, `Replay: WEFT_SEED=${random.seed}`)
@@ -150,6 +153,35 @@ for (const order of orders) {
     }).pipe(Effect.provide(Store.layerMemory))
   )
 }
+
+it.effect("an entry stays in a list, as the same object, until it changes; a complete list stays complete", () =>
+  Effect.gen(function* () {
+    const random = Prng.make(Prng.chooseSeed())
+    const replay = `Replay: WEFT_SEED=${random.seed}`
+    const someKeys = () => Array.from({ length: random.pick([0, 1, 1, 2, 4, 30]) }, () => random.below(60))
+    const add = () => scores.setMany(someKeys().map((key) => [key, random.below(60)]))
+    for (let history = 0; history < (isFullScale ? 3000 : 40); history++) {
+      const order = random.pick(orders)
+      const client = listOf((span) => feed({ ...order, ...span }))
+      yield* Effect.andThen(scores.clear, add())
+      yield* client.step()
+      for (let step = 20; step >= 0; step--) {
+        const earlier = client.list
+        yield* random.chance(0.6) ? add() : scores.removeMany(someKeys())
+        if (random.chance(0.2)) client.list = Paging.loadMore(client.list)
+        const { entries, hasMore, isLoading } = yield* step > 0
+          ? client.step(() => random.chance(0.7))
+          : client.settle()
+        if (step > 0 && isLoading && entries === earlier.entries) continue
+        const all = yield* sources[order.source].entries(order)
+        const stored = new Map(all)
+        const lost = earlier.entries.filter((entry) => stored.get(entry[0]) === entry[1] && !entries.includes(entry))
+        assert.deepStrictEqual(lost, [], replay)
+        assert.deepStrictEqual(entries, hasMore && earlier.hasMore ? all.slice(0, entries.length) : all, replay)
+      }
+    }
+  }).pipe(Effect.provide(Store.layerMemory))
+)
 
 const newest = (span: Paging.Span) => feed({ source: "map", reverse: true, ...span })
 
@@ -164,22 +196,37 @@ it.effect("a list keeps all entries while it splits a page, and joins pages that
     }
     assert.isAbove((yield* client.settle()).spans.length, 6)
     yield* scores.removeMany(yield* scores.keys({ from: 2 }))
-    assert.deepInclude(yield* client.settle(), { spans: [{}], hasMore: false })
+    assert.deepInclude(yield* client.settle(), { spans: [{ untilCursor: "end" }], hasMore: false })
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a list ends at a page that was cut, and drops its last pages when it grows without bound", () =>
+it.effect("a list keeps its entries when a page is cut, and drops its last pages when it grows without bound", () =>
   Effect.gen(function* () {
     const client = listOf(newest)
     yield* fill(0, 6)
     yield* client.loadMore()
     yield* fill(6, 400)
     const top = (count: number) => scores.entries({ reverse: true, limit: count })
-    assert.deepInclude(yield* client.step(), { entries: yield* top(4 * limit), isLoading: true })
+    assert.deepInclude(yield* client.step(), {
+      entries: yield* scores.entries({ reverse: true, until: 6 }),
+      isLoading: true
+    })
     const { entries, hasMore, spans } = yield* client.settle()
     assert.deepStrictEqual([entries, hasMore, spans.length], [yield* top(entries.length), true, 52])
     yield* client.loadMore()
     assert.deepStrictEqual(client.list.entries, yield* top(entries.length + limit))
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.effect("a list whose entries are mostly removed again does not reach its limit of pages", () =>
+  Effect.gen(function* () {
+    const client = listOf(newest)
+    yield* client.settle()
+    for (let key = 0; key < 420; key += 7) {
+      yield* Effect.andThen(fill(key, key + 7), client.settle())
+      yield* Effect.andThen(scores.removeMany(yield* scores.keys({ from: key + 1 })), client.settle())
+    }
+    assert.lengthOf(client.list.entries, 60)
   }).pipe(Effect.provide(Store.layerMemory))
 )
 

@@ -102,5 +102,5 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
     }
   })
   const local = Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, stores[2]))))
-  return { client, local, holdEnds }
+  return { client, local, holdEnds, ports }
 })

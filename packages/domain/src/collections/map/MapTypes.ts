@@ -31,6 +31,7 @@ export interface PageOptions<K> extends Range<K> {
    * Fixes the end of the page, for a live query. Pass the `next` that the page had, or its `previous` if you came by
    * `previous`. The page then has all entries up to there, and returns the same cursor again. So no entry gets lost
    * between it and the following page. A page that outgrows 4 times its `limit` is cut, and returns an earlier cursor.
+   * For a page that had no such cursor, pass `"end"`: the end of the range.
    */
   readonly untilCursor?: string | undefined
 }

@@ -70,9 +70,9 @@ export const planPage = (
   const { limit = 0, reverse = false } = range
   if (limit < 1) throw invalidInput(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
   const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
-  const until = untilCursor === undefined ? undefined : decodeCursor(untilCursor, source)
+  const until = untilCursor === undefined || untilCursor === "end" ? undefined : decodeCursor(untilCursor, source)
   const isDown = from?.isDown ?? reverse
-  const most = Math.min(until === undefined ? limit : cutFactor * limit, Number.MAX_SAFE_INTEGER - 1)
+  const most = Math.min(untilCursor === undefined ? limit : cutFactor * limit, Number.MAX_SAFE_INTEGER - 1)
   const after = ({ key }: { readonly key: Key }) => encodeCursor({ key: isDown ? key : successor(key), isDown })
   return {
     cells: { ...behind(behind(range, from, isDown), until, !isDown), limit: most + 1, reverse: isDown },

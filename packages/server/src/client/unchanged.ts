@@ -1,0 +1,78 @@
+/**
+ * Each result is decoded anew, so React would render all rows for a change of one. These functions put the objects of the
+ * earlier result in the place of equal new ones. Libraries for that, such as TanStack's, lose a row when it moves.
+ */
+import * as Equal from "effect/Equal"
+import * as Hash from "effect/Hash"
+import * as Option from "effect/Option"
+import { isIterable } from "effect/Predicate"
+import * as Schema from "effect/Schema"
+
+/** A transformation may decode to a cycle. */
+const maxDepth = 32
+
+/** Rows with one hash that are compared. More could make the search quadratic. */
+const maxCandidates = 8
+
+const isObject = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null
+
+/** Whether an object is no more than its visible fields. */
+const isRecord = (value: object): boolean =>
+  Object.getPrototypeOf(value) === Object.prototype || Option.isOption(value) || Schema.isSchema(value.constructor)
+
+/** `Equal.equals` would hide a change of a private field, a time zone or an order. In doubt, two values differ. */
+const isSame = (a: unknown, b: unknown, depth = 0): boolean => {
+  if (Object.is(a, b)) return true
+  if (!isObject(a) || !isObject(b) || Object.getPrototypeOf(a) !== Object.getPrototypeOf(b) || depth > maxDepth)
+    return false
+  const areSame = (left: ReadonlyArray<unknown>, right: ReadonlyArray<unknown>) =>
+    left.length === right.length && left.every((each, i) => isSame(each, right[i], depth + 1))
+  if (isRecord(a)) return areSame(Object.values(a), Object.values(b)) && areSame(Object.keys(a), Object.keys(b))
+  if (Array.isArray(a) || a instanceof Map || a instanceof Set || a instanceof Uint8Array)
+    return isIterable(b) && areSame([...a], [...b])
+  const isValue = Equal.isEqual(a) || a instanceof Date || a instanceof URL
+  return isValue && Equal.equals(a, b) && String(a) === String(b)
+}
+
+/** Returns `rows` with the objects of `earlier` for those that are unchanged, wherever they were. Costs O(n). */
+export const withUnchangedRows = <A>(earlier: ReadonlyArray<A>, rows: ReadonlyArray<A>): ReadonlyArray<A> => {
+  let byHash: Map<number, Array<number>> | undefined
+  let next = 0
+  const indexOf = (row: A) => {
+    if (isSame(earlier[next], row)) return next
+    byHash ??= indexesByHash(earlier)
+    return byHash.get(Hash.hash(row))?.find((index) => isSame(earlier[index], row))
+  }
+  return rows.map((row) => {
+    const index = isObject(row) ? indexOf(row) : undefined
+    if (index === undefined) return row
+    next = index + 1
+    return earlier[index]!
+  })
+}
+
+const indexesByHash = (rows: ReadonlyArray<unknown>): Map<number, Array<number>> => {
+  const byHash = new Map<number, Array<number>>()
+  for (const [index, row] of rows.entries()) {
+    const hash = Hash.hash(row)
+    const indexes = byHash.get(hash) ?? []
+    if (indexes.length < maxCandidates) byHash.set(hash, [...indexes, index])
+  }
+  return byHash
+}
+
+/** Returns a value that was just decoded, with all its unchanged parts taken from `earlier`. It changes `decoded`. */
+export const withUnchangedParts = <A>(earlier: unknown, decoded: A, visited = new Set<unknown>()): A => {
+  if (isSame(earlier, decoded)) return earlier as A // it is the same
+  if (!isObject(earlier) || !isObject(decoded) || visited.has(decoded)) return decoded
+  visited.add(decoded)
+  // `Reflect.set` leaves a frozen object as it is.
+  if (Array.isArray(earlier) && Array.isArray(decoded)) {
+    for (const [i, row] of withUnchangedRows(earlier, decoded).entries())
+      Reflect.set(decoded, i, row === decoded[i] ? withUnchangedParts(earlier[i], row, visited) : row)
+  } else if (isRecord(decoded)) {
+    for (const [name, field] of Object.entries(decoded))
+      Reflect.set(decoded, name, withUnchangedParts(earlier[name], field, visited))
+  }
+  return decoded
+}
