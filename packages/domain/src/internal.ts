@@ -32,6 +32,7 @@ export {
   runQuery,
   untilOutdated
 } from "./transaction/run/liveQuery.ts"
+export { defaultLifetimeMillis, lifetimeOption, withLifetime } from "./transaction/run/lifetime.ts"
 export { attemptOf, isInTransaction } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { isInEffectTx, refusingOnlyWithin, writeInEffectTx } from "./transaction/sharing/effectTx.ts"

@@ -42,6 +42,7 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
    * What `authenticate` has returned for the caller of a function or a query. Fails with `Unauthenticated` for any other caller.
    *
    * - Cost: no read. But a live query that asks for it runs once for each reader, instead of once for all.
+   *   Ask in its `authorize` to avoid that.
    */
   readonly identity: Effect.Effect<I, StoreError>
   /**

@@ -11,11 +11,12 @@
  * // client: remote.leaders({ limit: 10 }) is an Effect, and remote.leaders.live({ limit: 10 }) a Stream
  * ```
  */
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
-import { checkFeatures, liveQuery, readOnly } from "@weft/domain/internal"
+import { checkFeatures, lifetimeOption, liveQuery, readOnly, withLifetime } from "@weft/domain/internal"
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -45,6 +46,11 @@ export interface Options<
   readonly authorize?:
     | ((payload: NoInfer<Schema.Struct.Type<F>>) => Effect.Effect<boolean, NoInfer<ES["Type"]> | StoreError, RA>)
     | undefined
+  /**
+   * How long a live result lasts without a commit, at least 100 ms. Set it if the query reads `Date.now()`, or anything
+   * else outside the store. Default: 10 seconds if it has read Effect's `Clock`, and else no limit. It holds for `authorize`, too.
+   */
+  readonly lifetime?: Duration.Input | undefined
 }
 
 /** Code without types may return an `Option`, or nothing. So only `true` admits. */
@@ -62,7 +68,7 @@ const requireTrue = (name: string, verdict: unknown): Effect.Effect<void, StoreE
  *   returns `false`. `InvalidInput` if `run` writes.
  * - Conflicts: none for others, because it only reads.
  * - Cost: the reads of `run` on the server. `live` repeats them after each change of what it has read.
- *   Clients with the same payload share that run, unless it reads their identity.
+ *   Clients with the same payload share that run, unless `run` reads their identity.
  */
 export const make = <
   const F extends Schema.Struct.Fields,
@@ -79,12 +85,15 @@ export const make = <
   const { authorize: decide, error, payload, run, store: given, success } = options
   type Input = Schema.Struct.Type<F>
   const store: StoreKey<any> = given ?? Store
-  const body = (input: Input) => Effect.suspend(() => run(input))
+  const lifetimeMillis = lifetimeOption(options.lifetime)
+  const lasting = <A, E, Services>(step: () => Effect.Effect<A, E, Services>) =>
+    withLifetime(Effect.suspend(step), lifetimeMillis)
+  const body = (input: Input) => lasting(() => run(input))
   const authorize =
     decide &&
     ((input: Input) =>
       Effect.flatMap(
-        Effect.suspend(() => decide(input)),
+        lasting(() => decide(input)),
         (verdict) => requireTrue(name, verdict)
       ))
   const whole = (input: Input) => Effect.andThen(authorize?.(input) ?? Effect.void, body(input))
@@ -93,5 +102,8 @@ export const make = <
   const equivalence = Schema.toEquivalence(wire<S["Type"]>(success))
   const live = (input: Input): Stream.Stream<S["Type"], ES["Type"] | StoreError, any> =>
     Stream.map(liveQuery(whole(input), store, { equivalence, label: name }), ({ value }) => value)
-  return Object.assign(call, { live, "~serverQuery": { name, store, payload, success, error, body, authorize } })
+  return Object.assign(call, {
+    live,
+    "~serverQuery": { name, store, payload, success, error, body, authorize, lifetimeMillis }
+  })
 }

@@ -1,6 +1,7 @@
 /** Tells Effect's own clock from others. Clients of a server use this too, so it imports nothing of the engine. */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
 import { sharedByCopies } from "./copies.ts"
 
 /** Effect's own clock. Other clocks, for example those of tests, have timers of their own and are used as they are. */
@@ -21,3 +22,23 @@ export const isSameClock = (a: Clock.Clock, b: Clock.Clock): boolean => a === b 
  */
 export const hasHostTimers = (clock: Clock.Clock): boolean =>
   isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock))
+
+/**
+ * Returns the same clock, but runs `onRead` when an effect reads the time. Logs, spans and the engine use the unsafe
+ * methods, so these don't count.
+ */
+export const observedClock = (clock: Clock.Clock, onRead: Effect.Effect<void>): Clock.Clock => {
+  // The methods may use private fields, so they are called on the original.
+  const members: Clock.Clock = {
+    currentTimeMillis: Effect.andThen(onRead, clock.currentTimeMillis),
+    currentTimeNanos: Effect.andThen(onRead, clock.currentTimeNanos),
+    monotonicTimeNanos: clock.monotonicTimeNanos,
+    currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe(),
+    currentTimeNanosUnsafe: () => clock.currentTimeNanosUnsafe(),
+    monotonicTimeNanosUnsafe: () => clock.monotonicTimeNanosUnsafe(),
+    sleep: (duration) => clock.sleep(duration)
+  }
+  const observed: Clock.Clock = Object.create(clock, Object.getOwnPropertyDescriptors(members))
+  if (isHostClock(clock)) hostClocks.add(observed)
+  return observed
+}

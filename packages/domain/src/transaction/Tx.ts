@@ -21,6 +21,7 @@ import type { NoExcessProperties } from "effect/Types"
 import type { Attempt } from "./run/Attempt.ts"
 import { branch } from "./run/branch.ts"
 import { explain as explainOn } from "./run/explain.ts"
+import { lifetimeOption, withLifetime } from "./run/lifetime.ts"
 import { liveQuery } from "./run/liveQuery.ts"
 import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./run/withVersion.ts"
@@ -234,6 +235,11 @@ export interface LiveOptions<A, Id = Store> {
    * fields nor the order of a `Map` or `Set`.
    */
   readonly equivalence?: ((a: A, b: A) => boolean) | undefined
+  /**
+   * How long a live result lasts without a commit, at least 100 ms. Set it if the query reads `Date.now()`, or anything
+   * else outside the store. Default: 10 seconds if it has read Effect's `Clock`, and else no limit.
+   */
+  readonly lifetime?: Duration.Input | undefined
   /** Name of the query in messages, spans and metrics. */
   readonly label?: string | undefined
   /** The store to run on. Default: `Store`. */
@@ -279,7 +285,7 @@ export const live = <A, E, R, Id = Store>(
   options: LiveOptions<NoInfer<A>, Id> = {}
 ): Stream.Stream<A, E | StoreError, Id | Needs<R, Id>> => {
   const results: Stream.Stream<{ readonly value: A }, E | StoreError, any> = liveQuery(
-    self,
+    withLifetime(self, lifetimeOption(options.lifetime)),
     options.store ?? Store,
     options
   )

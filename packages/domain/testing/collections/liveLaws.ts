@@ -1,5 +1,6 @@
 /** Tests for live queries, and for `follow` of a range of keys or of an index. */
 import { strict as assert } from "node:assert"
+import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -73,6 +74,24 @@ export const liveTimeLaws: ReadonlyArray<Law> = [
       })
       yield* numbers.set(29, 100)
       assert.deepEqual(yield* Fiber.join(waiting), { sum: 112 })
+    }).pipe(Effect.scoped)
+  },
+  {
+    name: "live query: a result has a lifetime if it has read the clock, or is given one",
+    run: Effect.gen(function* () {
+      let outside = 0
+      const read = Effect.map(numbers.has(1), () => outside).pipe(Effect.withSpan("a span is no read of the clock"))
+      const timed = Effect.andThen(DateTime.now, read)
+      const streams = [Tx.live(timed), Tx.live(read, { lifetime: "20 seconds" }), Tx.live(read)]
+      const pulls = yield* Effect.forEach(streams, nextOf)
+      yield* Effect.all(pulls)
+      const waiting = yield* Effect.forEach(pulls, (next) => Effect.forkChild(next))
+      yield* untilWaiting(3)
+      for (const fiber of waiting) {
+        outside++
+        yield* outside < 3 ? TestClock.adjust("10 seconds") : numbers.set(1, 1)
+        assert.equal(yield* Fiber.join(fiber), outside)
+      }
     }).pipe(Effect.scoped)
   },
   {

@@ -204,6 +204,8 @@ export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" |
   readonly name: string
   /** The body of its transaction, without `authorize`. */
   readonly body: (payload: P) => Effect.Effect<A, E | StoreError, any>
+  /** The option `lifetime`. `body` and `authorize` apply it themselves. */
+  readonly lifetimeMillis?: number | undefined
   /** Fails unless the caller may have the result of `body` at the same version. */
   readonly authorize?: ((payload: P) => Effect.Effect<void, E | StoreError, any>) | undefined
 }

@@ -19,7 +19,7 @@ class Banned extends Schema.TaggedError<Banned>()("Banned", {}) {}
 const members = DMap.make("members", { key: Schema.String, value: Schema.Boolean })
 const edits = DCounter.make("edits")
 const login = Login.make({
-  authenticate: ({ token }) => Effect.succeed({ user: token! }),
+  authenticate: ({ token }) => Effect.succeed({ user: token!, expiresAtMillis: Infinity }),
   rights: { default: { functions: ["*"] } }
 })
 
@@ -40,6 +40,7 @@ const team = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
     payload: {},
     success: Schema.Int,
     error: Banned,
+    lifetime: Infinity,
     authorize: Effect.fnUntraced(function* () {
       const { user } = yield* login.identity
       if (user === "banned") return yield* new Banned()

@@ -42,6 +42,8 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
     latest: ServerQuery.make("latest", {
       payload: { room: Schema.String },
       success,
+      // On a slow machine, a new reader would cause another run.
+      lifetime: Infinity,
       run: ({ room }) => {
         counts.runs++
         return last(room)

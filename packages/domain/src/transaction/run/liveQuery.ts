@@ -2,6 +2,7 @@
  * Implements `Tx.live`. A live query is a loop of read-only transactions. Between two of them it waits as `Tx.retry`
  * does, for a change of the last read set. It has no fiber and no buffer of its own: the consumer's pull drives it.
  */
+import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Stream from "effect/Stream"
@@ -26,6 +27,8 @@ export interface QueryResult<A> {
   readonly version: Version
   /** The attempt that has ended with this result. It has the read set. */
   readonly attempt: Attempt
+  /** That of the run. Its fiber forgets it when it ends. */
+  readonly clock: Clock.Clock
 }
 
 export interface LiveOptions<A> {
@@ -71,6 +74,7 @@ export const runQuery = <A, E, R>(
     return Effect.map(ended, ({ attempt, value }) => ({
       value,
       attempt,
+      clock: attempt.transaction.clock(),
       version: Math.max(attempt.version, attempt.transaction.committedAt)
     }))
   })
@@ -123,10 +127,8 @@ export const holdsAt = ({ attempt }: QueryResult<unknown>): Effect.Effect<Versio
 }
 
 /** Whether time alone has outdated a result by `millis`, and still has if the store's clock was set back since. */
-export const hasExpired = (
-  { attempt: { engine, transaction, wakeMillis } }: QueryResult<unknown>,
-  millis: number
-): boolean => wakeMillis <= millis && wakeMillis <= storeMillis(engine.backend.capabilities, transaction.clock())
+export const hasExpired = ({ attempt: { engine, wakeMillis }, clock }: QueryResult<unknown>, millis: number): boolean =>
+  wakeMillis <= millis && wakeMillis <= storeMillis(engine.backend.capabilities, clock)
 
 /**
  * Refuses a result that is older than `minVersion`, if the store's reads may lag. A retry will see a newer state. Any

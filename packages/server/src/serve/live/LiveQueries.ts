@@ -169,7 +169,7 @@ export class LiveQueries {
           new SharedQuery(key, served, body, { ...common, personal: isAlone ? personal : undefined })
         this.#queries.set(key, query)
         query.followers.add(follower)
-        query.forgetFailure()
+        query.forgetIfInDoubt()
         return query
       },
       leave: (follower, query) => {

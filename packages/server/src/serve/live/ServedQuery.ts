@@ -37,6 +37,7 @@ export class ServedQuery {
   readonly label: string
   /** The name by which users have the right. */
   readonly name: string
+  readonly lifetimeMillis: number | undefined
   /** The step `authorize`, as a query of its own. Any value admits the reader, and an error replaces the result. */
   readonly authorization: ServedQuery | undefined
   readonly #query: QueryBody<unknown, unknown, unknown>
@@ -48,6 +49,7 @@ export class ServedQuery {
   constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, hasEndUsers: boolean) {
     this.label = `${tag}.live`
     this.name = query.name
+    this.lifetimeMillis = query.lifetimeMillis
     this.#query = query
     this.authorization =
       query.authorize &&

@@ -2,18 +2,21 @@
  * One query with one payload, and its newest result, for all readers that follow it. It runs when a reader needs a
  * result and the last one is outdated. So slow readers cause no runs, and nothing piles up for them.
  */
-import type * as Context from "effect/Context"
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import type { StoreKey } from "@weft/domain/extension"
 import {
+  defaultLifetimeMillis,
   despiteOutages,
   hasExpired,
   holdsAt,
   type InTurn,
   isUntouched,
+  monotonicMillis,
   type QueryResult,
   runQuery,
   untilOutdated
@@ -24,6 +27,9 @@ import { withoutIdentity } from "../../auth/visibleCaller.ts"
 import { errorMark, maxHoldMillis } from "../../protocol/liveFrames.ts"
 import type { ResultText } from "./ResultText.ts"
 import { type Outcome, type ServedQuery } from "./ServedQuery.ts"
+
+/** A new reader gets no older result of a query that depends on the time, in milliseconds. A crowd still shares a run. */
+const maxAgeForNewReaderMillis = 1000
 
 /** What a query gives at each version from `from` to `until`. */
 export class Result {
@@ -49,7 +55,8 @@ export class Result {
     this.run = run
   }
 
-  hasExpired(millis: number): boolean {
+  /** Without `millis`: by now. */
+  hasExpired(millis = Number.MAX_VALUE): boolean {
     return this.run !== undefined && hasExpired(this.run, millis)
   }
 }
@@ -88,6 +95,8 @@ export class SharedQuery {
   #fiber: Fiber.Fiber<unknown, unknown> | undefined
   /** Only during a run. It opens at the end of the run, or after `maxHoldMillis`. */
   #inTime: Latch.Latch | undefined
+  /** When the last run ended, by the monotonic clock. */
+  #endedMillis = 0
 
   constructor(key: string, served: ServedQuery, body: SharedQuery["body"], setting: Setting) {
     this.key = key
@@ -109,13 +118,22 @@ export class SharedQuery {
 
   /** Starts a run if the result is outdated. Returns the wait for that run, or `undefined` if there is no need to wait. */
   refresh(): Effect.Effect<void> | undefined {
+    // A commit may come before the timer. A membership that has expired must not admit its result.
+    if (this.result?.hasExpired() === true) this.#outdate(this.result)
     if (this.#inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.#start()
     return this.isLate ? undefined : this.#inTime?.await
   }
 
-  /** A new reader must not get an error whose cause was outside of the store, and may have passed. */
-  forgetFailure(): void {
-    if (this.result?.text?.mark === errorMark) this.#outdate(this.result)
+  /**
+   * Called for a new reader. The cause of an error may be outside of the store, and may have passed. Any query may have
+   * read `Date.now()` unnoticed. While one tab stays open, even a reload would never get another result.
+   */
+  forgetIfInDoubt(): void {
+    const { result } = this
+    if (result === undefined) return
+    const dependsOnTime = Number.isFinite(result.run?.attempt.wakeMillis)
+    const maxAge = this.served.lifetimeMillis ?? (dependsOnTime ? maxAgeForNewReaderMillis : defaultLifetimeMillis)
+    if (result.text?.mark === errorMark || this.#nowMillis() - this.#endedMillis > maxAge) this.#outdate(result)
   }
 
   /**
@@ -125,6 +143,7 @@ export class SharedQuery {
    */
   extend(result: Result, version: number, millis: number): Effect.Effect<void> | undefined {
     if (result.hasExpired(millis)) return void this.#outdate(result)
+    if (result.until >= version) return undefined
     const { run } = result
     if (run === undefined || result.asked !== undefined) return result.asked?.await
     const hasChanged = () => {
@@ -165,6 +184,10 @@ export class SharedQuery {
 
   #fork<A, E>(effect: Effect.Effect<A, E, any>): Fiber.Fiber<A, E> {
     return Effect.runForkWith(this.setting.context as Context.Context<any>)(effect)
+  }
+
+  #nowMillis(): number {
+    return monotonicMillis(Context.get(this.setting.context, Clock.Clock))
   }
 
   #outdate(result: Result): void {
@@ -208,6 +231,7 @@ export class SharedQuery {
           run
         )
         this.result = this.readsIdentity ? undefined : result
+        this.#endedMillis = this.#nowMillis()
         this.#inTime = undefined
         if (!inTime.openUnsafe()) this.#wakeAll()
         if (run === undefined || this.readsIdentity) return Effect.void

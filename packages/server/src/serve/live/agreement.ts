@@ -84,7 +84,8 @@ export function* agree(
   let hasFailed = false
   const isBehind = (query: SharedQuery) => {
     const result = results.get(query)
-    return result !== undefined && (result.until < version || result.hasExpired(millis))
+    if (result === undefined) return false
+    return result.until < version || (late.includes(query) ? result.hasExpired() : result.hasExpired(millis))
   }
   const moveToNewest = () => {
     for (const { atMillis, from } of results.values()) {

@@ -1,0 +1,45 @@
+/**
+ * No commit outdates a result that depends on the time. So such a result has a lifetime, and ends as if an entry that it
+ * has read had expired.
+ */
+import * as Clock from "effect/Clock"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../../backend/copies.ts"
+import { observedClock } from "../../backend/hostClock.ts"
+import { storeMillis } from "../../backend/storeTime.ts"
+import { attemptOf } from "./currentAttempt.ts"
+import { millisOption } from "./durations.ts"
+
+/** How long a result lasts that has read the clock, in milliseconds. */
+export const defaultLifetimeMillis = 10_000
+
+/** With a shorter lifetime, a query would do nothing but run. */
+const minLifetimeMillis = 100
+
+/** Returns the milliseconds of the option `lifetime`, if it is given. Throws `RangeError` if it is no duration. */
+export const lifetimeOption = (lifetime: Duration.Input | undefined): number | undefined =>
+  lifetime === undefined ? undefined : Math.max(minLifetimeMillis, millisOption("The lifetime of a query", lifetime))
+
+const endAfter = (millis: number): Effect.Effect<void> =>
+  Effect.withFiber((fiber) => {
+    const attempt = attemptOf(fiber)
+    attempt?.wakeAt(storeMillis(attempt.engine.backend.capabilities, fiber.getRef(Clock.Clock)) + millis)
+    return Effect.void
+  })
+
+const observedClocks = sharedByCopies("observedClocks", () => new WeakMap<Clock.Clock, Clock.Clock>())
+
+const observed = (clock: Clock.Clock): Clock.Clock => {
+  const known = observedClocks.get(clock)
+  if (known !== undefined) return known
+  const made = observedClock(clock, endAfter(defaultLifetimeMillis))
+  observedClocks.set(clock, made).set(made, made)
+  return made
+}
+
+/** Gives the body of a query a lifetime. Without `millis`, it gets the default one if it reads Effect's clock. */
+export const withLifetime = <A, E, R>(body: Effect.Effect<A, E, R>, millis?: number): Effect.Effect<A, E, R> =>
+  millis === undefined
+    ? Clock.clockWith((clock) => Effect.provideService(body, Clock.Clock, observed(clock)))
+    : Effect.andThen(endAfter(millis), body)
