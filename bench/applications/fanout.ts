@@ -39,21 +39,21 @@ const measure = async (
   return { value: cpuMicros!, details }
 }
 
-const subject = (kind: Settings["kind"], name: string, isOneRoom: boolean): Subject => ({
+const subject = (kind: Settings["kind"], name: string, isOneRoom: boolean, isPrivate = false): Subject => ({
   name,
   run: (seconds, scale) => {
     const readers = Math.max(2, Math.round(1000 * scale))
-    const settings: Settings = { kind, readers, rooms: isOneRoom ? 1 : readers, shown: 50 }
+    const settings: Settings = { kind, readers, rooms: isOneRoom ? 1 : readers, isPrivate, shown: 50 }
     return withChildren({ program, settings, count: 2 }, ([server, pages]: ReadonlyArray<Child<Readers & Server>>) =>
       measure(server!, pages!, settings, seconds, scale)
     )
   }
 })
 
-const workload = (name: string, isOneRoom: boolean, goal: number): Workload => ({
+const workload = (name: string, isOneRoom: boolean, goal: number, isPrivate = false): Workload => ({
   name: `${name}, CPU time of the server for a write`,
   unit: "micros",
-  ours: subject("weft", "a live query", isOneRoom),
+  ours: subject("weft", "a live query", isOneRoom, isPrivate),
   peer: subject("ws", "ws sends the message", isOneRoom),
   goal,
   // A message of `ws` has 100 bytes.
@@ -65,5 +65,6 @@ const workload = (name: string, isOneRoom: boolean, goal: number): Workload => (
 
 export const workloads: ReadonlyArray<Workload> = [
   workload("one room", true, 0.25),
+  workload("one private room", true, 0.25, true),
   workload("a room each", false, 0.35)
 ]

@@ -9,6 +9,8 @@ export interface Settings {
   readonly kind: "weft" | "ws"
   readonly readers: number
   readonly rooms: number
+  /** Whether each reader logs in, and must be a member of its room. */
+  readonly isPrivate: boolean
   /** Messages that a reader shows. */
   readonly shown: number
 }
@@ -23,7 +25,7 @@ export interface Chat {
   /** Starts a server whose rooms all have these messages. */
   readonly serve: (settings: Settings, first: ReadonlyArray<Message>) => Promise<Served>
   /** Connects a reader. It calls `see` with the number of its newest message. */
-  readonly open: (port: number, room: number, see: (n: number) => void) => void
+  readonly open: (port: number, room: number, see: (n: number) => void, user?: string) => void
 }
 
 interface Served {
@@ -87,10 +89,11 @@ const readers = {
   connect: async (port: number) => {
     for (let i = 0; i < settings.readers; i++) {
       const room = i % settings.rooms
-      chat.open(port, room, (n) => {
+      const see = (n: number) => {
         seen.set(`${room} ${n}`, (seen.get(`${room} ${n}`) ?? 0) + 1)
         wake()
-      })
+      }
+      chat.open(port, room, see, settings.isPrivate ? String(i) : undefined)
       await untilSeen(room, settings.shown - 1, 1)
     }
   },
