@@ -16,6 +16,8 @@ import type { AnyExit, AnyFiber } from "./effectInternals.ts"
 interface Listener {
   readonly changed: () => void
   readonly compensationsAround: (branch: Branch) => ReadonlyArray<Compensation>
+  /** A branch has begun to wait for the end of others. */
+  readonly joins: (branch: Branch, others: ReadonlyArray<Branch>) => void
   /** Gets the children that a branch had started before it lost its race. */
   readonly orphaned: (children: ReadonlyArray<string>) => void
 }
@@ -112,7 +114,9 @@ export class Branches implements Supervisor.Supervisor {
     branch.blockedOn = on
     this.#running.delete(branch)
     const fibers: ReadonlyArray<unknown> = on instanceof Set || Array.isArray(on) ? [...on] : [on]
-    if (on !== Effect.never && !fibers.some((each) => this.#all.has(each))) this.#absent.add(branch)
+    const joined = fibers.flatMap((each) => this.#all.get(each) ?? [])
+    if (joined.length > 0) this.#listener.joins(branch, joined)
+    else if (on !== Effect.never) this.#absent.add(branch)
     if (matters(branch)) this.#listener.changed()
   }
 

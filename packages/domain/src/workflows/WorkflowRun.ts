@@ -60,6 +60,7 @@ export class WorkflowRun implements RunState {
   readonly branches: Branches = new Branches({
     changed: () => this.changed(),
     compensationsAround: (branch) => this.debts.around(branch),
+    joins: (branch, others) => this.#checkJoin(branch, others),
     orphaned: (children) => this.owned.orphan(children)
   })
   state: State
@@ -133,10 +134,25 @@ export class WorkflowRun implements RunState {
   /** Ends the run, so that its job fails with this cause. Nothing that the workflow does from then on is its outcome. */
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never> {
     return Effect.suspend(() => {
-      if (this.state._tag !== "closed") this.state = { _tag: "closed", broken: cause }
-      this.changed()
+      this.#break(cause)
       return suspendFiber
     })
+  }
+
+  #break(cause: Cause.Cause<unknown>): void {
+    if (this.state._tag !== "closed") this.state = { _tag: "closed", broken: cause }
+    this.changed()
+  }
+
+  /**
+   * The steps of a fork are debts only if the fork began inside `withCompensation`. If only its join is inside, a failure
+   * during the join would leave them done. They may have begun by now, so the execution stalls instead of failing.
+   */
+  #checkJoin(branch: Branch, others: ReadonlyArray<Branch>): void {
+    const innermost = branch.step === undefined ? this.debts.around(branch).at(-1) : undefined
+    if (innermost === undefined || others.every((other) => other.outerCompensations.includes(innermost))) return
+    const text = `${this.label} has stalled, because withCompensation waits for a fiber that was forked outside of it. The steps of that fiber could not be undone. Nothing is lost. Put withCompensation directly around the step, inside the fork, and deploy that`
+    this.#break(Cause.fail(new Error(text)))
   }
 
   /** Runs a part of the engine for a branch. The engine's interface has no errors, so an error ends the run. */

@@ -2,7 +2,7 @@
  * One small program for each part of the guide's laws, in simulated time on a distant store. `programs/` has random ones.
  */
 import { assert, describe } from "@effect/vitest"
-import { Effect, Exit, Layer, Schedule, Schema, Semaphore } from "effect"
+import { Effect, Exit, Fiber, Layer, Schedule, Schema, Semaphore } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { Activity, DurableDeferred, DurableQueue, Workflow } from "effect/workflow"
 import * as StoreError from "../../src/backend/StoreError.ts"
@@ -80,6 +80,16 @@ describe("the journal knows what is owed", () => {
       yield* Effect.all([it.work, Effect.exit(it.result)])
       assert.strictEqual((yield* Workflows.neverUndone(found))?.what, 'the step "book"')
     })
+
+  law("a compensation around a join stalls, until it is moved into the fork", function* ({ log, slow, undone }) {
+    let part: Part = Effect.flatMap(Effect.forkChild(slow("book")), (fork) => undone(Fiber.join(fork), "cancel"))
+    const it = yield* scenario(() => beside(part, fails))
+    yield* Effect.all([it.work, it.start, aWhile])
+    assert.match((yield* it.job)?.failure ?? "it has ended", /forked outside of it/)
+    part = Effect.flatMap(Effect.forkChild(undone(slow("book"), "cancel")), Fiber.join)
+    yield* Effect.flip(it.result)
+    assert.deepStrictEqual(log, ["book begins", "book", "cancel"])
+  })
 
   law("two compensations with one name both run", function* ({ does, log, undone }) {
     const it = yield* scenario(() => all(undone(does("a"), "release"), undone(does("b"), "release"), fails))
