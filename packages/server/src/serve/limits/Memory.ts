@@ -34,11 +34,11 @@ class Share {
   readonly parts = new Map<string | Account, Share>()
   /** How often each thing is held: by a connection itself, or else by parts. */
   readonly #held = new Map<Shared, number>()
-  readonly #parent: Share | undefined
+  readonly parent: Share | undefined
   readonly #key: string | Account
 
   constructor(parent?: Share, key: string | Account = "") {
-    this.#parent = parent
+    this.parent = parent
     this.#key = key
     parent?.parts.set(key, this)
   }
@@ -49,7 +49,7 @@ class Share {
 
   add(bytes: number): void {
     this.bytes += bytes
-    this.#parent?.add(bytes)
+    this.parent?.add(bytes)
   }
 
   hold(thing: Shared, times: number): void {
@@ -59,7 +59,7 @@ class Share {
     else this.#held.set(thing, after)
     if (before > 0 && after > 0) return
     this.bytes += Math.sign(times) * thing.bytes
-    this.#parent?.hold(thing, Math.sign(times))
+    this.parent?.hold(thing, Math.sign(times))
   }
 
   /** Of equal connections, this is the newest. So the older ones get their responses in the end. */
@@ -71,8 +71,8 @@ class Share {
   remove(): void {
     for (const [thing, times] of this.#held) this.hold(thing, -times)
     this.add(-this.bytes)
-    this.#parent?.parts.delete(this.#key)
-    if (this.#parent?.parts.size === 0) this.#parent.remove()
+    this.parent?.parts.delete(this.#key)
+    if (this.parent?.parts.size === 0) this.parent.remove()
   }
 }
 
@@ -113,6 +113,12 @@ export class Account {
 
   get isClosed(): boolean {
     return this.#share === undefined
+  }
+
+  /** Objects that stand for its user and its address, until it is closed. */
+  get owners(): { readonly user: object; readonly address: object } | undefined {
+    const address = this.#share?.parent
+    return address && { user: address.parent!, address }
   }
 
   /** Call it before the account holds anything shared. `undefined` is the administrator. */

@@ -20,6 +20,7 @@ import {
   type Wanted
 } from "../../protocol/liveFrames.ts"
 import { textHash } from "../../protocol/textHash.ts"
+import { Intake } from "../limits/Intake.ts"
 import type { Account } from "../limits/Memory.ts"
 import { agree, type Agreement } from "./agreement.ts"
 import { KeptResult } from "./KeptResult.ts"
@@ -73,6 +74,8 @@ class Subscription implements Follower {
   minVersion: number | undefined
   /** Tells whether the client has a text from an earlier stream. */
   isKnown: ((text: ResultText) => boolean) | undefined
+  /** Asks for its admission. `undefined` once it has. */
+  start: (() => void) | undefined
   readonly kept: KeptResult
   readonly keep: Follower["keep"]
 
@@ -193,11 +196,11 @@ export class Reader {
     if (this.#subscriptions.size + added.length > maxLiveQueries) this.#end(tooManyQueries())
     if (this.#failure !== undefined) return
     // One frame must answer the whole change, and a frame can begin as soon as anything wakes this reader.
-    const starts = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
+    const news = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
     this.calls.addAnswered(answered)
     this.#isAfterOthers ||= answered.length > 0
     this.#needsPresent ||= added.length + answered.length > 0
-    for (const start of starts) start()
+    for (const { start } of news.slice(0, startsPerTurn)) start?.()
     if (this.#needsPresent) this.#catchUp()
     this.calls.release()
   }
@@ -235,8 +238,7 @@ export class Reader {
     if (query !== undefined) this.#around.leave(subscription, query)
   }
 
-  /** Returns the function that starts the subscription. */
-  #add(wanted: Wanted): () => void {
+  #add(wanted: Wanted): Subscription {
     const { account } = this.#memory
     const kept = new KeptResult(account, wanted)
     const keep = (query: SharedQuery) => {
@@ -267,7 +269,8 @@ export class Reader {
         )
       return Effect.andThen(subscription.admitted.open, Effect.never)
     }
-    return () => {
+    subscription.start = () => {
+      subscription.start = undefined
       if (!isWanted() || account.isClosed) return
       subscription.fiber = this.#around.admit(wanted, follow)
       subscription.fiber.addObserver((exit) => {
@@ -276,6 +279,7 @@ export class Reader {
         this.#refuse(subscription, error ?? unavailable("The server has interrupted a live query"))
       })
     }
+    return subscription
   }
 
   /** An outage ends the stream instead, so that the client tries again, perhaps at another server. */
@@ -312,6 +316,7 @@ export class Reader {
       calls = calls.concat(this.calls.take())
       const subscriptions = [...this.#subscriptions.values()]
       if (this.#needsPresent) yield* this.#readPresent()
+      if (subscriptions.some(({ start }) => start !== undefined)) yield* startInTurns(subscriptions)
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
       const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
       this.#version = agreement.version
@@ -357,6 +362,22 @@ export class Reader {
         checks.push(Effect.catch(check, (error) => Effect.sync(() => this.#refuse(subscription, error))))
     }
     return checks.length > 1 ? [Effect.all(checks, { concurrency: "unbounded", discard: true })] : checks
+  }
+}
+
+const startsPerTurn = 32
+
+/** One message may add thousands of queries. Starting them all at once would block the server for a second. */
+function* startInTurns(subscriptions: ReadonlyArray<Subscription>): Effect.fn.Return<void> {
+  const intake = yield* Intake
+  const waiting = subscriptions.filter(({ start }) => start !== undefined)
+  while (waiting.length > 0) {
+    const leave = intake && (yield* intake)
+    for (const subscription of waiting.splice(0, startsPerTurn)) {
+      subscription.start?.()
+      void (subscription.query ?? subscription.authorization)?.refresh()
+    }
+    leave?.()
   }
 }
 

@@ -24,6 +24,7 @@ import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "../../auth/refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "../limits/backpressure.ts"
 import { ChunkPace, measuredPace } from "../limits/ChunkPace.ts"
+import { Intake, intakes, readingInTurns } from "../limits/Intake.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
 import { Upgraded } from "./Upgraded.ts"
 import { WebSocketStream } from "./webSockets.ts"
@@ -138,6 +139,7 @@ export const admitClients = (
 ): SocketServer.SocketServer["Service"] => {
   const { contextOf, refused, unauthenticated, withKeepAlive } = options
   const admit = admitter(options)
+  const intakeOf = intakes()
   return SocketServer.SocketServer.of({
     address: server.address,
     run: (handler) =>
@@ -168,19 +170,14 @@ export const admitClients = (
               onSuccess: (caller) => {
                 const pace = measuredPace(Context.get(context, Clock.Clock))
                 const services = contextOf(caller).pipe(Context.add(Caller, caller), Context.add(ChunkPace, pace))
-                const untilRead = untilReadOf(stream, Context.get(context, CurrentAccount))
-                return handler(
-                  readingAfter(
-                    withKeepAlive(
-                      batchWrites(connection, () => stream),
-                      socket,
-                      stream
-                    ),
-                    untilRead
-                  )
-                ).pipe(
+                const account = Context.get(context, CurrentAccount)
+                const untilRead = untilReadOf(stream, account)
+                const intake = caller._tag === "EndUser" ? intakeOf(account!) : undefined
+                const batched = batchWrites(connection, () => stream)
+                const limited = readingAfter(withKeepAlive(batched, socket, stream), untilRead)
+                return handler(intake === undefined ? limited : readingInTurns(limited, intake)).pipe(
                   (served) => untilExpiry(caller, socket, served),
-                  Effect.provideContext(Context.add(services, UntilRead, untilRead)),
+                  Effect.provideContext(services.pipe(Context.add(UntilRead, untilRead), Context.add(Intake, intake))),
                   // Effect's RPC server reports a connection that was reset as a defect.
                   Effect.catchCauseIf(
                     (cause) => Socket.isSocketError(Cause.squash(cause)),

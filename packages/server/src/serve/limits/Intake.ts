@@ -1,0 +1,67 @@
+/**
+ * Lets the messages of each end user block the event loop only for a slice of each turn. Decoding a call, and opening a
+ * stream or a live query, happen before any lane of `Workload`. Without this, 60 connections that opened streams kept
+ * another user from a response for more than 30 seconds.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Socket from "effect/socket/Socket"
+import { defaultMaxQueueMillis } from "@weft/domain/internal"
+import { chunksOf } from "../../protocol/webSocketFrames.ts"
+import { Lane, type Turn } from "./Lane.ts"
+import type { Account } from "./Memory.ts"
+
+/** Waits for the turn of a connection. Returns the function that ends the turn. */
+export type Intake = Effect.Effect<() => void>
+
+/** That of the present connection. Only end users have one. */
+export const Intake = Context.Reference<Intake | undefined>("@weft/server/Intake", { defaultValue: () => undefined })
+
+/** Returns a function for each connection. The addresses of a user take turns, and so do the connections of an address. */
+export const intakes = () => {
+  const lanes = new WeakMap<object, Lane>()
+  return (account: Account): Intake => {
+    const intake: Intake = Effect.withFiber((fiber) => {
+      const { owners } = account
+      // The connection has ended. What it has sent and the server has not read is lost, as it could be on the network.
+      if (owners === undefined) return Effect.interrupt
+      const policy = { limitsRunning: false, sheds: false }
+      const lane = lanes.get(owners.user) ?? new Lane(policy, defaultMaxQueueMillis, fiber.getRef(Clock.Clock))
+      lanes.set(owners.user, lane)
+      const connection = owners.address
+      const turn: Turn = { connection, weight: 1, isQuiet: false, sinceMillis: 0, state: "outside", resume: undefined }
+      const leave = () => lane.leave(turn, fiber)
+      if (lane.enter(turn)) return Effect.succeed(leave)
+      const waited = Effect.onInterrupt(lane.wait(turn, fiber), () => Effect.sync(leave))
+      return Effect.flatMap(waited, (isStarted) => (isStarted ? Effect.succeed(leave) : intake))
+    })
+    return intake
+  }
+}
+
+/** The bytes of one turn: about 30 small calls. */
+const turnBytes = 4096
+
+/** Returns the same connection. It gives its bytes in turns, each of which lasts until the next pull. */
+export const readingInTurns = (socket: Socket.Socket, intake: Intake): Socket.Socket =>
+  Socket.make({
+    reader: Effect.map(socket.reader, (reader) => {
+      let chunks: Array<Uint8Array> = []
+      let leave = () => {}
+      const read = Effect.map(reader.pull, (messages) => {
+        // The stream of a WebSocket has no strings.
+        chunks = messages.flatMap((message) => [...chunksOf(message as Uint8Array, turnBytes)])
+      })
+      const next = Effect.map(intake, (end) => {
+        leave = end
+        return [chunks.shift()!] as const
+      })
+      const pull = Effect.suspend(() => {
+        leave()
+        return chunks.length > 0 ? next : Effect.andThen(read, next)
+      })
+      return { ...reader, pull }
+    }),
+    writer: socket.writer
+  })
