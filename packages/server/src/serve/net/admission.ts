@@ -178,9 +178,9 @@ export const admitClients = (
                 return handler(intake === undefined ? limited : readingInTurns(limited, intake)).pipe(
                   (served) => untilExpiry(caller, socket, served),
                   Effect.provideContext(services.pipe(Context.add(UntilRead, untilRead), Context.add(Intake, intake))),
-                  // Effect's RPC server reports a connection that was reset as a defect.
+                  // Effect's RPC server reports a connection that was reset as a defect. `Intake` interrupts one that has ended.
                   Effect.catchCauseIf(
-                    (cause) => Socket.isSocketError(Cause.squash(cause)),
+                    (cause) => Socket.isSocketError(Cause.squash(cause)) || Cause.hasInterruptsOnly(cause),
                     () => Effect.void
                   )
                 )
