@@ -12,9 +12,9 @@ let next = 1
 const request = (tag: string, payload: unknown, headers: ReadonlyArray<unknown> = []) =>
   `${JSON.stringify({ _tag: "Request", id: next++, tag, payload, headers })}\n`
 
-const follow = (tag: string, count: number, from: () => number, answered: ReadonlyArray<number> = []) => {
+const follow = (tag: string, count: number, from: () => number) => {
   const added = Array.from({ length: count }, (_, id) => ({ id, tag, payload: JSON.stringify({ from: from() }) }))
-  return request(`${liveTag(Store.key)}.open`, { name: `stream${next}`, added, answered, running: [], minVersion: -1 })
+  return request(`${liveTag(Store.key)}.open`, { name: `stream${next}`, added, answered: [], minVersion: -1 })
 }
 
 const times = (count: number, line: () => string) => Array.from({ length: count }, line).join("")

@@ -24,7 +24,6 @@ import { Intake } from "../limits/Intake.ts"
 import type { Account } from "../limits/Memory.ts"
 import { agree, type Agreement } from "./agreement.ts"
 import { KeptResult } from "./KeptResult.ts"
-import { OwnCalls } from "./OwnCalls.ts"
 import type { ResultText } from "./ResultText.ts"
 import { failureText, type Outcome, type ServedQuery } from "./ServedQuery.ts"
 import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
@@ -137,7 +136,6 @@ class Subscription implements Follower {
 const reportBytes = 32
 
 export class Reader {
-  readonly calls: OwnCalls
   readonly #around: Surroundings
   readonly #subscriptions = new Map<number, Subscription>()
   /** Open if the client may need a frame. */
@@ -147,7 +145,8 @@ export class Reader {
   /** Whether the next frame must be at the store's present version. A shared result may not have heard of a commit yet. */
   #needsPresent = false
   #isAfterOthers = false
-  #needsGreeting: boolean
+  /** The writes of the client that the next frame reports. */
+  readonly #answered: Array<number> = []
   #failure: StoreError | undefined
   readonly #name: string
   readonly #memory: ReturnType<Surroundings["accountOf"]>
@@ -160,9 +159,6 @@ export class Reader {
     // An eviction may come in the middle of a frame.
     this.#memory = around.accountOf(() => queueMicrotask(() => this.#end(evicted(this.#memory.account))))
     this.#clientVersion = opening.minVersion
-    this.calls = new OwnCalls(opening.running, () => this.#catchUp())
-    // The client reports the answers to these calls only when it knows that the stream is open.
-    this.#needsGreeting = opening.running.length > 0
     this.change({ ...opening, removed: [] })
   }
 
@@ -172,6 +168,12 @@ export class Reader {
 
   readonly #wake = (): void => void this.#isDue.openUnsafe()
 
+  /** Reports a write of the client in a frame that has its change. */
+  report(call: number): void {
+    this.#answered.push(call)
+    this.#catchUp()
+  }
+
   #catchUp(): void {
     this.#needsPresent = true
     this.#countBacklog()
@@ -179,9 +181,9 @@ export class Reader {
   }
 
   #countBacklog(): void {
-    if (this.#failure !== undefined) this.calls.take()
-    this.#memory.account.add(reportBytes * (this.calls.unreported - this.#backlog))
-    this.#backlog = this.calls.unreported
+    if (this.#failure !== undefined) this.#answered.length = 0
+    this.#memory.account.add(reportBytes * (this.#answered.length - this.#backlog))
+    this.#backlog = this.#answered.length
   }
 
   #end(failure: StoreError): void {
@@ -197,18 +199,16 @@ export class Reader {
     if (this.#failure !== undefined) return
     // One frame must answer the whole change, and a frame can begin as soon as anything wakes this reader.
     const news = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
-    this.calls.addAnswered(answered)
+    this.#answered.push(...answered)
     this.#isAfterOthers ||= answered.length > 0
     this.#needsPresent ||= added.length + answered.length > 0
     for (const { start } of news.slice(0, startsPerTurn)) start?.()
     if (this.#needsPresent) this.#catchUp()
-    this.calls.release()
   }
 
   close(): void {
     this.#failure ??= unavailable("The stream of live queries has ended")
     for (const id of this.#subscriptions.keys()) this.#remove(id)
-    this.calls.close()
     this.#countBacklog()
     this.#memory.close()
   }
@@ -295,10 +295,6 @@ export class Reader {
   /** Waits for frames, and returns the first one that `push` does not take. */
   next(push: (frame: Frame) => boolean): Effect.Effect<Frame, StoreError> {
     return Effect.gen({ self: this }, function* () {
-      if (this.#needsGreeting) {
-        this.#needsGreeting = false
-        return [-1, [], []] as const
-      }
       while (true) {
         yield* this.#isDue.await
         const frame = yield* this.#frame()
@@ -309,11 +305,9 @@ export class Reader {
 
   *#frame(): Effect.fn.Return<Frame, StoreError> {
     let calls: ReadonlyArray<number> = []
-    this.calls.pause()
     while (true) {
-      if (this.calls.isHolding) yield* this.calls.untilReleased
       this.#isDue.closeUnsafe()
-      calls = calls.concat(this.calls.take())
+      calls = calls.concat(this.#answered.splice(0))
       const subscriptions = [...this.#subscriptions.values()]
       if (this.#needsPresent) yield* this.#readPresent()
       if (subscriptions.some(({ start }) => start !== undefined)) yield* startInTurns(subscriptions)
@@ -325,9 +319,7 @@ export class Reader {
       for (const subscription of joining) subscription.join!()
       if (joining.length > 0) continue
       for (const check of this.#checksOf(subscriptions, agreement)) yield* check
-      if (this.calls.isHolding) yield* this.calls.untilReleased
       if (this.#failure !== undefined) return yield* this.#failure
-      if (this.calls.mayBeAhead) continue
       const updates: Array<Update> = []
       for (const subscription of subscriptions) {
         const { authorization, id, refusal } = subscription
@@ -338,7 +330,6 @@ export class Reader {
         if (update !== undefined) updates.push(update)
       }
       this.#countBacklog()
-      this.calls.resume()
       return [agreement.version, updates, calls]
     }
   }
