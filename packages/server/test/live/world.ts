@@ -68,11 +68,11 @@ export const world = Effect.fnUntraced(function* (collections: object, { open, v
       return "port" in address ? address.port : 0
     })
   })
-  const client = Effect.fnUntraced(function* (given: Client.Options = {}) {
+  const client = Effect.fnUntraced(function* (given: Client.Options = {}, scheme = "ws") {
     const link = yield* linkTo(ports[0]!)
     const settings = { retry: Schedule.spaced(2), failoverMillis: 120_000, ...given }
     const use = Effect.provideContext(
-      yield* Layer.build(Client.layer(collections as {}, `ws://127.0.0.1:${link.port}`, settings))
+      yield* Layer.build(Client.layer(collections as {}, `${scheme}://127.0.0.1:${link.port}`, settings))
     )
     const live = yield* use(Live.client)
     /** Returns the result in the present snapshot, if that is a value. */

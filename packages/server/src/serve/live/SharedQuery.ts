@@ -16,6 +16,7 @@ import {
   holdsAt,
   type InTurn,
   isUntouched,
+  keptBytes,
   monotonicMillis,
   type QueryResult,
   runQuery,
@@ -39,6 +40,8 @@ export class Result {
   readonly atMillis: number
   /** `undefined`: the query would wait. */
   readonly text: ResultText | undefined
+  /** The memory of the read set. */
+  readonly bytes: number
   /** Whether a commit after `until` has changed what the run has read. */
   isOutdated = false
   /** Has the read set. `undefined` if `until` can't rise any more. */
@@ -53,6 +56,7 @@ export class Result {
     this.from = version
     this.until = version < 0 ? Number.POSITIVE_INFINITY : version
     this.run = run
+    this.bytes = run === undefined ? 0 : keptBytes(run)
   }
 
   /** Without `millis`: by now. */
@@ -67,6 +71,8 @@ export interface Follower {
   readonly inTurn: (label: string) => InTurn
   /** Called when the query may have another result. */
   readonly wake: () => void
+  /** Called after each new result. The follower may leave then. */
+  readonly keep: (query: SharedQuery) => void
 }
 
 export interface Setting {
@@ -118,6 +124,7 @@ export class SharedQuery {
 
   /** Starts a run if the result is outdated. Returns the wait for that run, or `undefined` if there is no need to wait. */
   refresh(): Effect.Effect<void> | undefined {
+    if (this.followers.size === 0) return undefined
     // A commit may come before the timer. A membership that has expired must not admit its result.
     if (this.result?.hasExpired() === true) this.#outdate(this.result)
     if (this.#inTime === undefined && this.result?.isOutdated !== false && !this.readsIdentity) this.#start()
@@ -178,6 +185,8 @@ export class SharedQuery {
 
   /** Called when the last reader has left. */
   close(): void {
+    // A reader may still wait for thousands of other queries, and hold this one meanwhile.
+    this.result = undefined
     this.#fiber?.interruptUnsafe()
     this.#inTime?.openUnsafe()
   }
@@ -233,6 +242,7 @@ export class SharedQuery {
         this.result = this.readsIdentity ? undefined : result
         this.#endedMillis = this.#nowMillis()
         this.#inTime = undefined
+        for (const follower of this.followers) follower.keep(this)
         if (!inTime.openUnsafe()) this.#wakeAll()
         if (run === undefined || this.readsIdentity) return Effect.void
         // If the wait fails, the next run shows whether that lasts.
