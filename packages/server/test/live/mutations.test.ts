@@ -1,7 +1,7 @@
 /** The queue of a page's mutations, against two real servers. `browser/atoms.test.ts` has changes of the user. */
-import { Clock, Effect, Equal, Exit, Fiber, Latch, Redacted, Schema, type Scope } from "effect"
+import { Clock, Effect, Equal, Exit, Fiber, Latch, Redacted, Schema, type Scope, Stream } from "effect"
 import { expect, it } from "vitest"
-import { type Backend, DMap, Tx } from "@weft/domain"
+import { type Backend, Backup, DMap, Tx } from "@weft/domain"
 import { unavailable } from "@weft/domain/internal/errors"
 import * as FarStore from "@weft/domain/testing/FarStore"
 import { until } from "@weft/domain/testing/until"
@@ -38,10 +38,12 @@ const functions = {
   faulty: appending("faulty", Effect.fail(unavailable("A bug", { code: "ServerFault" }))),
   whenOpen: appending("whenOpen", Effect.flatMap(texts.has("open"), Tx.check))
 }
+let runs = 0
+const countRun = Effect.sync(() => runs++)
 const record = {
   ...functions,
   texts,
-  log: ServerQuery.make("log", { payload: {}, success: Schema.String, run: () => stored })
+  log: ServerQuery.make("log", { payload: {}, success: Schema.String, run: () => Effect.tap(stored, countRun) })
 }
 const remote = Collections.remote(record)
 const log = remote.log.with({})
@@ -167,6 +169,16 @@ test("a burst shares commits, and a lone edit costs one", function* () {
   expect(commits).toBeLessThan(maxSentMutations / 2)
 })
 
+test("pages that edit still share the runs of their query", function* () {
+  const { client } = yield* start()
+  const pages = [yield* client(), yield* client(), yield* client()]
+  for (const { follow } of pages) yield* follow(log)
+  runs = 0
+  for (const { live, use } of pages) yield* live.mutate(use(remote.one({ letter: "a" })))
+  yield* until(() => pages.every(({ valueOf }) => valueOf(log) === "aaa"))
+  expect(runs).toBe(3)
+})
+
 test("a failure that the store does not keep blocks no other edit", function* () {
   const { edit, outcomes } = yield* start()
   for (const name of ["one", "faulty", "other"] as const) edit(name, "a")
@@ -225,6 +237,20 @@ for (const [millis, outcome] of [
     expect(yield* outcomes).toEqual([outcome, 1])
     expect(shown).toEqual(["a", "ab"])
   })
+
+test("after a restore has lost its numbers, a page goes on with the edits that have no response", function* () {
+  const { edit, failOver, goOffline, link, local, outcomes, shown, untilStored } = yield* start()
+  yield* Fiber.join(edit("one", "a"))
+  const backup = yield* local(Stream.runCollect(Backup.stream()))
+  yield* Fiber.join(edit("one", "x"))
+  link.losesResponses = true
+  edit("one", "b")
+  yield* Effect.andThen(untilStored("axb"), goOffline)
+  edit("other", "c")
+  yield* Effect.andThen(local(Backup.restore(Stream.fromIterable(backup), { replace: true })), failOver)
+  expect(yield* outcomes).toEqual([0, 1, 1, 2])
+  expect(shown).toEqual(["a", "ax", "axb", "axbc", "abc"])
+})
 
 test("a page whose clock is ahead loses no edit, even if it misses the first refusal", function* () {
   const { edit, failOver, link, outcomes, skipped } = yield* start()
