@@ -16,7 +16,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { DJobs, JobLost, Run } from "@weft/domain/DJobs"
-import { ClientSessions, Description, millisOption } from "@weft/domain/internal"
+import { checkFeatures, ClientSessions, Description, millisOption } from "@weft/domain/internal"
 import type { StoreKey } from "@weft/domain/extension"
 import type { Policy } from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
@@ -68,7 +68,8 @@ export const make = <
     run,
     store: given,
     success,
-    timeout
+    timeout,
+    ...others
   }: Options<F, S, ES, R, Id, BoundErrors<Retry, Timeout>> & {
     /** What to do after a conflict, as for `Tx.transactWith`. Adds the error `RetriesExhausted`. */
     readonly retry?: (Retry & Policy) | undefined
@@ -78,6 +79,7 @@ export const make = <
     readonly rememberKeysFor?: Duration.Input | undefined
   }
 ): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"] | BoundErrors<Retry, Timeout>, Id | Tx.Needs<R, Id>> => {
+  checkFeatures("ServerFunction.make", others, [])
   const store: StoreKey<any> = given ?? Store
   const keyMillis = millisOption("rememberKeysFor", rememberKeysFor)
   const options: Tx.Options = {
