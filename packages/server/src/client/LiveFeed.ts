@@ -278,7 +278,7 @@ export class LiveFeed {
       const entry = this.#byId.get(Number(id))
       if (entry === undefined) continue
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
-      const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text)
+      const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text, entry.shown?.exit)
       entry.text = text
       entry.shown = exit && { exit, isCurrent: isCurrent === 1 }
     }

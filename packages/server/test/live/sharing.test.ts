@@ -42,6 +42,8 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
     latest: ServerQuery.make("latest", {
       payload: { room: Schema.String },
       success,
+      // On a slow machine, a new reader would cause another run.
+      lifetime: Infinity,
       run: ({ room }) => {
         counts.runs++
         return last(room)
@@ -138,11 +140,11 @@ it("a query whose payload Schema reads the identity runs for each reader", () =>
     })
   ))
 
-it("what the readers of a user have not been told is bounded, and the reader that lags longest ends", () =>
+it("what the readers of a user have not been told is bounded, also over TCP, and the largest reader ends", () =>
   run(
     Effect.gen(function* () {
-      const { client, hall, local } = yield* chat({ users })
-      const { follow, use, valueOf } = yield* client({ token: users.ada })
+      const { client, hall, local } = yield* chat({ users, maxClientBytes: 640_000 })
+      const { follow, use, valueOf } = yield* client({ token: users.ada }, "weft")
       yield* follow(hall)
       const { call, feed } = yield* use(currentRemote)
       const ended: Array<string> = []
@@ -161,10 +163,10 @@ it("what the readers of a user have not been told is bounded, and the reader tha
       })
       yield* stall("first", 0, 10)
       yield* stall("second", maxLiveQueries, 0)
-      yield* stall("third", maxLiveQueries, 0)
+      yield* stall("third", 6000, 0)
       yield* local(say("hall", 50))
       yield* until(() => valueOf(hall)?.[0]?.n === 50 && ended.length > 0)
-      expect(ended).toEqual(["first"])
+      expect(ended).toEqual(["second"])
     })
   ))
 

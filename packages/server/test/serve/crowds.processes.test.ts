@@ -1,4 +1,4 @@
-/** A real server under a crowd, at full size only. `memory.test.ts` and `loginQueue.test.ts` are the short forms. */
+/** A real server under a crowd, at full size only. `clientMemory.test.ts` and `loginQueue.test.ts` are the short forms. */
 import { fork } from "node:child_process"
 import { join } from "node:path"
 import { Duration, Effect } from "effect"

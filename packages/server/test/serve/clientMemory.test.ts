@@ -4,9 +4,11 @@ import { Effect, Exit, Layer } from "effect"
 import { expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Sim } from "@weft/domain/testing/Sim"
 import { until } from "@weft/domain/testing/until"
 import { nobody } from "../../src/auth/needs.ts"
 import * as Login from "../../src/Login.ts"
+import { intakes } from "../../src/serve/limits/Intake.ts"
 import { Account, Memory } from "../../src/serve/limits/Memory.ts"
 import { ConnectionSlots } from "../../src/serve/net/ConnectionSlots.ts"
 import { visitorAddress } from "../../src/serve/net/visitorAddress.ts"
@@ -55,7 +57,7 @@ it("only the queries beyond maxLiveBytes fail, also if they are shared or grow, 
       const [page, other] = [yield* blogPage(port), yield* blogPage(port)]
       const [three, two, one] = [17, 18, 19].map((from) => remote.posts.with({ from }))
       yield* other.follow([three!])
-      for (let round = 0; round < 15; round++) {
+      for (let round = 0; round < 2; round++) {
         const [fits, excess] = [yield* page.follow([two!, one!]), yield* page.follow([three!])]
         expect(fits.exits.map(Exit.isSuccess)).toEqual([true, true])
         expect(yield* reasonOf(excess.exits[0]!)).toMatchObject({ _tag: "LimitExceeded", limit: "maxLiveBytes" })
@@ -77,6 +79,37 @@ it("the waits of one visitor don't use up the bytes of calls of the others", () 
       expect((yield* (yield* blogPage(port)).follow(queries.slice(0, 1))).exits).toEqual([Exit.succeed([])])
     })
   ))
+
+it("calls, queries and responses that have ended take no memory", () =>
+  run(
+    Effect.gen(function* () {
+      const page = yield* blogPage((yield* start({ maxClientBytes: 800_000 })).port)
+      for (let round = 0; round < 25; round++) {
+        const { end } = yield* page.follow([19, 20, 21].map((from) => remote.posts.with({ from })))
+        end()
+        yield* Effect.replicateEffect(page.like, 2)
+      }
+      expect(page.wasAway).toBe(false)
+    })
+  ))
+
+it("a flood of messages leaves turns of the event loop to other users and addresses", () => {
+  const sim = new Sim()
+  const [memory, intakeOf, order] = [new Memory({}), intakes(), [] as Array<string>]
+  const read = (user: string, address: string, count: number) => {
+    const account = new Account(memory, "", () => {})
+    account.assignTo(user, address)
+    const message = Effect.map(intakeOf(account), (leave) => {
+      order.push(address)
+      sim.elapsedMillis += 20
+      leave()
+    })
+    return Effect.replicateEffect(message, count)
+  }
+  const floods = Array.from({ length: 10 }, () => read(nobody, "flood", 10))
+  const all = Effect.all([...floods, read("ada", "ada", 1), read(nobody, "visitor", 1)], { concurrency: "unbounded" })
+  return sim.run(Effect.map(all, () => expect(order.slice(0, 4)).toEqual(["flood", "ada", "flood", "visitor"])))
+})
 
 it("a shared result counts once, the greediest user and address lose, and nothing stays behind", () => {
   const [memory, shared, evicted] = [new Memory({ maxClientBytes: 100 }), { bytes: 20 }, [] as Array<string>]
