@@ -31,6 +31,7 @@ export const greeds = {
   "large read sets": { text: (size) => follow("comments", size, allPosts) },
   "many small queries": { text: (size) => follow("posts", 10 * size, noPost) },
   "many streams": { text: (size) => times(5 * size, () => follow("posts", 0, noPost)) },
+  "unacknowledged frames": { text: (size) => times(Math.min(2 * size, 100), () => follow("posts", 1, () => 0)) },
   "unread frames": { text: (size) => times(size, () => follow("posts", 1, () => 0)), isDeaf: true },
   "unread responses": { text: (size) => times(size, () => request("posts.call", { args: { from: 0 } })), isDeaf: true },
   "large calls that wait": {

@@ -65,7 +65,7 @@ class Share {
   /** Of equal connections, this is the newest. So the older ones get their responses in the end. */
   get largest(): Account {
     if (typeof this.#key !== "string") return this.#key
-    return this.parts.values().reduce((most, part) => (part.bytes >= most.bytes ? part : most)).largest
+    return [...this.parts.values()].reduce((most, part) => (part.bytes >= most.bytes ? part : most)).largest
   }
 
   remove(): void {

@@ -55,14 +55,9 @@ export const serveGroup = Effect.fnUntraced(function* <R extends Rpc.Any>(
       serialization,
       Layer.succeed(SocketServer, part)
     ])
-    yield* Layer.build(
-      Layer.fresh(
-        Layer.provide(RpcServer.layer(group, { ...options, onRequest }), [
-          protocol,
-          Layer.succeedContext(options.handlers)
-        ])
-      )
-    )
+    // `RpcServer.layer` does not take `onRequest`.
+    const running = Layer.effectDiscard(Effect.forkScoped(RpcServer.make(group, { ...options, onRequest })))
+    yield* Layer.build(Layer.fresh(Layer.provide(running, [protocol, Layer.succeedContext(options.handlers)])))
     // The handler of `layerProtocolSocketServer` needs no services.
     return (yield* Deferred.await(handler)) as (socket: Socket.Socket) => Effect.Effect<unknown, unknown>
   })
