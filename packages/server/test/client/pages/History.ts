@@ -46,7 +46,7 @@ class History implements Stage {
     this.cluster = new Cluster(world, this.network, {
       users: [],
       recentCommits: 16_384,
-      faultRate: plan.storeFaultRate
+      faultRate: plan.storeFaultRate, hasReplicas: plan.hasReplicas
     })
     this.conditions = { delays: new Map(), loginMillis: plan.loginMillis, isLoginDown: false, runs: [] }
   }
@@ -137,7 +137,7 @@ class History implements Stage {
     const choose = <A>(items: ReadonlyArray<A>) => items[choice % items.length]!
     const server = serverNames.find((each) => each === this.network.serverOf(page.host)) ?? choose(serverNames)
     const subject = name in ofServers ? server : name
-    if (this.#busy.has(subject) || (name.includes("store") && !this.cluster.isStoreFar)) return Effect.void
+    if (this.#busy.has(subject)) return Effect.void
     this.#busy.add(subject)
     this.world.note(`fault: ${name}`, `${page.host.name} at ${server}`)
     if (millis > 30_000) this.world.note("fault: for more than 30 s")

@@ -8,7 +8,7 @@ import { OpenWebSocket } from "../../../src/client/webSocketTransport.ts"
 import type { Cluster } from "../simulation/Cluster.ts"
 import { during, hoursPass, isolate } from "../simulation/faults.ts"
 import { apis, type Conditions, login } from "./board.ts"
-import { type Edit, queryNames, type Release, users } from "./model.ts"
+import { type Edit, type Release, users } from "./model.ts"
 import { openWebSocket, type Page, type Surroundings } from "./Page.ts"
 
 export interface Stage extends Surroundings {
@@ -91,13 +91,16 @@ const ofLinks = {
 const delays = [30, 600, 1100, 2500]
 
 const ofLoad = {
-  "slow query": ({ conditions }, { choose, lasts }) =>
-    during(lasts, replace(conditions.delays, choose(queryNames), choose(delays))),
+  "slow query": ({ conditions }, { choose, lasts, page }) =>
+    during(lasts, replace(conditions.delays, page.visit.screens.at(-1)!.results[0]?.view.query ?? "tasks", choose(delays))),
   "slow authorization": ({ conditions }, { choose, lasts }) =>
     during(lasts, replace(conditions.delays, "authorize", choose(delays))),
   "slow function": ({ conditions }, { choose, lasts }) =>
     during(lasts, replace(conditions.delays, choose(["put", "rename", "remove"]), choose(delays))),
   "store unreachable": ({ network }, { lasts }) => during(lasts, () => network.partition(isolate("store"))),
+  // The page goes on at the server whose reads lag, half of the time.
+  "replica of the store lags": ({ cluster, network }, { lasts, page, server }) =>
+    during(Effect.all([lasts, Effect.sync(() => network.cut(page.host)), lasts]), () => cluster.lag(server === "s1" ? "s2" : "s1")),
   // Another client of the same user fills a lane of the server.
   overload: ({ network, world }, { choose, millis, page, server }) => {
     const { longRead, longWrite } = Api.remote(apis.old)

@@ -28,6 +28,7 @@ export interface Plan {
   readonly seed: number
   /** See `Cluster`. */
   readonly storeFaultRate: number | undefined
+  readonly hasReplicas: boolean
   /** The probability that a message is delayed, and that it is lost. */
   readonly messageFaultRate: number
   readonly loginMillis: number
@@ -38,6 +39,8 @@ export interface Plan {
 }
 
 const calmLoginMillis = 8 * 3_600_000
+
+const weighted: ReadonlyArray<FaultName> = [...faultNames, "slow query", "slow query", "member removed", "deploy"]
 
 const teamOf = (prng: Prng) => (prng.chance(0.8) ? "red" : "blue")
 
@@ -72,7 +75,7 @@ const stepsOf = (prng: Prng, pages: Plan["pages"]): Plan["steps"] => {
   for (let left = prng.between(1, 4); left > 0; left--) {
     const atMillis = prng.pick(moments) + Math.round(1500 ** prng.unit())
     const millis = prng.chance(0.04) ? prng.between(31_000, 130_000) : Math.round(100 * 60 ** prng.unit())
-    steps.push({ atMillis, page: pageOf(), kind: "fault", name: prng.pick(faultNames), millis, choice: prng.below(60) })
+    steps.push({ atMillis, page: pageOf(), kind: "fault", name: prng.pick(weighted), millis, choice: prng.below(60) })
     moments.push(atMillis, atMillis, atMillis + millis)
   }
   // A page sends only so many mutations at once, and some histories must have more.
@@ -95,14 +98,17 @@ export const planOf = (seed: number): Plan => {
     aheadMillis: prng.chance(0.1) ? prng.pick([-30, -2, 2, 30]) * 3_600_000 : 0,
     latencyMillis: prng.pick([0, 0, 20, 150])
   }))
+  const steps = stepsOf(prng, pages)
+  const has = (word: string) => steps.some((step) => step.kind === "fault" && step.name.includes(word))
   return {
     seed,
-    storeFaultRate: prng.chance(0.35) ? prng.pick([0, 0, 0.015]) : undefined,
+    storeFaultRate: has("store") || prng.chance(0.15) ? prng.pick([0, 0, 0.015]) : undefined,
+    hasReplicas: has("replica"),
     messageFaultRate: prng.pick([0, 0, 0, 0.02]),
     loginMillis: prng.chance(0.15) ? 6000 : calmLoginMillis,
     releases: serverNames.map(() => prng.pick(releases)),
     pages,
-    steps: stepsOf(prng, pages)
+    steps
   }
 }
 

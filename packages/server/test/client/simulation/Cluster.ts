@@ -27,6 +27,8 @@ export interface Options {
   readonly recentCommits: number
   /** The probability of each fault in a call to the store. `undefined`: the store answers at once, as a file does. */
   readonly faultRate: number | undefined
+  /** Whether each server reads a far store from a replica, which can `lag`. */
+  readonly hasReplicas?: boolean
 }
 
 /** A lost change is left out, because it would excuse a gap. */
@@ -57,6 +59,8 @@ export class Cluster {
   /** The users whose tokens are valid. */
   readonly #users: Set<string>
   readonly #updates = new Map<string, Queue.Queue<StoreServer.Credentials>>()
+  /** The version of each replica that lags, by the name of its server. */
+  readonly #lagging = new Map<string, number>()
 
   constructor(world: World, network: Network, options: Options) {
     const { faultRate = 0, recentCommits, users } = (this.#options = options)
@@ -112,12 +116,35 @@ export class Cluster {
       this.servers.get(name)!.host.whenRunning(() => Queue.offerUnsafe(updates, { users: this.#tokens() }))
   }
 
+  /** Lets the replica of a server catch up only when that server commits. Returns the function that ends this. */
+  lag(name: string): () => void {
+    this.#lagging.set(name, this.machine.version)
+    const heal = this.#network.partition((from, to) => from === "leader" && to === name)
+    return () => {
+      this.#lagging.delete(name)
+      heal()
+    }
+  }
+
+  #replicaOf(name: string, replicate: Effect.Effect<void>): Backend["Service"] {
+    const { machine, store } = this
+    const catchUp = Effect.sync(() => this.#lagging.has(name) && this.#lagging.set(name, machine.version))
+    return {
+      ...store,
+      capabilities: { ...store.capabilities, reads: "local" },
+      read: (request) => store.read({ ...request, at: request.at ?? this.#lagging.get(name) }),
+      commit: (requests) => Effect.tap(store.commit(requests), catchUp),
+      outcome: (id) => Effect.tap(store.outcome(id), catchUp),
+      changes: (request) => Stream.mapArrayEffect(store.changes(request), (changes) => Effect.as(replicate, changes))
+    }
+  }
+
   #tokens() {
     return Object.fromEntries([...this.#users].map((user) => [user, Redacted.make(tokenOf(user))]))
   }
 
   #storeOf({ name }: Host): Layer.Layer<Backend> {
-    const { faultRate } = this.#options
+    const { faultRate, hasReplicas } = this.#options
     if (faultRate === undefined)
       return Layer.succeed(Backend, { ...this.store, capabilities: { ...this.store.capabilities, reach: "host" } })
     const { prng, sim } = this.#world
@@ -126,7 +153,8 @@ export class Cluster {
         sim.after(2 * prng.unit(), () => this.#network.whenReachable(from, to, () => resume(Effect.void)))
       })
     const back = oneWay("store", name)
-    const far = FarStore.remote(this.store, { there: oneWay(name, "store"), back })
+    const store = hasReplicas ? this.#replicaOf(name, oneWay("leader", name)) : this.store
+    const far = FarStore.remote(store, { there: oneWay(name, "store"), back })
     const layer = Layer.succeed(Backend, {
       ...far,
       changes: (request) => Stream.mapArrayEffect(far.changes(request), (changes) => Effect.as(back, changes))
