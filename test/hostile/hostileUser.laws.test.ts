@@ -38,6 +38,7 @@ import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { kinds } from "../../packages/server/src/collections/kinds.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { toHeaders } from "../../packages/server/src/protocol/callId.ts"
+import { orderHeader } from "../../packages/server/src/protocol/callOrder.ts"
 import { run, serve } from "../../packages/server/test/support/served.ts"
 import { byTcp, HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
 import { isHers, RawRequests } from "./rawRequests.ts"
@@ -112,11 +113,12 @@ const start = Effect.fnUntraced(function* (address: string) {
   ] as const
   const prepare = [rights.setMany(entries), fill(world.known), fill(world.hidden)] as const
   yield* Effect.provideContext(Effect.all(prepare), admin)
-  // The server keeps the result of this call, under a series that the hostile user names, too.
+  // The server keeps the result of this call, under a series and a queue that the hostile user names, too.
   const connection = yield* Layer.build(RemoteStore.layerConnection(optionsOf("bob")))
   const typed = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(world.served)), connection)
   const call = (typed as unknown as Record<string, (typeof typed)["map.remove"]>)["known map.remove"]!
-  yield* call({ key: canary }, { headers: toHeaders({ series: sharedName, sequence: 1 }) })
+  const headers = { ...toHeaders({ series: sharedName, sequence: 1 }), [orderHeader]: `${sharedName}:1:0!` }
+  yield* call({ key: canary }, { headers })
   const holders = yield* Effect.forEach(
     [
       [bob, world.known, "minds"],

@@ -65,7 +65,8 @@ const start = Effect.fnUntraced(function* (servers: Parameters<typeof world>[1] 
   yield* local(rights.set("ada", { functions: ["log", "one"] }))
   const page = yield* Effect.provideService(client(options), Clock.Clock, clockOf("page"))
   const { live, use, valueOf } = page
-  yield* page.follow(log)
+  live.subscribe(log)
+  yield* until(() => valueOf(log) === "")
 
   /** What the page has shown: the real log, and then the letters of its pending mutations. */
   const shown: Array<string> = []
