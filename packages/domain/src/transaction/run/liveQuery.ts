@@ -15,6 +15,7 @@ import { isBatchRefused } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
 import type { Attempt } from "./Attempt.ts"
+import { changedKeys } from "./changedKeys.ts"
 import { attemptOf, transact } from "./runTransaction.ts"
 import type { TransactOptions } from "./RunningTransaction.ts"
 import { waitForChange } from "./waitForChange.ts"
@@ -127,9 +128,8 @@ export const isUntouched = (
   known: Version,
   wanted: Version
 ): boolean | undefined => {
-  const { backend, sync } = attempt.engine
-  const commits = (backend.readCache ?? sync)?.recentKeys?.(known, wanted, [...attempt.journal.readChannels()]) ?? []
-  return commits.length === 0 ? undefined : attempt.readsAmong(commits.flat()) === undefined
+  const keys = changedKeys(attempt.engine, known, wanted, [...attempt.journal.readChannels()])
+  return keys && attempt.readsAmong(keys) === undefined
 }
 
 /**
