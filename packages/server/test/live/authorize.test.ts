@@ -1,5 +1,8 @@
 /** Members share the runs of a private query, and nobody gets a result of a version at which it was no member. */
-import { Cause, Effect, Exit, Latch, Schema, Stream } from "effect"
+import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
+import { Cause, Effect, Exit, Latch, Layer, Schema, Stream } from "effect"
+import { HttpRouter } from "effect/http"
+import { RpcClient, RpcSerialization, RpcServer } from "effect/rpc"
 import { expect, it } from "vitest"
 import { type Backend, DCounter, DMap, Store, Tx } from "@weft/domain"
 import * as FarStore from "@weft/domain/testing/FarStore"
@@ -176,7 +179,9 @@ it("every way to call a query authorizes its caller", () =>
         const { use } = yield* visit(user)
         const calls = [
           ...[remote.board, remote.outer].flatMap((query) => [use(query({})), use(first(query.live({})))]),
-          ...[board({}), first(board.live({}))].map((call) => local(login.as({ user })(call)))
+          ...[board({}), first(board.live({}))].map((call) =>
+            local(login.as({ user, expiresAtMillis: Infinity })(call))
+          )
         ]
         for (const call of calls) expect(textOf(yield* Effect.exit(call))).toBe(expected)
       }
@@ -191,3 +196,26 @@ it("only `true` admits, and a function refuses the option", async () => {
   expect(textOf(await Effect.runPromiseExit(Effect.provide(query({}), Store.layerMemory)))).toBe("Denied")
   expect(() => ServerFunction.make("careless", options)).toThrow("has no option `authorize`")
 })
+
+it("a query authorizes its callers over plain HTTP, too", () =>
+  run(
+    Effect.gen(function* () {
+      const authorize = () => members.has("ada")
+      const all = {
+        board: ServerQuery.make("board", { payload: {}, success: Schema.Int, authorize, run: () => edits.get })
+      }
+      const routes = RpcServer.layerHttp({ group: Collections.rpcs(all), path: "/", protocol: "http" })
+      const server = Layer.provide(HttpRouter.serve(routes, { disableLogger: true }), Collections.layerHandlers(all))
+      const client = Layer.provide(Collections.layerRemote(all), RpcClient.layerProtocolHttp({ url: "" }))
+      const services = [NodeHttpServer.layerTest, RpcSerialization.layerNdjson, Store.layerMemory] as const
+      const use = Effect.provideContext(
+        yield* Layer.build(Layer.provideMerge(Layer.provide(client, server), Layer.mergeAll(...services)))
+      )
+      const { board } = Collections.remote(all)
+      yield* use(edit("ada", true))
+      const next = yield* use(Stream.toPull(board.live({})))
+      expect([yield* use(board({})), yield* next]).toEqual([1, [1]])
+      yield* use(edit("ada", false))
+      expect([yield* Effect.exit(use(board({}))), yield* Effect.exit(next)].map(textOf)).toEqual(["Denied", "Denied"])
+    })
+  ))
