@@ -10,8 +10,9 @@
  * const onClick = useAtomSet(like)
  * ```
  */
+import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import type { AsyncResult } from "effect/reactivity/AsyncResult"
+import { type AsyncResult, initial } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
 import { mutationAtom, type MutationOptions } from "./atoms/mutation.ts"
@@ -121,6 +122,7 @@ export interface Atoms<A extends Declarations> {
 
 /**
  * Makes the atoms for declarations. The address and the options are those of `BrowserClient.layer`. It opens nothing yet.
+ * In a render on the server, queries are loading, and nothing connects.
  *
  * - Errors: if the address is wrong, queries and mutations fail with `InvalidInput`.
  * - Cost: one WebSocket for all atoms.
@@ -130,26 +132,38 @@ export const make = <const A extends Declarations>(
   url: string | ReadonlyArray<string>,
   options?: BrowserClient.Options
 ): Atoms<A> => {
+  // The application's own atoms have no server value, and read these. A path shows that the connection is only for a page.
+  const isOnServer = !("location" in globalThis) && [url].flat().some((each) => each.startsWith("/"))
+  const layer = isOnServer
+    ? Layer.effectContext<Remote, never, never>(Effect.never)
+    : BrowserClient.layer(api, url, options)
   // After a refresh, the old connection may still be closing. A Layer that is not fresh could be shared with it.
-  const runtime = Atom.runtime(Layer.fresh(BrowserClient.layer(api, url, options)))
+  const runtime = Atom.runtime(Layer.fresh(layer))
   const view = viewOf(runtime)
   const handles: Readonly<Record<PropertyKey, any>> = handlesOf(planOfDeclarations(api))
   type Key = readonly [name: PropertyKey, payload: any]
   const queries = Atom.family(([name, payload]: Key) =>
-    view.withUpdates(name, queryAtom(view, handles[name].with(payload)), (value, update) => update(value, payload))
+    view
+      .withUpdates(name, queryAtom(view, handles[name].with(payload)), (value, update) => update(value, payload))
+      .pipe(Atom.withServerValueInitial)
   )
   const lists = Atom.family(([name, payload]: Key) =>
-    view.withUpdates(
-      name,
-      pagesAtom(view, (span) => handles[name].with({ ...payload, ...span })),
-      (list, update) => ({ ...list, entries: update(list.entries, payload) })
-    )
+    view
+      .withUpdates(
+        name,
+        pagesAtom(view, (span) => handles[name].with({ ...payload, ...span })),
+        (list, update) => ({ ...list, entries: update(list.entries, payload) })
+      )
+      .pipe(Atom.withServerValueInitial)
   )
+  const connection = Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting")
+  const notCalled = initial()
   const atoms = {
     query: (...key: Key) => queries(key),
     pages: (...key: Key) => lists(key),
-    mutation: (name: PropertyKey, given?: MutationOptions<unknown>) => mutationAtom(view, handles[name], given),
-    connection: Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting"),
+    mutation: (name: PropertyKey, given?: MutationOptions<unknown>) =>
+      Atom.withServerValue(mutationAtom(view, handles[name], given), () => notCalled),
+    connection: Atom.withServerValue(connection, () => "connecting" as const),
     runtime
   }
   // Each name has the handle that its declaration describes.

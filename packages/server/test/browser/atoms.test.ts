@@ -268,6 +268,18 @@ it.live("a page does not notice the renewal of its login", () =>
   })
 )
 
+it.for(["/weft", "ws://127.0.0.1:1"])("a render on the server shows loading, and builds no connection to %s", (url) => {
+  const [client, registry] = [Atoms.make(api, url), AtomRegistry.make()]
+  const rendered = Atom.getServerValue(registry)
+  assert.strictEqual(textOf(rendered(client.query("me", {}))), "…")
+  assert.strictEqual(textOf(rendered(client.pages("feed", { reverse: true }))), "…")
+  assert.strictEqual(textOf(rendered(client.mutation("like"))), "")
+  assert.strictEqual(rendered(client.connection), "connecting")
+  assert.isFalse(registry.getNodes().has(client.runtime))
+  if (url === "/weft") assert.strictEqual(rendered(Atom.map(client.query("me", {}), textOf)), "…")
+  registry.dispose()
+})
+
 it("has the types of the declarations, and tells of a wrong address", () => {
   const client = Atoms.make(api, "weft://host")
   const count = client.query("likes", { times: 1 })

@@ -1,9 +1,11 @@
 /** The server within an HTTP server of the application: Effect's router, Hono and Express. */
+import { once } from "node:events"
 import * as fs from "node:fs"
 import * as http from "node:http"
 import type { AddressInfo } from "node:net"
 import * as os from "node:os"
 import * as path from "node:path"
+import { text } from "node:stream/consumers"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { WebSocket, WebSocketServer } from "@effect/platform-node/NodeWS"
 import { serve as serveHono } from "@hono/node-server"
@@ -138,6 +140,34 @@ describe("a mount", () => {
         for (const at of ["/chat", "/weft"]) expect(yield* statusOf(`ws+unix:${file}:${at}`)).toBe(101)
       })
     ))
+
+  it.skipIf(!("shouldUpgradeCallback" in http.createServer()))(
+    "leaves each other offer of an upgrade to the routes",
+    () =>
+      inStore(
+        Effect.gen(function* () {
+          const echo = http.createServer((request, response) => request.pipe(response))
+          const server = yield* listening((ready) => echo.listen(0, "127.0.0.1", ready))
+          const { port } = server.address() as AddressInfo
+          const post = (at: string, upgrade: string) =>
+            Effect.promise(async () => {
+              const how = { method: "POST", headers: { connection: "upgrade, close", upgrade }, agent: false }
+              const [response] = await once(http.request(`http://127.0.0.1:${port}${at}`, how).end("body"), "response")
+              return text(response)
+            })
+          const others = Effect.all([post("/orders", "h2c"), post("/weft", "h2c"), post("/chat", "websocket")])
+          const first = yield* Scope.fork(yield* Effect.scope)
+          yield* Layer.buildWithScope(StoreServer.layerMount(app, { ...options, server, path: "/first" }), first)
+          yield* Layer.build(StoreServer.layerMount(app, { ...options, server }))
+          for (const ofFirst of [101, 200]) {
+            expect(yield* others).toEqual(["body", "body", "body"])
+            expect(yield* statusOf(`ws://127.0.0.1:${port}/weft`)).toBe(101)
+            expect(yield* statusOf(`ws://127.0.0.1:${port}/first`)).toBe(ofFirst)
+            yield* Scope.close(first, Exit.void)
+          }
+        })
+      )
+  )
 
   it("BrowserClient says at once that a server of plain RPC needs another client", () =>
     inStore(

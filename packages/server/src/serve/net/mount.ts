@@ -51,26 +51,54 @@ export const makeMount = (path: string): { server: SocketServer["Service"]; acce
 /** The paths of the mounts on each HTTP server, by their listeners. */
 const paths = sharedByCopies("mountedPaths", () => new WeakMap<object, string>())
 
-/** Accepts the upgrades of a server at a path, until the scope ends. */
+/** Node asks `shouldUpgradeCallback` since 22.21 and 24.9. */
+type HttpServer = Pick<Server, "listeners" | "off" | "on"> & {
+  shouldUpgradeCallback?: (request: IncomingMessage) => boolean
+}
+
+const isWebSocketAt = (path: string | undefined, { headers, url }: IncomingMessage): boolean =>
+  url?.split("?", 1)[0] === path && headers.upgrade?.toLowerCase() === "websocket"
+
+/** Whether only mounts listen for the upgrades of a server, and none of them takes this one. */
+const isUnwanted = (server: HttpServer, request: IncomingMessage): boolean =>
+  server.listeners("upgrade").every((each) => paths.has(each) && !isWebSocketAt(paths.get(each), request))
+
+/**
+ * Java and curl offer HTTP/2 by an upgrade. Once anything listens for upgrades, Node no longer gives such requests to the
+ * application. This gives them back until the scope ends.
+ */
+const leaveOtherUpgrades = (server: HttpServer) =>
+  Effect.suspend(() => {
+    const before = server.shouldUpgradeCallback
+    if (before === undefined) return Effect.void
+    const own = (request: IncomingMessage) => !isUnwanted(server, request) && before.call(server, request)
+    server.shouldUpgradeCallback = own
+    return Effect.addFinalizer(() =>
+      Effect.sync(() => {
+        if (server.shouldUpgradeCallback === own) server.shouldUpgradeCallback = before
+      })
+    )
+  })
+
+/** Accepts the WebSockets of a server at a path, until the scope ends. */
 export const onUpgrades = (
-  server: Pick<Server, "listeners" | "off" | "on">,
+  server: HttpServer,
   path: string,
   accept: Accept
 ): Effect.Effect<void, never, Scope.Scope> => {
   const listener: Accept = (request, socket, head) => {
-    const asked = request.url?.split("?", 1)[0]
-    if (asked === path) return accept(request, socket, head)
-    // Node leaves each upgrade to the listeners. If none of them answers, the socket would stay open for ever.
-    const all = server.listeners("upgrade")
-    if (all[0] === listener && all.every((each) => paths.has(each) && paths.get(each) !== asked))
+    if (isWebSocketAt(path, request)) return accept(request, socket, head)
+    // An older Node leaves each upgrade to the listeners. If none of them answers, the socket would stay open for ever.
+    if (server.listeners("upgrade")[0] === listener && isUnwanted(server, request))
       socket.on("error", () => {}).end("HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n", () => socket.destroy())
   }
   paths.set(listener, path)
-  return Effect.asVoid(
+  return Effect.andThen(
     Effect.acquireRelease(
       Effect.sync(() => server.on("upgrade", listener)),
       () => Effect.sync(() => server.off("upgrade", listener))
-    )
+    ),
+    leaveOtherUpgrades(server)
   )
 }
 
