@@ -30,7 +30,7 @@ const [open, change] = [`${liveTag(Store.key)}.open`, `${liveTag(Store.key)}.cha
 
 const ofEve = /of eve|login:eve/
 
-const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.call$/.test(tag)
+const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.(call|compare)$/.test(tag)
 
 const start = Effect.gen(function* () {
   const world = makeWorld()

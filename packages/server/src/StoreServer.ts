@@ -259,6 +259,7 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
     ).pipe(Context.add(LostStore, lost), Context.add(RefusalsStore, own))
   return yield* listen({ ...options, port, webSockets }, contextOf, () => ({
     isLate: isLate(),
+    ...(lost() !== undefined && { hasLostStore: true }),
     ...(failoverMillis !== undefined && { failoverMillis })
   }))
 })

@@ -102,8 +102,11 @@ export class Denied extends Schema.TaggedError<Denied>()("Denied", {
    * - `SessionEnded`: the session under which a client has sent the call is over.
    * - `MissingRight`: the caller of a remote handle lacks a right.
    * - `NotOffered`: the call needs more than the record that its server offers.
+   * - `OtherStore`: the server has another store than the one that the client has met first.
    */
-  code: Schema.optionalKey(Schema.Literals(["Certificate", "SessionEnded", "MissingRight", "NotOffered"])),
+  code: Schema.optionalKey(
+    Schema.Literals(["Certificate", "SessionEnded", "MissingRight", "NotOffered", "OtherStore"])
+  ),
   key: Schema.optionalKey(Schema.String)
 }) {
   get isRetryable(): boolean {
@@ -198,8 +201,11 @@ export class Corrupt extends Schema.TaggedError<Corrupt>()("Corrupt", {
 export class SchemaMismatch extends Schema.TaggedError<SchemaMismatch>()("SchemaMismatch", {
   message: Schema.String,
   collection: Schema.String,
-  /** `Dropped`: the collection that this process has opened is gone, or is being removed. */
-  code: Schema.optionalKey(Schema.Literal("Dropped"))
+  /**
+   * - `Dropped`: the collection that this process has opened is gone, or is being removed.
+   * - `Outdated`: a client and its server declare the collection, function or query differently. Either may be the older.
+   */
+  code: Schema.optionalKey(Schema.Literals(["Dropped", "Outdated"]))
 }) {
   get isRetryable(): boolean {
     return false

@@ -1,11 +1,21 @@
 /** The live queries of a client in one store, and the stream that brings their results (`protocol/liveFrames.ts`). */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
+import { hasCode } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { applyPatch, type Change, type Frame, liveTag, maxHoldMillis, type Opening } from "../protocol/liveFrames.ts"
+import {
+  applyPatch,
+  type Change,
+  type Frame,
+  liveTag,
+  maxHoldMillis,
+  type Opening,
+  valueMark
+} from "../protocol/liveFrames.ts"
 import { randomName } from "./CallIds.ts"
 import type { Client } from "./calls.ts"
 import type { LiveQuery } from "./LiveTypes.ts"
@@ -14,7 +24,20 @@ import type { LiveQuery } from "./LiveTypes.ts"
 export interface Shown {
   readonly exit: Exit.Exit<unknown, unknown>
   readonly isCurrent: boolean
+  /** The failure of a query that the server declares differently. `exit` is then the last result that did fit, if any. */
+  readonly misfit?: Exit.Exit<unknown, unknown> | undefined
 }
+
+/** A deploy must not blank a page. So a query that no longer fits keeps its last result, which is not current any more. */
+const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valueMark): Shown => {
+  if (Exit.isSuccess(exit) || !hasCode(Cause.squash(exit.cause), "Outdated")) return { exit, isCurrent }
+  const keeps = before !== undefined && Exit.isSuccess(before.exit) && !isOfApplication(text)
+  return { exit: keeps ? before.exit : exit, isCurrent: isCurrent && !keeps, misfit: exit }
+}
+
+/** An error of the application that the client can't read may say that the user has lost a right. */
+const isOfApplication = (text: string): boolean =>
+  !text.startsWith(valueMark) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"
 
 export interface Entry {
   id: number
@@ -49,7 +72,7 @@ export class OwnCall {
   }
 }
 
-export interface Owner extends Pick<Client, "ask" | "fork" | "listen"> {
+export interface Owner extends Pick<Client, "ask" | "fork" | "listen" | "signatures"> {
   /** Makes a new snapshot, in which these calls have arrived. */
   readonly publish: (arrived: ReadonlyArray<OwnCall>) => void
 }
@@ -118,7 +141,7 @@ export class LiveFeed {
 
   /** No frame has come in time. The results lack a change, so the snapshot must not give them as present ones. */
   giveUp(call: OwnCall): void {
-    for (const entry of this.entries.values()) entry.shown &&= { exit: entry.shown.exit, isCurrent: false }
+    for (const entry of this.entries.values()) entry.shown &&= { ...entry.shown, isCurrent: false }
     this.forget(call)
     this.#restart()
     this.#owner.publish([call])
@@ -178,11 +201,13 @@ export class LiveFeed {
     const calls = [...this.#calls.values()].filter(({ isAnswered, knownTo }) => isAnswered && knownTo !== name)
     for (const entry of entries) entry.isTold = true
     for (const call of calls) call.knownTo = name
-    const added = entries.map(({ id, query: { "~request": request } }) => ({
-      id,
-      tag: request.tag,
-      payload: request.payload
-    }))
+    const signed = new Set<string>()
+    const added = entries.map(({ id, query }) => {
+      const { payload, tag } = query["~request"]
+      const signature = signed.has(tag) ? undefined : this.#owner.signatures.textFor(tag)
+      signed.add(tag)
+      return { id, tag, payload, ...(signature !== undefined && { signature }) }
+    })
     return { name, added, answered: calls.map(({ number }) => number) }
   }
 
@@ -244,9 +269,10 @@ export class LiveFeed {
       if (entry === undefined) continue
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
       // After a reconnect the server sends all results again. A page need not render the equal ones.
-      const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text)
+      const exit =
+        text === entry.text ? (entry.shown?.misfit ?? entry.shown?.exit) : entry.query["~request"].decode(text)
       entry.text = text
-      entry.shown = exit && { exit, isCurrent: isCurrent === 1 }
+      entry.shown = exit && shownAfter(entry.shown, exit, isCurrent === 1, text)
     }
     const calls = numbers.flatMap((number) => this.#calls.get(number) ?? [])
     for (const call of calls) this.forget(call)
@@ -260,7 +286,7 @@ export class LiveFeed {
     for (const entry of this.entries.values()) {
       if (isRetryable && entry.shown !== undefined) continue
       entry.text = ""
-      entry.shown = { exit: Exit.fail(error), isCurrent: true }
+      entry.shown = shownAfter(entry.shown, Exit.fail(error), true)
     }
     this.#owner.publish(isRetryable ? [] : this.#takeAnswered())
     return isRetryable

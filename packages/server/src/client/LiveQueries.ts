@@ -50,6 +50,8 @@ export class LiveQueries implements LiveClient {
     this.#snapshot = snapshotOf(new Map(), servers.isConnected() ? "connected" : "connecting")
     servers.onConnect.add(this.#onConnection)
     servers.onDisconnect.add(this.#onConnection)
+    servers.onStoreNotice.add(this.#showConnection)
+    client.signatures.onChange = this.#showConnection
   }
 
   /** Ends the streams and the waits of writes. */
@@ -57,6 +59,7 @@ export class LiveQueries implements LiveClient {
     this.#isClosed = true
     this.#servers.onConnect.delete(this.#onConnection)
     this.#servers.onDisconnect.delete(this.#onConnection)
+    this.#servers.onStoreNotice.delete(this.#showConnection)
     for (const feed of this.#feeds.values()) feed.close(closedError())
   }
 
@@ -92,7 +95,9 @@ export class LiveQueries implements LiveClient {
     const changed = Latch.makeUnsafe()
     let last: unknown
     const next: Effect.Effect<readonly [A], E | StoreError> = Effect.suspend(() => {
-      const exit = this.#snapshot.latest(query)
+      // A stream can't say that its last result is old, so it fails. The query has decoded that failure.
+      const misfit = this.#feedOf(store).entries.get(query.key)?.shown?.misfit as Exit.Exit<A, E> | undefined
+      const exit = misfit ?? this.#snapshot.latest(query)
       if (exit !== undefined && exit !== last) return Effect.map((last = exit), (value) => [value] as const)
       changed.closeUnsafe()
       return Effect.andThen(changed.await, next)
@@ -168,18 +173,29 @@ export class LiveQueries implements LiveClient {
     const isConnected = this.#servers.isConnected()
     for (const feed of this.#feeds.values()) {
       if (!isConnected && feed.state === "open") feed.state = "broken"
-      // The user has logged in again, perhaps in another tab.
-      if (isConnected && this.#interruption === "denied") feed.reopen()
+      // The user has logged in again, perhaps in another tab. Or this server may be of another release.
+      if (isConnected && (this.#interruption === "denied" || this.#isOutdated())) feed.reopen()
     }
     if (!isConnected || this.#interruption === "denied") this.#interruption = this.#servers.interruption()
+    this.#showConnection()
+  }
+
+  readonly #showConnection = (): void => {
     if (this.#connection() !== this.#snapshot.connection) this.#publish([])
+  }
+
+  #isOutdated(): boolean {
+    for (const { entries } of this.#feeds.values())
+      for (const { shown } of entries.values()) if (shown?.misfit !== undefined) return true
+    return this.#client.signatures.isOutdated
   }
 
   #connection(): Snapshot["connection"] {
     const isUp = this.#servers.isConnected() && ![...this.#feeds.values()].some(({ state }) => state === "broken")
     if (isUp) this.#interruption = undefined
+    if (this.#servers.hasLostStore()) return "unavailable"
     // The renewal of a login takes a round trip, and is no reason to warn the user.
-    if (isUp || this.#interruption === "moving") return "connected"
+    if (isUp || this.#interruption === "moving") return this.#isOutdated() ? "outdated" : "connected"
     if (this.#interruption === "denied") return "denied"
     return this.#snapshot.connection === "connecting" ? "connecting" : "reconnecting"
   }

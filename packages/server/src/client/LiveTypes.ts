@@ -26,7 +26,7 @@ export interface Snapshot {
    * object as in the snapshot before.
    *
    * Returns `undefined` if the query has no subscriber, is still loading, or is blocked. A query is blocked while it waits
-   * by `Tx.retry`, and when a run takes more than a second.
+   * by `Tx.retry`, when a run takes more than a second, and when it has had a result and no longer fits the server.
    */
   get<A, E>(query: LiveQuery<A, E>): Exit.Exit<A, E | StoreError> | undefined
   /** Like `get`. For a blocked query it returns the last result, which may be of an older version than the others. */
@@ -34,8 +34,13 @@ export interface Snapshot {
   /**
    * The results stay while the client reconnects. `"denied"`: the server has refused the client, usually because its login
    * is missing or has expired. All queries then fail, until a later attempt to connect succeeds.
+   *
+   * `"unavailable"`: the server has lost its store, so results may be old. Only a WebSocket learns of that.
+   *
+   * `"outdated"`: the server is of another release, or has another store, and some calls or results don't fit. All others go
+   * on working. Offer a reload.
    */
-  readonly connection: "connecting" | "connected" | "reconnecting" | "denied"
+  readonly connection: "connecting" | "connected" | "reconnecting" | "denied" | "unavailable" | "outdated"
 }
 
 /** The live queries of one connection. */

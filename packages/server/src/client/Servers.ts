@@ -7,6 +7,12 @@ export interface Servers {
   readonly leave: Effect.Effect<void> | undefined
   /** The failover time in milliseconds, if the client or its present server has set one. */
   readonly failoverMillis: () => number | undefined
+  /** Whether `onConnect` and `onDisconnect` are called at all. */
+  readonly reportsConnections: boolean
+  /** Whether the present server has said that it has lost its store. */
+  readonly hasLostStore: () => boolean
+  /** Each of these is called when the server has said that, or taken it back. */
+  readonly onStoreNotice: Set<() => void>
   /** `false` only if nothing can be sent now. */
   readonly isConnected: () => boolean
   /** Why there is no connection, unless by a fault: a server has refused the client, or the next connection is ready. */
@@ -27,6 +33,9 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
   defaultValue: () => ({
     leave: undefined,
     failoverMillis: () => undefined,
+    reportsConnections: false,
+    hasLostStore: () => false,
+    onStoreNotice: new Set(),
     isConnected: () => true,
     interruption: () => undefined,
     hurry: () => {},

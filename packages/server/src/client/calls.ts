@@ -10,12 +10,15 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { OutageLog } from "@weft/domain/internal/client"
 import { invalidInput, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { liveTag } from "../protocol/liveFrames.ts"
 import { type Mode, waits, writes } from "../protocol/Mode.ts"
 import { payloadBytes } from "../protocol/payloadBytes.ts"
-import { defectOf } from "../protocol/protocolError.ts"
+import { defectOf, isUnknownCall, isUnreadableError, isUnreadableResult } from "../protocol/protocolError.ts"
 import { sessionsTag } from "../protocol/sessionHeaders.ts"
+import { outdated, type Signature } from "../protocol/signatures.ts"
 import { type Call, connect, type Connected, type Options, type Sent } from "./connection.ts"
 import type { Resume } from "./resume.ts"
+import { Signatures } from "./Signatures.ts"
 
 /** What a client knows of the operation with a tag. */
 export interface Route {
@@ -25,6 +28,9 @@ export interface Route {
   readonly store: string | undefined
   /** The same for all operations of one collection or function. */
   readonly member: string
+  /** The name of its member in the record. */
+  readonly tag: string
+  readonly signature: (() => Signature) | undefined
 }
 
 export type Client = Effect.Success<ReturnType<typeof make>>
@@ -53,6 +59,32 @@ const sendCopy = (send: Send, tag: string, payload: unknown, sent: Sent): Effect
   }
 }
 
+/** Returns the error of a function or a query for a defect which shows that the two sides differ, and that nothing was changed. */
+const misfitOf = ({ mode, signature, tag }: Route, defect: unknown): StoreError | undefined => {
+  if (signature === undefined && !tag.startsWith(liveTag(""))) return undefined
+  if (isUnknownCall(defect)) return outdated(tag, "the server does not have it")
+  const isUnreadable = isUnreadableResult(defect) ? !writes(mode) : isUnreadableError(defect)
+  return isUnreadable ? outdated(tag, `the client can't read the response: ${String(defect)}`) : undefined
+}
+
+/** Returns the function that turns the defect of a call into an error, if it can tell the reason. */
+const explaining =
+  (
+    group: RpcGroup.RpcGroup<any>,
+    routes: ReadonlyMap<string, Route>,
+    { protocol }: Connected<any>,
+    signatures: Signatures
+  ) =>
+  (tag: string, payload: unknown, defect: unknown): StoreError | undefined => {
+    const rpc: Rpc.AnyWithProps | undefined = group.requests.get(tag)
+    if (rpc === undefined) return notInLayer(tag)
+    // If the protocol cannot encode a payload, it was not sent.
+    const encoded = Schema.encodeUnknownExit(protocol.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(payload)
+    if (Exit.isFailure(encoded)) return invalidPayload(tag, Cause.squash(encoded.cause))
+    signatures.noteMisfit()
+    return misfitOf(routes.get(tag)!, defect)
+  }
+
 /** Makes a client for the calls of `group`. Sends them with the `RpcClient.Protocol` of the context. */
 export const make = Effect.fnUntraced(function* (
   group: RpcGroup.RpcGroup<any>,
@@ -73,24 +105,18 @@ export const make = Effect.fnUntraced(function* (
     return void connection.fork(learned)
   }
   const waiting = new Set([...routes].flatMap(([tag, { mode }]) => (waits(mode) ? [tag] : [])))
+  const signatures = new Signatures(routes.values())
   const connection: Connected<any> = yield* connect(group, {
     ...options,
     waits: waiting,
     identityOf,
+    signatureOf: (tag) => (tag.endsWith(".compare") ? undefined : signatures.textFor(routes.get(tag)?.tag ?? "")),
     sendsTraces: true
   })
   // Here the group is known only by its tags. `Collections.remote` has the types.
   const send = connection.client as unknown as Send
-
-  /** The error if the protocol cannot encode a payload. Then it was not sent. */
-  const unencodable = (tag: string, payload: unknown): StoreError | undefined => {
-    const rpc: Rpc.AnyWithProps | undefined = group.requests.get(tag)
-    if (rpc === undefined) return notInLayer(tag)
-    const encoded = Schema.encodeUnknownExit(connection.protocol.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(
-      payload
-    )
-    return Exit.isFailure(encoded) ? invalidPayload(tag, Cause.squash(encoded.cause)) : undefined
-  }
+  const errorOf = explaining(group, routes, connection, signatures)
+  const onRefusal = (error: unknown) => signatures.noteError(error)
 
   /** Retries a call until there is a result or the time is over. */
   const ask = (tag: string, payload: unknown, how: How = {}): Effect.Effect<unknown, StoreError> => {
@@ -99,9 +125,10 @@ export const make = Effect.fnUntraced(function* (
     const { isUpkeep, member, mode } = route
     const bytes = isUpkeep ? 0 : Math.max(how.minBytes ?? minCallBytes, payloadBytes(payload, Number.POSITIVE_INFINITY))
     const pipeline = writes(mode) && !waits(mode) && !isUpkeep ? member : undefined
-    const explain = () => unencodable(tag, payload)
+    const explain = (defect: unknown) => errorOf(tag, payload, defect)
     const { cutOff, dated, headers, unknown, wasSent } = how
-    return connection.ask({ tag, bytes, pipeline, explain, cutOff, dated, headers, unknown, wasSent }, (sent) => {
+    const call = { tag, bytes, pipeline, explain, onRefusal, cutOff, dated, headers, unknown, wasSent }
+    return connection.ask(call, (sent) => {
       how.onSend?.()
       return sendCopy(send, tag, payload, sent)
     })
@@ -110,7 +137,7 @@ export const make = Effect.fnUntraced(function* (
   /** Opens a stream. With `resume`, it goes on after a lost connection. A function gives the payload of each copy. */
   const listen = (tag: string, payload: unknown, headers?: Call["headers"], resume?: Resume<any, any>) =>
     connection.listen(
-      { tag, headers, explain: () => unencodable(tag, present(payload)) },
+      { tag, headers, onRefusal, explain: (defect) => errorOf(tag, present(payload), defect) },
       payload,
       (next, sent) => send(tag, present(next), sent) as Stream.Stream<unknown, unknown>,
       resume && { resume, isPatient: true }
@@ -126,8 +153,9 @@ export const make = Effect.fnUntraced(function* (
   const { fork, logs, retry, timeoutMillis } = connection
   const log = new OutageLog({ label: "the server", probe, fork })
   logs.add(log)
+  yield* signatures.watch(connection, { ask, fork })
 
-  return { ask, listen, fork, log, retry, timeoutMillis }
+  return { ask, listen, fork, log, retry, signatures, timeoutMillis }
 })
 
 const present = (payload: unknown): unknown => (typeof payload === "function" ? payload() : payload)

@@ -25,6 +25,7 @@ import type { OutageLog } from "@weft/domain/internal/client"
 import { orderHeader } from "../protocol/callOrder.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { receivingPushes } from "../protocol/pushes.ts"
+import { signatureHeader } from "../protocol/signatures.ts"
 import { identityHeader } from "../protocol/storeIdentity.ts"
 import { background } from "./background.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
@@ -50,12 +51,16 @@ export interface Options {
   readonly headers?: Headers | undefined
   /** Returns the identity of the store that a call is for, if the client knows it (`protocol/storeIdentity.ts`). */
   readonly identityOf?: ((tag: string) => string | undefined) | undefined
+  /** Returns the signature that a call must take along now (`protocol/signatures.ts`). */
+  readonly signatureOf?: ((tag: string) => string | undefined) | undefined
 }
 
 export interface Call extends Retry.Retried {
   readonly headers?: Headers | undefined
   /** Returns the error for a defect, if the caller knows its reason. Otherwise the two sides misunderstand each other. */
   readonly explain?: ((defect: unknown) => StoreError | undefined) | undefined
+  /** Called with the error or the defect that a server has answered with. */
+  readonly onRefusal?: ((error: unknown) => void) | undefined
   /** What the call takes of the send window. Without this, only a lost connection holds it back. */
   readonly bytes?: number | undefined
   /** Calls with the same pipeline take effect in order. */
@@ -149,10 +154,12 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
 
   const start = <A>({ dated, headers = options.headers, tag }: Call, queued: QueuedCall, send: Send<A>): A => {
     const identity = identityOf?.(tag)
+    const signature = options.signatureOf?.(tag)
     const order = sendQueue.start(queued)
-    if (identity === undefined && order === undefined && dated === undefined) return send({ headers })
+    if ((identity ?? signature ?? order ?? dated) === undefined) return send({ headers })
     const all = { ...headers, ...dated?.headers() }
     if (identity !== undefined) all[identityHeader] = identity
+    if (signature !== undefined) all[signatureHeader] = signature
     if (order !== undefined) all[orderHeader] = order
     return send({ headers: all })
   }
@@ -202,7 +209,11 @@ const unyielding = memoize((context: Context.Context<never>) =>
 )
 
 /** `effect/rpc` reports an unknown call, a wrong payload or an unreadable response as a defect. Callers get an error. */
-const withoutDefect = ({ explain, tag, unknown }: Call, cause: Cause.Cause<StoreError>): Cause.Cause<StoreError> => {
+const withoutDefect = (
+  { explain, onRefusal, tag, unknown }: Call,
+  cause: Cause.Cause<StoreError>
+): Cause.Cause<StoreError> => {
+  onRefusal?.(Cause.squash(cause))
   const died = defectOf(cause)
   if (died === undefined) return cause
   const { defect } = died

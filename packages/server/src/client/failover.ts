@@ -229,14 +229,16 @@ export const layerProtocol = <L extends Link>(
     Effect.gen(function* () {
       const { failover, socket } = yield* connectToAny(servers, transport, failoverMillis)
       const [onConnect, onDisconnect] = [new Set<() => void>(), new Set<() => void>()]
+      const onStoreNotice = new Set<() => void>()
       let isOpen = false
+      let hasLostStore = false
       const hooks = {
         onConnect: Effect.sync(() => {
           isOpen = true
           for (const listener of onConnect) listener()
         }),
         onDisconnect: Effect.sync(() => {
-          isOpen = false
+          isOpen = hasLostStore = false
           for (const listener of onDisconnect) listener()
         })
       }
@@ -244,14 +246,22 @@ export const layerProtocol = <L extends Link>(
         Effect.provideService(Socket.Socket, socket),
         Effect.provideService(RpcClient.ConnectionHooks, hooks)
       )
-      // A server pings only to say that it is late (`serve/net/keepAlive.ts`). No client has this id.
+      // A server pings only to say how its store is (`serve/net/keepAlive.ts`). No client has this id.
       yield* Effect.forkScoped(
-        protocol.run(-1, ({ _tag }: { readonly _tag: string }) => (_tag === "Ping" ? failover.noteLate : Effect.void))
+        protocol.run(-1, (message: { readonly _tag: string; readonly hasLostStore?: boolean }) => {
+          if (message.hasLostStore === undefined) return message._tag === "Ping" ? failover.noteLate : Effect.void
+          hasLostStore = message.hasLostStore
+          for (const listener of onStoreNotice) listener()
+          return hasLostStore ? failover.noteLate : Effect.void
+        })
       )
       return Context.add(Context.make(RpcClient.Protocol, protocol), Servers, {
         leave: servers.length > 1 ? failover.leave : undefined,
         failoverMillis: () => Math.max(failoverMillis ?? 0, failover.current?.failoverMillis ?? 0) || undefined,
         isConnected: () => isOpen && failover.current?.socket.destroyed === false,
+        reportsConnections: true,
+        hasLostStore: () => hasLostStore,
+        onStoreNotice,
         interruption: failover.interruption,
         hurry: failover.backoff.hurry,
         onConnect,

@@ -10,7 +10,7 @@ import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { make, StoreError } from "@weft/domain/StoreError"
 import { hasCode, isRefusedBy, unavailable } from "@weft/domain/internal/errors"
 import { speaksOfOneCopy } from "../protocol/callId.ts"
-import { type ClockSkew, isClockSkew } from "../protocol/protocolError.ts"
+import { type ClockSkew, defectOf, isClockSkew, isUnknownCall } from "../protocol/protocolError.ts"
 import type { Dated } from "./datedCalls.ts"
 import { isFinalRefusal } from "../protocol/introduction.ts"
 
@@ -112,6 +112,9 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       refusal = refusalForNow(cause)
       // A test's clock is wrong, too, and would never end a backoff.
       if (dated?.corrects(Cause.squash(cause))) return next
+      // A server without this call can't look up what a lost copy has done.
+      if (isLost && !waits && unknown !== undefined && isUnknownCall(defectOf(cause)?.defect))
+        return Effect.succeed(Effect.fail(unknown("the next server has no such call")))
       const leaving = hasLostStore(refusal) ? leave : undefined
       if (refusal === undefined || !(isLost || leaving !== undefined || hasCode(refusal, "StoreLost")))
         return Effect.succeed(Effect.failCause(Cause.map(explained(cause), refused)))

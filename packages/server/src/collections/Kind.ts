@@ -20,6 +20,7 @@ import type { CallId } from "../protocol/callId.ts"
 import type { Change, Frame, Opening } from "../protocol/liveFrames.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import type { ClockSkew } from "../protocol/protocolError.ts"
+import type { Fit, Signature } from "../protocol/signatures.ts"
 import type { Locks, Sessions } from "./locks/handlerTypes.ts"
 
 /**
@@ -56,6 +57,8 @@ export interface ServerCall {
   openLive(opening: Opening): Stream.Stream<Frame, StoreError>
   /** Returns `false` if this server does not have that stream. */
   changeLive(change: Change): Effect.Effect<boolean>
+  /** Compares a client's signature of the member with the server's. */
+  fitOf(text: string): Fit
   /** Runs a change of a member in the server's memory at most once, and not after a later call of its pipeline. */
   readonly once: <A, E>(
     run: (done: Done<A>) => Effect.Effect<A, E, any>
@@ -217,6 +220,8 @@ export interface Member {
   readonly table: Table
   /** Only for a query. On a client, it has no body. */
   readonly query?: QueryBody<unknown, unknown, unknown> | undefined
+  /** Only for a function or a query. */
+  readonly signature?: (() => Signature) | undefined
   /** Makes the handle of a client. `tag` is the name of the member in the record. */
   readonly client: (stub: Stub<any>, tag: string) => unknown
 }

@@ -12,21 +12,25 @@ import type { Declarations, Member, Operation } from "./Kind.ts"
 import { memberOf } from "./kinds.ts"
 import { withListChunks } from "./listChunks.ts"
 import { liveMembers } from "./liveTable.ts"
-import { writePayload } from "./sentFields.ts"
+import { checkedPayload } from "./sentFields.ts"
+import { signatureMembers } from "./signatureTable.ts"
 
 export interface Plan {
   /** By their names in the record. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
-  /** These, and for each store one that has the calls of sessions, and one for its live queries. */
+  /** These, one that compares signatures, and for each store one that has the calls of sessions, and one for its live queries. */
   readonly served: Plan["members"]
   readonly group: RpcGroup.RpcGroup<any>
 }
 
 const commonFailures = failuresOf(undefined)
 
-const rpcOf = (tag: string, { error, mode, payload, success }: Operation) =>
+const rpcOf = (tag: string, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
-    payload: writes(mode) ? writePayload(payload) : JsonCodec.unambiguous(Schema.Struct(payload)),
+    payload:
+      writes(mode) || hasArguments
+        ? checkedPayload(payload, hasArguments)
+        : JsonCodec.unambiguous(Schema.Struct(payload)),
     success: JsonCodec.unambiguous(wire(success)),
     error: error === undefined ? commonFailures : JsonCodec.unambiguous(failuresOf(error)),
     stream: mode === "feed"
@@ -51,9 +55,9 @@ const planBy = (collections: object, find: (tag: string, handle: any) => Member)
     const member = find(tag, handle)
     return [tag, { ...member, table: withListChunks(member.table) }] as const
   })
-  const served = [...members, ...sessionMembers(members), ...liveMembers(members)]
-  const rpcs = served.flatMap(([tag, { table }]) =>
-    Object.entries(table).map(([name, operation]) => rpcOf(`${tag}.${name}`, operation))
+  const served = [...members, ...sessionMembers(members), ...liveMembers(members), ...signatureMembers(members)]
+  const rpcs = served.flatMap(([tag, { signature, table }]) =>
+    Object.entries(table).map(([name, operation]) => rpcOf(`${tag}.${name}`, signature !== undefined, operation))
   )
   const plan = { members, served, group: RpcGroup.make(...rpcs) }
   plans.set(collections, plan)

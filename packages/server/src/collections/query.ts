@@ -11,10 +11,13 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { LiveQuery } from "../client/LiveTypes.ts"
 import { currentRemote, type Remote } from "../client/Remote.ts"
 import { valueMark } from "../protocol/liveFrames.ts"
-import { failuresOf, protocolError, ServerDefect } from "../protocol/protocolError.ts"
+import { failuresOf, ServerDefect } from "../protocol/protocolError.ts"
+import { outdated, signatureOf } from "../protocol/signatures.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, kind, type KindTypes, type Member, type QueryBody, rpc, type Types } from "./Kind.ts"
+import { argumentFields } from "./sentFields.ts"
 import type { Declaration } from "./serverFunction.ts"
+import { compareCall } from "./signatureTable.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
 export interface Query<in P, out A, out E, out R> {
@@ -38,7 +41,7 @@ export interface ServerQuery<in P, out A, out E, out R> extends Query<P, A, E, R
 }
 
 const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>, declaration: Declaration) => {
-  const args: Wire<P> = wire(Schema.Struct(declaration.payload))
+  const args: Wire<P> = wire(Schema.Struct(argumentFields(declaration.payload)))
   const value: Wire<A> = wire(declaration.success)
   const error = declaration.error && wire<E>(declaration.error)
   return { call: rpc("read", { args }, value, (p) => h(p.args), { error }) }
@@ -50,11 +53,11 @@ const isServerDefect: (error: unknown) => boolean = Schema.is(ServerDefect)
 
 const textCodec = <A>(schema: Schema.Constraint) => Schema.fromJsonString(JsonCodec.of(wire<A>(schema)))
 
-const liveQueriesOf = <P, A, E>(tag: string, { error, payload, store, success }: Declaration) => {
-  const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(payload)))
+const liveQueriesOf = <P, A, E>(tag: string, { error, name, payload, store, success }: Declaration) => {
+  const encode = Schema.encodeUnknownExit(textCodec<P>(Schema.Struct(argumentFields(payload))))
   const decodeValue = Schema.decodeUnknownExit(textCodec<A>(success))
   const decodeError = Schema.decodeUnknownExit(textCodec<E | StoreError>(failuresOf(error)))
-  const unreadable = (cause: Cause.Cause<unknown>) => Exit.fail(protocolError(`${tag}.live`, Cause.squash(cause)))
+  const unreadable = (cause: Cause.Cause<unknown>) => Exit.fail(outdated(name, String(Cause.squash(cause))))
   const decode = (text: string): Exit.Exit<A, E | StoreError> => {
     if (text.startsWith(valueMark)) {
       const value = decodeValue(text.slice(1))
@@ -101,7 +104,8 @@ export const queryMember = (declaration: Declaration, local?: AnyQuery): Member 
   name: declaration.name,
   need: "function",
   store: declaration.store,
-  table: queryTable(local!, declaration),
+  table: { ...queryTable(local!, declaration), compare: compareCall() },
+  signature: signatureOf("query", declaration),
   query: { ...declaration, body: (payload) => local!["~serverQuery"].body(payload) },
   client: (stub, tag) => queryHandle(stub, tag, declaration)
 })

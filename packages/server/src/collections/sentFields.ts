@@ -1,6 +1,6 @@
 /**
  * Keeps an older server from losing fields that only its client knows. Decoding drops them, so the server would store the
- * value without them, and report success. So it refuses such a write. `KnownFields.ts` has the opposite case.
+ * value without them, and report success. So it refuses such a call. `KnownFields.ts` has the opposite case.
  */
 import * as Effect from "effect/Effect"
 import * as Predicate from "effect/Predicate"
@@ -8,8 +8,8 @@ import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import { JsonCodec } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
-import { schemaMismatch } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { outdated } from "../protocol/signatures.ts"
 
 /** Returns the path of a field that `sent` has, and `kept` lacks. */
 const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
@@ -42,44 +42,51 @@ export const decodeNoticing = <A>(
       })
   )
 
-/** The decoded payloads that lack a field which was sent, each with the path of that field. */
-const incomplete = sharedByCopies("incompletePayloads", () => new WeakMap<object, string>())
+/** `Schema.Struct({})` lets any field pass unnoticed. With a field that no value has, it is a struct like others. */
+export const argumentFields = (fields: Schema.Struct.Fields): Schema.Struct.Fields =>
+  Object.keys(fields).length > 0 ? fields : { "": Schema.optionalKey(Schema.Never) }
+
+/** The stand-ins for payloads that don't fit, each with the reason. */
+const misfits = sharedByCopies("misfitPayloads", () => new WeakMap<object, string>())
+
+const misfit = (why: string): object => {
+  const standIn = {}
+  misfits.set(standIn, why)
+  return standIn
+}
 
 /**
- * Returns the Schema of the payload of a call that writes. A payload that the server can't decode gives the client no typed
- * error. So decoding only notes a dropped field, and the handler asks `refusalOf`. Unknown fields of the payload itself are
- * those of a newer version of Weft, and may be ignored.
+ * Returns the Schema of a payload of which nothing may get lost. A payload that the server can't decode gives the client
+ * no typed error. So decoding only notes what is wrong, and the handler asks `refusalOf`. Unless the fields
+ * `areArguments` of the application, unknown ones beside them are those of a newer version of Weft, and may be ignored.
  */
-export const writePayload = (fields: Schema.Struct.Fields): Schema.Codec<object, unknown> => {
-  const struct: Schema.Constraint = Schema.Struct(fields)
+export const checkedPayload = (fields: Schema.Struct.Fields, areArguments: boolean): Schema.Codec<object, unknown> => {
+  const struct: Schema.Constraint = Schema.Struct(areArguments ? argumentFields(fields) : fields)
   let made: Schema.Codec<object, Schema.Json> | undefined
   // The cast is right: a payload is a struct, and the types of a served record allow no services.
   const codec = () => (made ??= JsonCodec.of(struct) as Schema.Codec<object, Schema.Json>)
   const known = (json: unknown) => Object.fromEntries(Object.entries(json as object).filter(([name]) => name in fields))
   const decode = (json: unknown) =>
-    Effect.mapEager(decodeNoticing(codec(), json, known), ({ dropped, value }) => {
-      if (dropped !== undefined) incomplete.set(value, dropped)
-      return value
-    }) as Effect.Effect<object, Schema.SchemaError>
-  const withIssue = <A>(effect: Effect.Effect<A, Schema.SchemaError>) =>
-    Effect.mapErrorEager(effect, ({ issue }) => issue)
+    Effect.matchEager(decodeNoticing(codec(), json, areArguments ? undefined : known), {
+      onFailure: ({ message }) => misfit(message),
+      onSuccess: ({ dropped, value }) => (dropped === undefined ? value : misfit(whyDropped(dropped)))
+    }) as Effect.Effect<object>
+  const encode = (payload: object) => Effect.mapErrorEager(Schema.encodeEffect(codec())(payload), ({ issue }) => issue)
   return Schema.Json.pipe(
     Schema.decodeTo(Schema.declare(Predicate.isObjectKeyword), {
-      decode: SchemaGetter.transformEffect((json) => withIssue(decode(json))),
-      encode: SchemaGetter.transformEffect((payload) => withIssue(Schema.encodeEffect(codec())(payload)))
+      decode: SchemaGetter.transformEffect(decode),
+      encode: SchemaGetter.transformEffect(encode)
     })
   )
 }
 
-export const wouldDrop = (collection: string, path: string): StoreError =>
-  schemaMismatch(
-    `The client has sent ${JSON.stringify(collection)} the field ${path.slice(1)}, which the server's Schema lacks, so it would be lost. ` +
-      "Nothing was written. Deploy the new field to the servers first",
-    { collection }
-  )
+const whyDropped = (path: string): string =>
+  `the client has sent the field ${path.slice(1)}, which the server's Schema lacks, so it would be lost`
 
-/** Returns the error for a payload of `writePayload` that has lost a field. */
-export const refusalOf = (collection: string, payload: unknown): StoreError | undefined => {
-  const path = incomplete.get(payload as object)
-  return path === undefined ? undefined : wouldDrop(collection, path)
+export const wouldDrop = (collection: string, path: string): StoreError => outdated(collection, whyDropped(path))
+
+/** Returns the error for a payload of `checkedPayload` that does not fit. */
+export const refusalOf = (name: string, payload: unknown): StoreError | undefined => {
+  const why = misfits.get(payload as object)
+  return why === undefined ? undefined : outdated(name, why)
 }

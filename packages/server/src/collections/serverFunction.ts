@@ -6,8 +6,11 @@ import type { StoreKey } from "@weft/domain/extension"
 import { JsonCodec } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
+import { signatureOf } from "../protocol/signatures.ts"
 import { wire } from "../protocol/Wire.ts"
 import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
+import { argumentFields } from "./sentFields.ts"
+import { compareCall } from "./signatureTable.ts"
 import { patiently } from "../client/patiently.ts"
 
 /** The options of `ServerFunction.make` and of `ServerQuery.make`. `E`: errors that need no Schema. */
@@ -92,10 +95,11 @@ type AnyFunction = ServerFunction<unknown, unknown, unknown, unknown>
 /** A client has no `local`, and never runs the table. */
 export const functionMember = ({ error, name, payload, store, success }: Declaration, local?: AnyFunction): Member => {
   const hasLease = Object.values(payload).some(({ ast }) => ast.annotations?.["isJobLease"] === true)
-  const args = wire<unknown>(Schema.Struct(payload))
+  const args = wire<unknown>(Schema.Struct(argumentFields(payload)))
   // The server checks the result before the commit.
   const common = { success, error, mode: "write" } as const
   const table: Table = {
+    compare: compareCall(),
     call: { ...common, payload, run: (p) => local!(p) },
     callWithKey: {
       ...common,
@@ -108,7 +112,8 @@ export const functionMember = ({ error, name, payload, store, success }: Declara
       })
     }
   }
-  return { name, need: "function", store, table, client: (stub) => functionHandle(stub, hasLease) }
+  const signature = signatureOf("function", { error, payload, success })
+  return { name, need: "function", store, table, signature, client: (stub) => functionHandle(stub, hasLease) }
 }
 
 export const functionKind = kind<FunctionKind>((local: AnyFunction) =>

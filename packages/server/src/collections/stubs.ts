@@ -66,9 +66,9 @@ export const layerRemoteOf = (
     Remote,
     Effect.suspend(() => {
       const { group, served } = plan()
-      const routes = served.flatMap(([tag, { name, store, table }]) =>
+      const routes = served.flatMap(([tag, { name, signature, store, table }]) =>
         Object.entries(table).map(([operation, { isUpkeep = false, mode }]) => {
-          const route = { mode, isUpkeep, store: store?.key, member: `${store?.key} ${name}` }
+          const route = { mode, isUpkeep, store: store?.key, member: `${store?.key} ${name}`, tag, signature }
           return [`${tag}.${operation}`, route] as const
         })
       )

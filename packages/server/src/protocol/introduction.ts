@@ -28,6 +28,8 @@ export const isFinalRefusal = Schema.is(Schema.Union([StoreError.Denied, StoreEr
 const ServerState = Schema.Struct({
   /** The store of the server does not answer at the moment. The client should prefer another server. */
   isLate: Schema.optional(Schema.Boolean),
+  /** It has been so late that the server refuses calls. */
+  hasLostStore: Schema.optional(Schema.Boolean),
   /** Only if it was set. */
   failoverMillis: Schema.optional(Schema.Finite),
   /** Only for a client that has come by the login. */

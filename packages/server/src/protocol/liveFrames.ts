@@ -19,8 +19,15 @@ const listOf = <S extends Schema.Constraint>(item: S) => Schema.Array(item).chec
 /** The client numbers its queries, and its calls that write. */
 const Numbers = listOf(Schema.Int)
 
-/** `tag` is the name of the query in the record, and `payload` is JSON. */
-const Wanted = Schema.Struct({ id: Schema.Int, tag: Schema.String, payload: Schema.String })
+const Wanted = Schema.Struct({
+  id: Schema.Int,
+  /** The name of the query in the record. */
+  tag: Schema.String,
+  /** JSON. */
+  payload: Schema.String,
+  /** As `signatureHeader`. It also applies to the later queries of its message that have this tag. */
+  signature: Schema.optionalKey(Schema.String)
+})
 export type Wanted = typeof Wanted.Type
 
 const common = {

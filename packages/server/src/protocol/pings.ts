@@ -7,9 +7,14 @@ import { failoverProblem } from "@weft/domain/core/sessions/Timeouts"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 
+/** On a WebSocket, a server says when it has lost its store, and when it has it again. */
+export interface StoreNotice extends Ping {
+  readonly hasLostStore: boolean
+}
+
 /** A ping or its response in a format. Other messages are written whole, so this can be written at any time. */
 export const frameOf = (
-  message: Ping | Pong,
+  message: Ping | Pong | StoreNotice,
   serialization: Layer.Layer<RpcSerialization>
 ): Effect.Effect<Uint8Array | string> =>
   Effect.provide(

@@ -55,5 +55,9 @@ export const protocolError = (call: string, defect: unknown): StoreError =>
 export const isUnreadableResult = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && /\n\s+at \["value"\]/.test(defect.message)
 
+/** Whether a call has failed with an error that does not fit the client's Schema. */
+export const isUnreadableError = (defect: unknown): boolean =>
+  Schema.isSchemaError(defect) && /\n\s+at \["cause"\]/.test(defect.message)
+
 /** Whether the server has refused a call that it does not know. */
 export const isUnknownCall = (defect: unknown): boolean => textOf(defect).startsWith("Unknown request tag")

@@ -17,5 +17,6 @@ export const otherStoreError = (
     ? undefined
     : denied(
         "The store that this process has opened is not the one that this server has. If it was in the memory of a server that has ended, the data is lost. If it is a Raft cluster, these nodes have begun another one. " +
-          "Nothing was read or written here. Open the store again"
+          "Nothing was read or written here. Open the store again",
+        { code: "OtherStore" }
       )

@@ -27,11 +27,13 @@ import { sessionsIn, type Stores, streamUnderHeaders, underHeaders } from "./loc
 import { type CallId, fromHeaders } from "../protocol/callId.ts"
 import type { Change, Opening } from "../protocol/liveFrames.ts"
 import { waits, writes } from "../protocol/Mode.ts"
+import { signatureHeader } from "../protocol/signatures.ts"
 import { conforming } from "./conforming.ts"
 import { reportingDefects, streamReportingDefects } from "./errors/defects.ts"
 import * as idempotency from "./calls/idempotency.ts"
 import { inOrder, type PipelinedCall } from "./calls/PipelinedCall.ts"
 import { type Call as Request, guards, type Guards } from "./calls/middleware.ts"
+import { requireFit, verdictOn } from "./calls/verdicts.ts"
 import { atStore } from "./storeRefusal.ts"
 import { failForCaller, isAboutCollection } from "./errors/redactErrors.ts"
 import { withPositions } from "./store/withPositions.ts"
@@ -99,6 +101,10 @@ class MemberCall implements ServerCall {
 
   changeLive(change: Change) {
     return this.#others.live.change(change)
+  }
+
+  fitOf(text: string) {
+    return verdictOn(this.#member, text).fit
   }
 
   orNone<A, E>(operation: Effect.Effect<A, E, any>) {
@@ -235,9 +241,11 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit, request)
     call.pipelined = pipelined
-    call.key = operation.keyOf?.(payload)
     const refusal = refusalOf(member.name, payload)
-    const run = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
+    if (refusal === undefined) call.key = operation.keyOf?.(payload)
+    const body = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
+    const signature = headers[signatureHeader]
+    const run = signature === undefined ? body : Effect.andThen(requireFit(member, signature), body)
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
     const handled = others.live.reporting(request, (onAttempt) =>
@@ -245,7 +253,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
         around(checked, call)
       )
     )
-    const discreet = Effect.catch(handled, ordered.isFunction && refusal === undefined ? failInFunction : fail)
+    const discreet = Effect.catch(handled, ordered.isFunction ? failInFunction : fail)
     const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
   })

@@ -66,19 +66,33 @@ export interface Field {
 }
 
 /** Returns the shape of a Schema. Equal Schemas have equal shapes. */
-export const of = (schema: Pick<Schema.Constraint, "ast">): Shape => walk(schema.ast, [])
+export const of = (schema: Pick<Schema.Constraint, "ast">): Shape =>
+  walk(schema.ast, { nodes: [], nameOf: ({ transformation }) => knownTransformations().get(transformation) })
+
+/**
+ * Like `of`, for a shape that is only sent. `knownTransformations` would add 4 kB to each page. So this names a
+ * transformation by what its encoded side expects, although a later Effect may reword that.
+ */
+export const toSend = (schema: Pick<Schema.Constraint, "ast">): Shape =>
+  walk(schema.ast, { nodes: [], nameOf: ({ to }) => to.annotations?.["expected"] as string | undefined })
 
 /** Returns the shape of a Schema for keys. */
 export const ofKey = (schema: Schema.Constraint): Shape => ({ ...of(schema), isKey: true })
 
-/** One entry for each node from the root down to the parent. `undefined`: nothing can refer to that node. */
-type Path = ReadonlyArray<SchemaAST.AST | undefined>
+interface Path {
+  /** One entry for each node from the root down to the parent. `undefined`: nothing can refer to that node. */
+  readonly nodes: ReadonlyArray<SchemaAST.AST | undefined>
+  /** Names a transformation that has no `storedAs`. */
+  readonly nameOf: (link: SchemaAST.Link) => string | undefined
+}
+
+const below = (path: Path, ast: SchemaAST.AST | undefined): Path => ({ ...path, nodes: [...path.nodes, ast] })
 
 const walk = (ast: SchemaAST.AST, above: Path): Shape => {
   if (ast._tag === "Suspend" && ast.encoding === undefined) return behindSuspend(ast, above)
-  const seen = above.indexOf(ast)
+  const seen = above.nodes.indexOf(ast)
   if (seen !== -1) return { t: "ref", depth: seen }
-  return ast.encoding === undefined ? node(ast, [...above, ast]) : coded(ast, ast.encoding, [...above, ast])
+  return ast.encoding === undefined ? node(ast, below(above, ast)) : coded(ast, ast.encoding, below(above, ast))
 }
 
 /**
@@ -93,17 +107,17 @@ const behindSuspend = (ast: SchemaAST.Suspend, above: Path): Shape => {
 /** One node for each step of a transformation. */
 const coded = (ast: SchemaAST.AST, links: ReadonlyArray<SchemaAST.Link>, path: Path): Shape => {
   const [link, ...later] = links as readonly [SchemaAST.Link, ...ReadonlyArray<SchemaAST.Link>]
-  const encoded = later.length === 0 ? walk(link.to, path) : coded(link.to, later, [...path, undefined])
-  const storedAs = storedAsOf(ast) ?? knownTransformations().get(link.transformation)
+  const encoded = later.length === 0 ? walk(link.to, path) : coded(link.to, later, below(path, undefined))
+  const storedAs = storedAsOf(ast) ?? path.nameOf(link)
   return { t: "coded", type: typeSide(ast, path), encoded, ...(storedAs === undefined ? {} : { storedAs }) }
 }
 
 const typeSide = (ast: SchemaAST.AST, path: Path): Shape => {
   if (ast._tag === "Suspend") return walk(ast.thunk(), path)
-  if (ast._tag !== "Declaration") return node(ast, [...path, undefined])
+  if (ast._tag !== "Declaration") return node(ast, below(path, undefined))
   // A class is compared by its fields, on the encoded side. Renaming it changes no bytes.
   if (representationOf(ast.annotations) === undefined) return withChecks({ t: "declared", id: "class", of: [] }, ast)
-  return withChecks(declaredShape(ast, [...path, undefined]), ast)
+  return withChecks(declaredShape(ast, below(path, undefined)), ast)
 }
 
 const storedAsOf = (ast: SchemaAST.AST): string | undefined => {
@@ -154,8 +168,10 @@ const node = (ast: SchemaAST.AST, path: Path): Shape => {
     }
     case "UniqueSymbol":
       return { t: "literal", value: symbolPrefix + String(Symbol.keyFor(ast.symbol)) }
-    case "TemplateLiteral":
-      return withChecks({ t: "leaf", kind: `template ${JSON.stringify(ast.parts.map((part) => walk(part, [])))}` }, ast)
+    case "TemplateLiteral": {
+      const parts = ast.parts.map((part) => walk(part, { ...path, nodes: [] }))
+      return withChecks({ t: "leaf", kind: `template ${JSON.stringify(parts)}` }, ast)
+    }
     default:
       return withChecks({ t: "leaf", kind: ast._tag }, ast)
   }

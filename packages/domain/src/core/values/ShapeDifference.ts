@@ -9,6 +9,7 @@
  */
 import { cellPath, equal, type Field, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
+import { mayGetMark } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
 
 /**
@@ -27,6 +28,17 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
       (cell) => `${cellText(path, cell)}: was required, and is optional. An empty one would read as absent`
     )
   ]
+}
+
+/**
+ * Like `differences`, for values that travel as JSON (`JsonCodec.ts`). No layout counts there, and a class is its struct.
+ * A field that `read` lacks is no difference either: the reader skips it, or refuses the values that have it.
+ */
+export const jsonDifferences = (written: Shape, read: Shape, path: string): ReadonlyArray<string> => {
+  if (equal(written, read)) return []
+  const comparison = new Comparison(written, read, true)
+  comparison.compareRoots(written, read, path)
+  return [...comparison.found]
 }
 
 const cellText = (path: string, cell: string): string => path + cell.slice(0, -1).replaceAll("/", ".")
@@ -92,22 +104,24 @@ const isPassedOn = (shape: Shape): boolean => shape.t === "leaf" || shape.t === 
 class Comparison {
   readonly found = new Set<string>()
   readonly #layouts: Layouts
+  readonly #isJson: boolean
   /** Pairs that are compared already. A recursive Schema comes back to them. */
   readonly #seen = new Map<Shape, Array<readonly [Shape, Position]>>()
 
-  constructor(old: Shape, next: Shape) {
+  constructor(old: Shape, next: Shape, isJson = false) {
     this.#layouts = new Layouts(old, next)
+    this.#isJson = isJson
   }
 
   compareRoots(old: Shape, next: Shape, path: string): void {
-    if (old.isKey === true || next.isKey === true) return this.#compare(old, next, "free", path)
+    if (this.#isJson || old.isKey === true || next.isKey === true) return this.#compare(old, next, "free", path)
     const kind = this.#layouts.primitiveKind(old)
     if (kind !== this.#layouts.primitiveKind(next)) return this.#changed(old, next, path)
     this.#compare(old, next, kind === undefined ? "other" : "free", path)
   }
 
   #report(path: string, why: string): void {
-    this.found.add(`${path}: ${why}`)
+    this.found.add(`${path}: ${this.#isJson ? why.replace("stored values", "sent values") : why}`)
   }
 
   #changed(old: Shape, next: Shape, path: string, why = ""): void {
@@ -140,6 +154,10 @@ class Comparison {
 
   /** Compares two shapes that are no unions. */
   #compareMembers(old: Shape, next: Shape, position: Position, path: string): void {
+    if (this.#isJson && old.t === "coded" && isClass(old) && next.t === "struct")
+      return this.#compare(old.encoded, next, position, path)
+    if (this.#isJson && next.t === "coded" && isClass(next) && old.t === "struct")
+      return this.#compare(old, next.encoded, position, path)
     if (old.t === "struct" && next.t === "struct") this.#compareStructs(old, next, position, path)
     else if (old.t === "array" && next.t === "array") this.#compareArrays(old, next, position, path)
     else if (old.t === "coded" && next.t === "coded" && old.storedAs === next.storedAs) {
@@ -167,7 +185,8 @@ class Comparison {
     for (const [name, field] of Object.entries(old.fields)) {
       // A field can have the name of something that every object inherits, such as "constructor".
       if (Object.hasOwn(next.fields, name)) this.#compareFields(field, next.fields[name]!, inner, `${path}.${name}`)
-      else this.#report(`${path}.${name}`, "the field is gone, so its stored data would be lost")
+      else if (!this.#isJson || next.index.length > 0)
+        this.#report(`${path}.${name}`, "the field is gone, so its stored data would be lost")
     }
     for (const [name, field] of Object.entries(next.fields)) {
       if (Object.hasOwn(old.fields, name)) continue
@@ -187,7 +206,7 @@ class Comparison {
   }
 
   #compareFields(old: Field, next: Field, position: Position, path: string): void {
-    if (old.id !== next.id)
+    if (old.id !== next.id && !this.#isJson)
       return this.#report(path, `its wire id was ${old.id ?? "by name"}, is ${next.id ?? "by name"}`)
     this.#compare(old.shape, next.shape, position, path)
     if (old.optional && !next.optional) this.#report(path, "was optional, is required")
@@ -217,6 +236,7 @@ class Comparison {
     this.#compareChecks(unionChecks(oldUnion), unionChecks(nextUnion), path)
     const [old, next] = [layouts.members(oldUnion), layouts.members(nextUnion)]
     const successors = this.#successors(old, next)
+    const keepsMarks = !this.#isJson || equal(oldUnion, nextUnion)
     old.forEach((member, i) => {
       const successor = successors[i]
       if (successor === undefined) return this.#report(path, `${describe(member)} is gone from the union`)
@@ -231,6 +251,14 @@ class Comparison {
         return each !== successor && this.#mayTake(each, member, wasBefore, position)
       })
       if (rival !== undefined) this.#report(path, `stored values of ${describe(member)} may read as ${describe(rival)}`)
+      if (keepsMarks) return
+      // Of two members whose JSON looks alike, one gets a mark. A new or moved member can change which one.
+      const twin = next.find((each, at) => {
+        const before = successors.indexOf(each)
+        const isInPlace = before !== -1 && before < i === at < next.indexOf(successor)
+        return each !== successor && !isInPlace && mayGetMark(layouts, member, each)
+      })
+      if (twin !== undefined) this.#report(path, `the JSON of ${describe(member)} may read as ${describe(twin)}`)
     })
   }
 

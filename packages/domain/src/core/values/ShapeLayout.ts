@@ -64,11 +64,16 @@ export class Layouts {
     const parts = shape.t === "struct" ? shape.fields : shape.t === "array" ? shape.elements : []
     return new Map(
       Object.entries(parts).flatMap(([name, field]) => {
-        let stored = this.resolve(field.shape)
-        while (stored.t === "coded") stored = this.resolve(stored.encoded)
+        const stored = this.#lastEncoding(field.shape)
         return !field.optional && stored.t === "literal" ? [[name, stored.value] as const] : []
       })
     )
+  }
+
+  /** A client can send a shape that encodes to itself. A loop would never end then, and this throws. */
+  #lastEncoding(given: Shape): Shape {
+    const shape = this.resolve(given)
+    return shape.t === "coded" ? this.#lastEncoding(shape.encoded) : shape
   }
 
   /** The kind of a whole value that has a codec of its own (`ValueCodec.ts`), or `undefined`. */

@@ -19,7 +19,7 @@ import { requeueTaken, type TakenItems, itemsTakenBy } from "@weft/domain/core/c
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { attemptOf } from "@weft/domain/internal"
-import { invalidInput, isDenial } from "@weft/domain/internal/errors"
+import { hasCode, invalidInput, isDenial } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { ifPermitted, type Permit } from "../../auth/permitted.ts"
@@ -201,8 +201,8 @@ const inStore = <A>({ error, label, name, store, success, takes }: Options) => {
       const found = finalErrorOf(cause)
       if (Option.isNone(found)) return Effect.failCause(cause)
       const failure = Effect.succeed(Exit.fail(found.value))
-      // A key does not keep a denial, so the caller can use it again when it has the right.
-      const isRefused = isDenial(found.value)
+      // A key does not keep a denial, so the caller can use it again when it has the right, or the right release.
+      const isRefused = isDenial(found.value) || hasCode(found.value, "Outdated")
       // Without a label, because reports and spans would show a second call, and one that has succeeded.
       return Tx.transactWith(byId(fiber, call, isRefused ? failure : byKey(fiber, call, failure), isRefused), { store })
     })

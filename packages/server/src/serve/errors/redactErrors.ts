@@ -41,7 +41,7 @@ const hidden = (label: string, { reason }: StoreError): StoreError | undefined =
     case "Corrupt":
       return corrupt(message)
     case "SchemaMismatch":
-      return schemaMismatch(message, { collection: reason.collection })
+      return reason.code === "Outdated" ? undefined : schemaMismatch(message, { collection: reason.collection })
     case "Unavailable":
       return unavailable(message, reason.code && { code: reason.code })
     case "Closed":

@@ -6,11 +6,20 @@ import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { requireRights } from "../../auth/permitted.ts"
 import { Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
+import type { Member } from "../../collections/Kind.ts"
 import type { Plan } from "../../collections/plan.ts"
-import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../../protocol/liveFrames.ts"
-import { protocolError } from "../../protocol/protocolError.ts"
+import {
+  type Change,
+  type Frame,
+  liveCallOf,
+  liveHeader,
+  type Opening,
+  type Wanted
+} from "../../protocol/liveFrames.ts"
 import { pusher } from "../../protocol/pushes.ts"
+import { outdated } from "../../protocol/signatures.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
+import { requireFit } from "../calls/verdicts.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
@@ -57,11 +66,23 @@ const presentOf =
     )
   }
 
+/** Gives each query of a message the signature that the client has sent once for its tag. */
+const withSignatures = <M extends Change | Opening>(message: M): M => {
+  const firsts = new Map<string, Wanted>()
+  for (const wanted of message.added.toReversed()) firsts.set(wanted.tag, wanted)
+  return { ...message, added: message.added.map((wanted) => ({ ...firsts.get(wanted.tag), ...wanted })) }
+}
+
+interface Served {
+  readonly query: ServedQuery
+  readonly member: Member
+}
+
 export class LiveQueries {
   readonly #guard: Guards
   /** That of the handlers' Layer. It has nothing of any reader, and no caller. */
   readonly #context: Context.Context<never>
-  readonly #served = new Map<string, { readonly query: ServedQuery; readonly store: string }>()
+  readonly #served = new Map<string, Served>()
   readonly #readers = new Map<string, Reader>()
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
@@ -73,16 +94,16 @@ export class LiveQueries {
   constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
     this.#guard = guard
     this.#context = Context.omit(Caller)(context)
-    for (const [tag, { query, store }] of members)
-      if (query !== undefined)
-        this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })
+    for (const [tag, member] of members)
+      if (member.query !== undefined)
+        this.#served.set(tag, { query: new ServedQuery(tag, member.query, hasEndUsers), member })
   }
 
   /** Streams the frames of a new reader. */
   open(store: StoreKey<any>, opening: Opening, call: Call): Stream.Stream<Frame, StoreError> {
     const start = Effect.contextWith((context: Context.Context<never>) =>
       Effect.sync(() => {
-        const reader = new Reader(opening, this.#surroundingsOf(store, call, context))
+        const reader = new Reader(withSignatures(opening), this.#surroundingsOf(store, call, context))
         this.#readers.set(opening.name, reader)
         return reader
       })
@@ -107,7 +128,7 @@ export class LiveQueries {
   change(change: Change): Effect.Effect<boolean> {
     return Effect.map(currentCaller, ({ user }) => {
       const reader = this.#readerOf(change.name, user)
-      reader?.change(change)
+      reader?.change(withSignatures(change))
       return reader !== undefined
     })
   }
@@ -153,12 +174,12 @@ export class LiveQueries {
         caller._tag === "Administrator"
           ? undefined
           : Effect.catch(requireRights([{ kind: "function", name }]), this.#failForCaller),
-      admit: ({ payload, tag }, follow) => {
-        const served = this.#served.get(tag)
+      admit: (wanted, follow) => {
+        const served = this.#served.get(wanted.tag)
         const admitted =
-          served?.store === store.key
-            ? this.#admitted(served.query, payload, call, follow)
-            : Effect.fail(protocolError(`${tag.slice(0, 200)}.live`, "the server has no such query"))
+          served?.member.store?.key === store.key
+            ? this.#admitted(served, wanted, call, follow)
+            : Effect.fail(outdated(wanted.tag.slice(0, 200), "the server has no such query"))
         return Effect.runForkWith(own as Context.Context<any>)(admitted)
       },
       join: (follower, name, served, body, isPersonal) => {
@@ -181,14 +202,20 @@ export class LiveQueries {
     }
   }
 
-  #admitted(served: ServedQuery, payload: string, call: Call, follow: Parameters<Surroundings["admit"]>[1]) {
+  #admitted(
+    { member, query: served }: Served,
+    { payload, signature }: Wanted,
+    call: Call,
+    follow: Parameters<Surroundings["admit"]>[1]
+  ) {
     const { label, name } = served
     const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
-    const followed = Effect.flatMap(served.bodyOf(payload), (body) => follow(served, body))
+    const decoded = Effect.andThen(requireFit(member, signature), served.bodyOf(payload))
+    const followed = Effect.flatMap(decoded, (body) => follow(served, body))
     // A wrong payload is about the caller, so its error passes the redaction as a result.
     const guarded = this.#guard.call(label, target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
     )
-    return guarded(payload, call) as Effect.Effect<never, StoreError, any> // as `followed`
+    return guarded([payload, signature], call) as Effect.Effect<never, StoreError, any> // as `followed`
   }
 }

@@ -4,16 +4,16 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import { JsonCodec, readOnly } from "@weft/domain/internal"
+import { readOnly } from "@weft/domain/internal"
 import { isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
 import type { QueryBody } from "../../collections/Kind.ts"
+import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
 import { errorMark, valueMark } from "../../protocol/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
-import { wire } from "../../protocol/Wire.ts"
 import { closedAsUnavailable, reportingDefects } from "../errors/defects.ts"
 import { redactErrors } from "../errors/redactErrors.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
@@ -38,7 +38,7 @@ export class ServedQuery {
   /** The name by which users have the right. */
   readonly name: string
   readonly #query: QueryBody<unknown, unknown, unknown>
-  readonly #decode: (json: string) => Effect.Effect<unknown, Schema.SchemaError>
+  readonly #decode: (json: string) => Effect.Effect<unknown, StoreError>
   readonly #valueText: Encoder
   readonly #errorText: (error: unknown) => Effect.Effect<ResultText>
 
@@ -47,7 +47,12 @@ export class ServedQuery {
     this.label = `${tag}.live`
     this.name = query.name
     this.#query = query
-    this.#decode = Schema.decodeUnknownEffect(Schema.fromJsonString(JsonCodec.of(wire(Schema.Struct(query.payload)))))
+    const decode = Schema.decodeUnknownEffect(Schema.fromJsonString(checkedPayload(query.payload, true)))
+    this.#decode = (json) =>
+      Effect.matchEffect(decode(json), {
+        onFailure: (error) => protocolError(this.label, error),
+        onSuccess: (input) => refusalOf(this.name, input) ?? Effect.succeed(input)
+      })
     this.#valueText = encoderOf("result", valueMark, query.success)
     const errorText = encoderOf("error", errorMark, failuresOf(query.error))
     const shown = redactErrors(this.label)
@@ -63,16 +68,13 @@ export class ServedQuery {
     // The Schema may have put the caller into the input. The body then asks for the caller, too, so nobody shares it.
     let isPersonal = false
     const decoded = noticingIdentity(this.#decode(payload), () => (isPersonal = true))
-    return Effect.mapBoth(decoded, {
-      onFailure: (error) => protocolError(this.label, error),
-      onSuccess: (input) => {
-        const body = this.#query.body(input)
-        const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(visibleCaller, body) : body, this.name))
-        return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
-          const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
-          return StoreError.is(error) && isStoreFailure(error) ? Effect.fail(error) : Effect.succeed(outcome)
-        })
-      }
+    return Effect.map(decoded, (input) => {
+      const body = this.#query.body(input)
+      const run = Effect.asSome(readOnly(isPersonal ? Effect.andThen(visibleCaller, body) : body, this.name))
+      return Effect.flatMap(Effect.exit(Tx.orElse(run, () => Effect.succeedNone)), (outcome) => {
+        const error = Option.getOrUndefined(Exit.findErrorOption(outcome))
+        return StoreError.is(error) && isStoreFailure(error) ? Effect.fail(error) : Effect.succeed(outcome)
+      })
     })
   }
 

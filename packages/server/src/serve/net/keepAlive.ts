@@ -19,6 +19,24 @@ interface Counted {
   written: number
 }
 
+/** Tells each WebSocket when the store is lost, and when it is back. An idle page would take its results for live ones. */
+const notifying = Effect.fnUntraced(function* (all: ReadonlySet<Counted>) {
+  const lost = yield* frameOf({ ...constPing, hasLostStore: true }, layerJsonLines)
+  const back = yield* frameOf({ ...constPing, hasLostStore: false }, layerJsonLines)
+  const told = new Set<Counted>()
+  return ({ hasLostStore = false }: ServerState): void => {
+    for (const counted of told) {
+      if (!hasLostStore && counted.stream.writable) counted.stream.write(back)
+      if (!hasLostStore || !all.has(counted)) told.delete(counted)
+    }
+    for (const counted of hasLostStore ? all : []) {
+      if (told.has(counted) || counted.stream === counted.socket || !counted.stream.writable) continue
+      told.add(counted)
+      counted.stream.write(lost)
+    }
+  }
+})
+
 /**
  * Returns a function for each connection. While the store is late, the connection answers no pings. If it sends other
  * things, such as results from memory, it adds a ping of its own, which tells the client not to count them.
@@ -33,7 +51,9 @@ export const keepAlive = Effect.fnUntraced(function* (state: () => ServerState) 
   const all = new Set<Counted>()
   /** All but the WebSockets on which nothing has arrived. A look at 1,000 idle pages would take 10 ms of each second. */
   const watched = new Set<Counted>()
+  const notify = yield* notifying(all)
   const acknowledge = Effect.sync(() => {
+    notify(state())
     const isLate = state().isLate === true
     if (isLate) for (const counted of all) watched.add(counted)
     for (const before of watched) {

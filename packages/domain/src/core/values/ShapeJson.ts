@@ -1,0 +1,33 @@
+/** Says when `JsonCodec.ts` may mark a member of a union, as far as shapes show that. If in doubt, it may. */
+import type { Shape } from "./Shape.ts"
+import { kindOf, type Layouts } from "./ShapeLayout.ts"
+
+/** The type of the JSON of a stored member. */
+const jsonTypeOf = (stored: Shape): string => {
+  const kind = kindOf(stored)
+  if (/^(BigInt|Symbol|effect\/schema\/(Date\w*|BigDecimal|Uint8Array))$/.test(kind)) return "String"
+  if (kind === "Undefined") return "Null"
+  if (kind === "effect/schema/Cause") return "array"
+  return stored.t === "declared" && kind !== "json" ? "struct" : kind
+}
+
+/** Whether the values of a member are their own JSON, which never has a mark. */
+const isNative = (member: Shape): boolean => ["String", "Number", "Boolean", "Null", "json"].includes(kindOf(member))
+
+/** NaN and the infinities are written as strings. */
+const mayBeNaN = (stored: Shape): boolean =>
+  stored.t === "leaf" && stored.kind === "Number" && !stored.checks?.some((check) => /\/is(Int|Finite)$/.test(check))
+
+/** Whether `member` may get a mark because `other` is in its union. */
+export const mayGetMark = (layouts: Layouts, member: Shape, other: Shape): boolean => {
+  const looksLike = (own: Shape, theirs: Shape): boolean => {
+    const [type, otherType] = [jsonTypeOf(own), jsonTypeOf(theirs)]
+    if (mayBeNaN(own) && (otherType === "String" || otherType === "json")) return true
+    if (isNative(member)) return false
+    if (type === "json" || otherType === "json") return true
+    if (type !== otherType) return false
+    const isCompound = own.t === theirs.t && (own.t === "struct" || own.t === "array")
+    return !isCompound || layouts.mayAccept(own, theirs) || layouts.mayAccept(theirs, own)
+  }
+  return layouts.stored(member).some((own) => layouts.stored(other).some((theirs) => looksLike(own, theirs)))
+}

@@ -1,0 +1,29 @@
+/** The calls by which a client compares its declarations with those of its server (`protocol/signatures.ts`). */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import { Fit, signaturesTag } from "../protocol/signatures.ts"
+import { type Member, rpc } from "./Kind.ts"
+import { upkeep } from "./locks/sessionTable.ts"
+
+type Members = ReadonlyArray<readonly [tag: string, member: Member]>
+
+/** Each function and each query has this call. Its result says something about their Schemas, so it needs their right. */
+export const compareCall = () =>
+  rpc("read", { text: Schema.String }, Fit, ({ text }, server) => Effect.sync(() => server.fitOf(text)))
+
+/** Returns a member without a handle, if there is a function or a query. Its call names those with another digest. */
+export const signatureMembers = (members: Members): Members => {
+  if (members.every(([, { signature }]) => signature === undefined)) return []
+  const byTag = new Map(members)
+  const differing = rpc(
+    "read",
+    { digests: Schema.Array(Schema.Tuple([Schema.String, Schema.Int])) },
+    Schema.Array(Schema.String),
+    ({ digests }) =>
+      Effect.succeed(
+        digests.flatMap(([tag, digest]) => (byTag.get(tag)?.signature?.().digest === digest ? [] : [tag]))
+      ),
+    upkeep
+  )
+  return [[signaturesTag, { name: signaturesTag, store: undefined, table: { differing }, client: () => undefined }]]
+}

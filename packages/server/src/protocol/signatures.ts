@@ -1,0 +1,60 @@
+/**
+ * A client and a server may be of different releases of an application. So the client sends the signatures of its functions
+ * and queries, and the server compares them with its own. docs/internals/RPC.md has the design.
+ */
+import * as Schema from "effect/Schema"
+import { murmur3 } from "@weft/domain/core/keys/murmur3"
+import { type Shape, toSend as shapeOf } from "@weft/domain/core/values/Shape"
+import { schemaMismatch } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+
+/** The member whose call compares the digests of signatures. No record has a member of this name. */
+export const signaturesTag = "signatures of the record"
+
+/** Has the text of the client's signature, until the client knows that its server accepts that. */
+export const signatureHeader = "weft-signature"
+
+/** What the text of a signature has, as JSON. */
+export interface Shapes {
+  readonly kind: "function" | "query"
+  readonly payload: Shape
+  readonly success: Shape
+  readonly error: Shape
+}
+
+export interface Signature {
+  readonly text: string
+  readonly digest: number
+}
+
+interface Schemas {
+  readonly payload: Schema.Struct.Fields
+  readonly success: Schema.Constraint
+  readonly error?: Schema.Constraint | undefined
+}
+
+/** A recursive Schema may not be complete while its module loads. So the signature is made when it is first needed. */
+export const signatureOf = (kind: Shapes["kind"], { error = Schema.Never, payload, success }: Schemas) => {
+  let made: Signature | undefined
+  return (): Signature => {
+    if (made !== undefined) return made
+    const shapes = { kind, payload: shapeOf(Schema.Struct(payload)), success: shapeOf(success), error: shapeOf(error) }
+    const text = JSON.stringify(shapes satisfies Shapes)
+    return (made = { text, digest: murmur3(text) })
+  }
+}
+
+/** How many of a client's calls can work. With `some`, a payload, a result or an error may not fit the other side. */
+export const Fit = Schema.Literals(["all", "some", "none"])
+export type Fit = typeof Fit.Type
+
+/** The reason may quote a whole payload, and the server stores the error. */
+const maxReasonLength = 500
+
+/** The error of a call that does not fit the other side's declaration. */
+export const outdated = (name: string, why: string): StoreError =>
+  schemaMismatch(
+    `The client and the server declare ${JSON.stringify(name)} differently: ${why.slice(0, maxReasonLength)}. ` +
+      "Nothing was changed. Reload the page, or give both sides the same release",
+    { collection: name, code: "Outdated" }
+  )

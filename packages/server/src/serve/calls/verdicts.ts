@@ -1,0 +1,66 @@
+/**
+ * Compares a client's signature of a function or a query with the server's (`protocol/signatures.ts`).
+ *
+ * If the Schema of one side includes that of the other, a value that both accept means the same to both. It is then enough
+ * to refuse single values. The result of a function is the exception, because it comes after the commit.
+ */
+import * as Effect from "effect/Effect"
+import { memoize } from "effect/Function"
+import type { Shape } from "@weft/domain/core/values/Shape"
+import { jsonDifferences } from "@weft/domain/core/values/ShapeDifference"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Member } from "../../collections/Kind.ts"
+import { type Fit, outdated, type Shapes, type Signature } from "../../protocol/signatures.ts"
+
+type Verdict = { readonly fit: Exclude<Fit, "none"> } | { readonly fit: "none"; readonly why: string }
+
+const ofPart = (path: string, written: Shape, read: Shape, mayRefuseValues: boolean): Verdict => {
+  const [why] = jsonDifferences(written, read, path)
+  if (why === undefined) return { fit: "all" }
+  return mayRefuseValues && jsonDifferences(read, written, path).length === 0 ? { fit: "some" } : { fit: "none", why }
+}
+
+const ofShapes = (client: Shapes, server: Shapes): Verdict => {
+  if (client.kind !== server.kind) return { fit: "none", why: `it is a ${server.kind} on the server` }
+  const parts = [
+    ofPart("payload", client.payload, server.payload, true),
+    ofPart("success", server.success, client.success, server.kind === "query"),
+    ofPart("error", server.error, client.error, true)
+  ]
+  return parts.find(({ fit }) => fit === "none") ?? parts.find(({ fit }) => fit === "some") ?? { fit: "all" }
+}
+
+/** A client can send any text. This bounds the work by the size of the server's own Schemas, in characters. */
+const maxSignatureLength = (own: string): number => 4 * own.length + 4096
+
+/** The verdicts that a server keeps for one member. Few releases are in use at a time. */
+const maxVerdicts = 8
+
+const verdictsOn = memoize((_: Signature) => new Map<string, Verdict>())
+
+const compare = (text: string, own: string): Verdict => {
+  try {
+    return ofShapes(JSON.parse(text), JSON.parse(own))
+  } catch {
+    return { fit: "none", why: "the server can't read the client's description of it" }
+  }
+}
+
+export const verdictOn = ({ signature }: Member, text: string): Verdict => {
+  const own = signature?.()
+  if (own === undefined || text === own.text) return { fit: "all" }
+  if (text.length > maxSignatureLength(own.text)) return { fit: "none", why: "the client's Schemas are much larger" }
+  const known = verdictsOn(own)
+  if (!known.has(text)) {
+    if (known.size === maxVerdicts) known.clear()
+    known.set(text, compare(text, own.text))
+  }
+  return known.get(text)!
+}
+
+/** Fails if no call of a client with this signature can work. Run it only for a caller with the right to the member. */
+export const requireFit = (member: Member, text: string | undefined): Effect.Effect<void, StoreError> =>
+  Effect.suspend(() => {
+    const verdict = text === undefined ? undefined : verdictOn(member, text)
+    return verdict?.fit === "none" ? Effect.fail(outdated(member.name, verdict.why)) : Effect.void
+  })

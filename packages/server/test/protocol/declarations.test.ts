@@ -1,0 +1,181 @@
+/** What a page sees of a server of another release. `declarations.simulation.test.ts` has the law. */
+import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
+import { expect, it } from "vitest"
+import { DCounter, DRef } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { until } from "@weft/domain/testing/until"
+import * as Collections from "../../src/Collections.ts"
+import { memberOf } from "../../src/collections/kinds.ts"
+import { verdictOn } from "../../src/serve/calls/verdicts.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { login, sign } from "../support/endUsers.ts"
+import { oneStore, openPage, outcomeOf } from "../support/releases.ts"
+import { run } from "../support/served.ts"
+
+const { Boolean, Int, Literals, NullOr, optional, optionalKey, String, Union } = Schema
+const runs = DCounter.make("runs")
+
+type Fields = Readonly<Record<string, Schema.Codec<any, any>>>
+
+const taking = (payload: Fields, name = "myCall") => ({
+  fn: ServerFunction.make(name, { payload, success: Int, run: () => runs.addAndGet(1) }),
+  query: ServerQuery.make(name, { payload, success: Int, run: () => runs.get })
+})
+
+const outcome = <R>(call: Effect.Effect<unknown, unknown, R>) => Effect.map(Effect.exit(call), outcomeOf)
+
+it.for<readonly [name: string, page: Fields, server: Fields, payload: {}]>([
+  ["a new argument", { id: Int, isPrivate: optionalKey(Boolean) }, { id: Int }, { id: 1, isPrivate: true }],
+  ["the first argument", { isPrivate: optionalKey(Boolean) }, {}, { isPrivate: true }],
+  ["a missing argument", { id: Int }, { id: Int, team: String }, { id: 1 }],
+  ["another encoding", { a: Schema.StringFromHex }, { a: Schema.StringFromBase64 }, { a: "ab" }],
+  ["a date that would become a string", { a: Schema.Date }, { a: Union([Schema.Date, String]) }, { a: new Date(0) }],
+  ["undefined that would become null", { a: optional(Int) }, { a: optional(NullOr(Int)) }, { a: undefined }],
+  ["NaN that would become a string", { a: Schema.Number }, { a: Union([Schema.Number, String]) }, { a: NaN }]
+])("an end user's call with %s is refused, and leaves its idempotency key free", ([, ofPage, ofServer, payload]) =>
+  run(
+    Effect.gen(function* () {
+      const { serve } = yield* oneStore()
+      const own = taking(ofPage)
+      const page = yield* openPage(own, yield* serve(taking(ofServer), { login }), { credentials: sign("ada") })
+      const { fn, query } = Collections.remote(own)
+      const keyed = fn(payload, { idempotencyKey: "key" })
+      for (const call of [fn(payload), keyed, query(payload), Stream.runHead(query.live(payload))])
+        expect(yield* page.on(outcome(call))).toBe("Outdated")
+      yield* page.says("outdated")
+      yield* page.moveTo(yield* serve(own, { login }))
+      expect(yield* page.on(keyed)).toBe(1)
+      yield* page.says("connected")
+    })
+  )
+)
+
+it("a caller without the right learns nothing of the server's Schema", () =>
+  run(
+    Effect.gen(function* () {
+      const { serve } = yield* oneStore()
+      const own = taking({ a: Int }, "secret")
+      const page = yield* openPage(own, yield* serve(taking({ a: String }, "secret"), { login }), {
+        credentials: sign("ada")
+      })
+      const { fn, query } = Collections.remote(own)
+      for (const call of [fn({ a: 1 }), query({ a: 1 }), Stream.runHead(query.live({ a: 1 }))])
+        expect(yield* page.on(outcome(call))).toBe("MissingRight")
+      expect(page.live.snapshot().connection).toBe("connected")
+    })
+  ))
+
+it.for([
+  ["its stored result, if the next server refuses such calls", taking({ team: String }), 1],
+  ["CommitUnknown, if the next server has no such function", { runs }, "CommitUnknown"]
+] as const)("a call whose response was lost has %s", ([, next, expected]) =>
+  run(
+    Effect.gen(function* () {
+      const { local, serve } = yield* oneStore()
+      const [own, port] = [taking({}), yield* serve(next)]
+      const page = yield* openPage(own, yield* serve(own))
+      yield* page.says("connected")
+      page.link.swallowAnswers()
+      const call = yield* Effect.forkChild(page.on(outcome(Collections.remote(own).fn({}))))
+      yield* until(local(runs.get), (count) => count === 1)
+      yield* page.moveTo(port)
+      expect(yield* Fiber.join(call)).toBe(expected)
+    })
+  )
+)
+
+it("a signature that no Schema has is refused", () => {
+  const member = memberOf("fn", taking({ a: NullOr(Schema.Struct({ b: Int })) }).fn)
+  const { text } = member.signature!()
+  const cyclic = JSON.parse(text)
+  cyclic.payload.fields.a.shape.of[0].fields.b.shape = {
+    t: "coded",
+    type: cyclic.error,
+    encoded: { t: "ref", depth: 3 }
+  }
+  for (const sent of ["", "null", `{"kind":"function"}`, JSON.stringify(cyclic), text + " ".repeat(10_000)])
+    expect(verdictOn(member, sent).fit).toBe("none")
+})
+
+const column = DRef.make("column", { value: String, initial: "todo" })
+const showing = (success: Schema.Codec<any, any>, error: Schema.Codec<any> = Schema.Never) => ({
+  query: ServerQuery.make("query", {
+    payload: {},
+    success,
+    error,
+    run: () =>
+      Effect.filterOrFail(
+        column.get,
+        (now) => now !== "hidden",
+        () => "NotMember"
+      )
+  })
+})
+
+it("a new column leaves an old tab its last result, but a new error does not", () =>
+  run(
+    Effect.gen(function* () {
+      const { local, serve } = yield* oneStore()
+      const own = showing(Literals(["todo", "done"]))
+      const newer = yield* serve(showing(Literals(["todo", "review", "done"]), String))
+      const page = yield* openPage(own, newer)
+      yield* page.says("outdated")
+      const { query } = Collections.remote(own)
+      const shows = (expected: string, isCurrent: boolean) =>
+        until(() => {
+          const [latest, current] = [
+            page.live.snapshot().latest(query.with({})),
+            page.live.snapshot().get(query.with({}))
+          ]
+          return latest !== undefined && outcomeOf(latest) === expected && (current !== undefined) === isCurrent
+        })
+      page.live.subscribe(query.with({}))
+      const pull = yield* page.on(Stream.toPull(query.live({})))
+      expect(yield* pull).toEqual(["todo"])
+      yield* local(column.set("review"))
+      yield* shows("todo", false)
+      expect(yield* outcome(pull)).toBe("Outdated")
+      yield* local(column.set("done"))
+      yield* shows("done", true)
+      for (const unfit of [showing(Schema.StringFromHex), { other: own.query }, { runs }]) {
+        yield* page.moveTo(yield* serve(unfit))
+        yield* shows("done", false)
+        yield* page.moveTo(newer)
+        yield* shows("done", true)
+      }
+      yield* local(column.set("hidden"))
+      yield* shows("Outdated", true)
+    })
+  ))
+
+it("an idle page, and a new one, hear that the server has lost its store, and that it is back", () =>
+  run(
+    Effect.gen(function* () {
+      const [memory, isUp] = [MemoryBackend.make(), Latch.makeUnsafe(true)]
+      const read: Backend["Service"]["read"] = (request) => isUp.whenOpen(memory.read(request))
+      const { serve } = yield* oneStore(Layer.succeed(Backend, { ...memory, read }))
+      const own = taking({})
+      const port = yield* serve(own)
+      const idle = yield* openPage(own, port)
+      yield* idle.says("connected")
+      yield* isUp.close
+      yield* idle.says("unavailable")
+      const late = yield* openPage(own, port)
+      yield* late.says("unavailable")
+      yield* isUp.open
+      for (const page of [idle, late]) yield* page.says("connected")
+    })
+  ))
+
+it("a page is outdated at a server with another store", () =>
+  run(
+    Effect.gen(function* () {
+      const own = taking({})
+      const page = yield* openPage(own, yield* (yield* oneStore()).serve(own))
+      yield* Effect.flatten(page.on(Stream.toPull(Collections.remote(own).query.live({}))))
+      yield* page.moveTo(yield* (yield* oneStore()).serve(own))
+      yield* page.says("outdated")
+    })
+  ))
