@@ -111,8 +111,23 @@ const reportsToLogs = (servers: Servers) => {
   )
 }
 
+/** Returns the function that sends one copy of a call, with its headers. */
+const starting =
+  (sendQueue: SendQueue, options: Options) =>
+  <A>({ dated, headers = options.headers, tag }: Call, queued: QueuedCall, send: Send<A>): A => {
+    const identity = options.identityOf?.(tag)
+    const signature = options.signatureOf?.(tag)
+    const order = sendQueue.start(queued)
+    if ((identity ?? signature ?? order ?? dated) === undefined) return send({ headers })
+    const all = { ...headers, ...dated?.headers() }
+    if (identity !== undefined) all[identityHeader] = identity
+    if (signature !== undefined) all[signatureHeader] = signature
+    if (order !== undefined) all[orderHeader] = order
+    return send({ headers: all })
+  }
+
 const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.RpcGroup<R>, options: Options) {
-  const { identityOf, maxTimeoutMillis = Number.POSITIVE_INFINITY, waits = new Set<string>() } = options
+  const { maxTimeoutMillis = Number.POSITIVE_INFINITY, waits = new Set<string>() } = options
   const [servers, clock, given] = [yield* Servers, yield* Clock.Clock, yield* RpcClient.Protocol]
   /** A failover takes as long as the slower side needs. */
   const failoverMillis = () => Math.max(options.failoverMillis ?? 0, servers.failoverMillis() ?? 0) || undefined
@@ -152,18 +167,6 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
   )
   const retry = Schedule.while(options.retry ?? Retry.retryOf(timeoutsOf(failoverMillis())), () => !isClosed)
 
-  const start = <A>({ dated, headers = options.headers, tag }: Call, queued: QueuedCall, send: Send<A>): A => {
-    const identity = identityOf?.(tag)
-    const signature = options.signatureOf?.(tag)
-    const order = sendQueue.start(queued)
-    if ((identity ?? signature ?? order ?? dated) === undefined) return send({ headers })
-    const all = { ...headers, ...dated?.headers() }
-    if (identity !== undefined) all[identityHeader] = identity
-    if (signature !== undefined) all[signatureHeader] = signature
-    if (order !== undefined) all[orderHeader] = order
-    return send({ headers: all })
-  }
-
   /** No retry helps a caller whose client is closed. */
   const orClosed = <E>(error: E): E | StoreError =>
     isClosed && StoreError.is(error) && error.isRetryable
@@ -183,7 +186,7 @@ const open = Effect.fnUntraced(function* <R extends Rpc.Any>(group: RpcGroup.Rpc
     sendQueue,
     protocol,
     retry,
-    start,
+    start: starting(sendQueue, options),
     timeoutMillis,
     waits
   }
@@ -243,8 +246,8 @@ const asking = (opened: Opened) => {
     first?: Cause.Cause<E>,
     spentMillis = 0
   ) => {
-    const { maxMillis = Number.POSITIVE_INFINITY, tag } = call
-    const millis = (waits.has(tag) ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
+    const { maxMillis = Number.POSITIVE_INFINITY, isMutation, tag } = call
+    const millis = (waits.has(tag) || isMutation ? maxMillis : Math.min(timeoutMillis(), maxMillis)) - spentMillis
     // A call behind a long burst would be sent just before its time is over, and its outcome would then be unknown.
     let latestMillis = first === undefined ? steadyMillis(clock) + millis * maxQueuedShare : Number.POSITIVE_INFINITY
     const copy = Effect.flatMap(sendQueue.turn(queued), (): Effect.Effect<A, E | StoreError> =>
@@ -258,6 +261,7 @@ const asking = (opened: Opened) => {
       return sendQueue.hold(queued)
     }
     if (first === undefined) sendQueue.hold(queued)
+    if (isMutation) hurry()
     return Retry.untilAnswered<A, unknown>(copy, {
       ...call,
       endCopy,
@@ -273,9 +277,13 @@ const asking = (opened: Opened) => {
 
   return <A, E>(call: Call, send: Send<Effect.Effect<A, E>>): Effect.Effect<A, StoreError> =>
     Effect.uninterruptibleMask((restore) => {
-      const { wasSent } = call
-      // The requests of HTTP, which has no acknowledgements, arrive in any order.
-      const queued = sendQueue.add(call.bytes, protocol.supportsAck ? call.pipeline : undefined)
+      const { isMutation, wasSent } = call
+      // The requests of HTTP, which has no acknowledgements, arrive in any order. Mutations may do that.
+      const queued = sendQueue.add(
+        call.bytes,
+        protocol.supportsAck || isMutation ? call.pipeline : undefined,
+        isMutation
+      )
       const removed = (asked: Effect.Effect<A, StoreError>) =>
         Effect.onExitPrimitive(asked, (exit) => void sendQueue.remove(queued, outcomeOf(exit)))
       if (call.cutOff !== undefined || call.maxMillis !== undefined || !sendQueue.mayStart(queued)) {

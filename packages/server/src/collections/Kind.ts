@@ -205,8 +205,12 @@ export interface Stub<T> {
 /** A query, as a server runs it for live readers. */
 export interface QueryBody<in P, out A, out E> extends Pick<Described, "error" | "payload" | "success"> {
   readonly name: string
-  /** The body of its transaction. */
+  /** The body of its transaction, without `authorize`. */
   readonly body: (payload: P) => Effect.Effect<A, E | StoreError, any>
+  /** The option `lifetime`. `body` and `authorize` apply it themselves. */
+  readonly lifetimeMillis?: number | undefined
+  /** Fails unless the caller may have the result of `body` at the same version. */
+  readonly authorize?: ((payload: P) => Effect.Effect<void, E | StoreError, any>) | undefined
 }
 
 /** One member of a record, as RPC sees it. */

@@ -67,8 +67,17 @@ export const layerRemoteOf = (
     Effect.suspend(() => {
       const { group, served } = plan()
       const routes = served.flatMap(([tag, { name, signature, store, table }]) =>
-        Object.entries(table).map(([operation, { isUpkeep = false, mode }]) => {
-          const route = { mode, isUpkeep, store: store?.key, member: `${store?.key} ${name}`, tag, signature }
+        Object.entries(table).map(([operation, { isUpkeep = false, mode, runs }]) => {
+          const isTransaction = store !== undefined && runs === undefined
+          const route = {
+            mode,
+            isUpkeep,
+            isTransaction,
+            store: store?.key,
+            member: `${store?.key} ${name}`,
+            tag,
+            signature
+          }
           return [`${tag}.${operation}`, route] as const
         })
       )

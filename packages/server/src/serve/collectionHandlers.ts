@@ -31,6 +31,7 @@ import { signatureHeader } from "../protocol/signatures.ts"
 import { conforming } from "./conforming.ts"
 import { reportingDefects, streamReportingDefects } from "./errors/defects.ts"
 import * as idempotency from "./calls/idempotency.ts"
+import { Mutation } from "./calls/Mutation.ts"
 import { inOrder, type PipelinedCall } from "./calls/PipelinedCall.ts"
 import { type Call as Request, guards, type Guards } from "./calls/middleware.ts"
 import { requireFit, verdictOn } from "./calls/verdicts.ts"
@@ -38,11 +39,12 @@ import { atStore } from "./storeRefusal.ts"
 import { failForCaller, isAboutCollection } from "./errors/redactErrors.ts"
 import { withPositions } from "./store/withPositions.ts"
 import { RecentCalls } from "./calls/RecentCalls.ts"
+import { Memory, type MemoryLimits } from "./limits/Memory.ts"
 import type { WorkLimits } from "./limits/Workload.ts"
 import type { ClockSkew } from "../protocol/protocolError.ts"
 
 /** Options of a server of collections. */
-export interface ServerOptions extends WorkLimits {
+export interface ServerOptions extends WorkLimits, MemoryLimits {
   /** Makes each call one of nobody, unless your transport runs it by `login.as`. Without this, no right is checked there. */
   readonly login?: AnyLogin | undefined
 }
@@ -68,6 +70,7 @@ class MemberCall implements ServerCall {
   taken: string | undefined
   key: IdempotencyKey | undefined
   pipelined: PipelinedCall | undefined
+  mutation: Mutation | undefined
 
   constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, request: Request) {
     this.#member = member
@@ -241,6 +244,7 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit, request)
     call.pipelined = pipelined
+    if (pipelined?.order.isMutation && store) call.mutation = new Mutation(pipelined, store, ordered.isFunction)
     const refusal = refusalOf(member.name, payload)
     if (refusal === undefined) call.key = operation.keyOf?.(payload)
     const body = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
@@ -248,11 +252,9 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     const run = signature === undefined ? body : Effect.andThen(requireFit(member, signature), body)
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
-    const handled = others.live.reporting(request, (onAttempt) =>
-      inOrder(pipelined, ordered, onAttempt ? Effect.andThen(onAttempt, work) : work, (checked) =>
-        around(checked, call)
-      )
-    )
+    const transact = (checked: typeof work) => around(checked, call)
+    const inTurn = call.mutation?.run(transact(work)) ?? inOrder(pipelined, ordered, work, transact)
+    const handled = others.live.reporting(request, inTurn)
     const discreet = Effect.catch(handled, ordered.isFunction ? failInFunction : fail)
     const reported = isUpkeep === true ? discreet : reportingDefects(label, discreet)
     return atStore(member.store, headers, true, underHeaders(stores, headers, reported))
@@ -271,7 +273,8 @@ export const layerTypedHandlers = <const C extends Readonly<Record<string, unkno
   const guard = guards(limits)
   const { login } = limits
   const handlers = Effect.map(Effect.context<never>(), (context) => {
-    const others = { stores, locks, named, live: new LiveQueries(members, guard, context, login !== undefined) }
+    const live = new LiveQueries(members, guard, context, login !== undefined, new Memory(limits))
+    const others = { stores, locks, named, live }
     return served.flatMap(([tag, member]) =>
       Object.entries(member.table).map(([name, operation]) => {
         const label = `${tag}.${name}`

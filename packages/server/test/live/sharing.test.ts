@@ -42,11 +42,14 @@ const chat = Effect.fnUntraced(function* (options: Parameters<typeof world>[1] =
     latest: ServerQuery.make("latest", {
       payload: { room: Schema.String },
       success,
+      // On a slow machine, a new reader would cause another run.
+      lifetime: Infinity,
       run: ({ room }) => {
         counts.runs++
         return last(room)
       }
     }),
+    hanging: ServerQuery.make("hanging", { payload: { name: Schema.String }, success, run: () => Effect.never }),
     /** It reads the identity only once the lobby has a message, and hides what goes wrong there. */
     mine: ServerQuery.make("mine", {
       payload: {},
@@ -137,29 +140,33 @@ it("a query whose payload Schema reads the identity runs for each reader", () =>
     })
   ))
 
-it("what the readers of a user have not been told is bounded, and the reader that lags longest ends", () =>
+it("what the readers of a user have not been told is bounded, also over TCP, and the largest reader ends", () =>
   run(
     Effect.gen(function* () {
-      const { client, hall, local } = yield* chat({ users })
-      const { follow, use, valueOf } = yield* client({ token: users.ada })
+      const { client, hall, local } = yield* chat({ users, maxClientBytes: 640_000 })
+      const { follow, use, valueOf } = yield* client({ token: users.ada }, "weft")
       yield* follow(hall)
-      const { feed } = yield* use(currentRemote)
+      const { call, feed } = yield* use(currentRemote)
       const ended: Array<string> = []
-      // The optimistic call never ends, so such a stream has only its greeting.
+      // One query never ends, so such a stream has no frame after its first.
       const stall = Effect.fnUntraced(function* (name: string, calls: number, refusals: number) {
         const answered = Array.from({ length: calls }, (_, i) => i)
         const added = Array.from({ length: refusals }, (_, id) => ({ id, tag: "unknown", payload: "{}" }))
-        const opening = { name, added, answered, running: [-1], minVersion: -1 }
+        const opening = { name, added: [], answered: [0], minVersion: -1 }
         const next = yield* Stream.toPull(feed(`${liveTag(Store.key)}.open`, opening))
         yield* next
         yield* Effect.forkScoped(Effect.catch(next, () => Effect.sync(() => ended.push(name))))
+        const change = (fields: object) =>
+          call(`${liveTag(Store.key)}.change`, { name, added, answered, removed: [], ...fields })
+        yield* change({ added: [{ id: -1, tag: "hanging", payload: JSON.stringify({ name }) }], answered: [] })
+        yield* change({})
       })
       yield* stall("first", 0, 10)
       yield* stall("second", maxLiveQueries, 0)
-      yield* stall("third", maxLiveQueries, 0)
+      yield* stall("third", 6000, 0)
       yield* local(say("hall", 50))
       yield* until(() => valueOf(hall)?.[0]?.n === 50 && ended.length > 0)
-      expect(ended).toEqual(["first"])
+      expect(ended).toEqual(["second"])
     })
   ))
 

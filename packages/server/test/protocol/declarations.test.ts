@@ -86,6 +86,24 @@ it.for([
   )
 )
 
+it("a mutation that does not fit, or whose function is gone, blocks no later one", () =>
+  run(
+    Effect.gen(function* () {
+      const { serve } = yield* oneStore()
+      const own = { ...taking({ a: optionalKey(Int) }), gone: taking({}, "gone").fn }
+      const page = yield* openPage(own, yield* serve(taking({})))
+      const { fn, gone } = Collections.remote(own)
+      const calls = [gone({}), fn({ a: 1 }), fn({}), gone({}), fn({})].map((call) => outcome(page.live.mutate(call)))
+      expect(yield* page.on(Effect.all(calls, { concurrency: "unbounded" }))).toEqual([
+        "Outdated",
+        "Outdated",
+        1,
+        "Outdated",
+        2
+      ])
+    })
+  ))
+
 it("a signature that no Schema has is refused", () => {
   const member = memberOf("fn", taking({ a: NullOr(Schema.Struct({ b: Int })) }).fn)
   const { text } = member.signature!()

@@ -2,6 +2,7 @@
  * Implements `Tx.live`. A live query is a loop of read-only transactions. Between two of them it waits as `Tx.retry`
  * does, for a change of the last read set. It has no fiber and no buffer of its own: the consumer's pull drives it.
  */
+import type * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Stream from "effect/Stream"
@@ -14,6 +15,7 @@ import { isBatchRefused } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
 import type { Attempt } from "./Attempt.ts"
+import { changedKeys } from "./changedKeys.ts"
 import { attemptOf, transact } from "./runTransaction.ts"
 import type { TransactOptions } from "./RunningTransaction.ts"
 import { waitForChange } from "./waitForChange.ts"
@@ -26,6 +28,8 @@ export interface QueryResult<A> {
   readonly version: Version
   /** The attempt that has ended with this result. It has the read set. */
   readonly attempt: Attempt
+  /** That of the run. Its fiber forgets it when it ends. */
+  readonly clock: Clock.Clock
 }
 
 export interface LiveOptions<A> {
@@ -71,9 +75,26 @@ export const runQuery = <A, E, R>(
     return Effect.map(ended, ({ attempt, value }) => ({
       value,
       attempt,
+      clock: attempt.transaction.clock(),
       version: Math.max(attempt.version, attempt.transaction.committedAt)
     }))
   })
+}
+
+/** What a key of a read set takes in memory with its waiter, and an entry of a range, beside their bytes. */
+const [readBytes, entryBytes] = [400, 80]
+
+/** Estimates the memory of a result's read set, in bytes. A store in memory has its values anyway. */
+export const keptBytes = ({ attempt: { engine, journal } }: QueryResult<unknown>): number => {
+  // A value is kept encoded and decoded.
+  const copies = engine.backend.capabilities.reach === "process" ? 0 : 2
+  let bytes = 0
+  for (const { base, key } of journal.entries) bytes += readBytes + key.length + copies * (base?.value.size ?? 0)
+  for (const { entries } of journal.ranges ?? []) {
+    bytes += readBytes
+    for (const { cell, key } of entries) bytes += entryBytes + key.length + copies * cell.value.size
+  }
+  return bytes
 }
 
 /** Waits until a result may be outdated. Ends at once if it is already. */
@@ -107,9 +128,8 @@ export const isUntouched = (
   known: Version,
   wanted: Version
 ): boolean | undefined => {
-  const { backend, sync } = attempt.engine
-  const commits = (backend.readCache ?? sync)?.recentKeys?.(known, wanted, [...attempt.journal.readChannels()]) ?? []
-  return commits.length === 0 ? undefined : attempt.readsAmong(commits.flat()) === undefined
+  const keys = changedKeys(attempt.engine, known, wanted, [...attempt.journal.readChannels()])
+  return keys && attempt.readsAmong(keys) === undefined
 }
 
 /**
@@ -123,10 +143,8 @@ export const holdsAt = ({ attempt }: QueryResult<unknown>): Effect.Effect<Versio
 }
 
 /** Whether time alone has outdated a result by `millis`, and still has if the store's clock was set back since. */
-export const hasExpired = (
-  { attempt: { engine, transaction, wakeMillis } }: QueryResult<unknown>,
-  millis: number
-): boolean => wakeMillis <= millis && wakeMillis <= storeMillis(engine.backend.capabilities, transaction.clock())
+export const hasExpired = ({ attempt: { engine, wakeMillis }, clock }: QueryResult<unknown>, millis: number): boolean =>
+  wakeMillis <= millis && wakeMillis <= storeMillis(engine.backend.capabilities, clock)
 
 /**
  * Refuses a result that is older than `minVersion`, if the store's reads may lag. A retry will see a newer state. Any

@@ -12,6 +12,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Member } from "../../collections/Kind.ts"
 import { type Fit, outdated, type Shapes, type Signature } from "../../protocol/signatures.ts"
 
+type Signed = Pick<Member, "name" | "signature">
+
 type Verdict = { readonly fit: Exclude<Fit, "none"> } | { readonly fit: "none"; readonly why: string }
 
 const ofPart = (path: string, written: Shape, read: Shape, mayRefuseValues: boolean): Verdict => {
@@ -46,7 +48,7 @@ const compare = (text: string, own: string): Verdict => {
   }
 }
 
-export const verdictOn = ({ signature }: Member, text: string): Verdict => {
+export const verdictOn = ({ signature }: Signed, text: string): Verdict => {
   const own = signature?.()
   if (own === undefined || text === own.text) return { fit: "all" }
   if (text.length > maxSignatureLength(own.text)) return { fit: "none", why: "the client's Schemas are much larger" }
@@ -59,7 +61,7 @@ export const verdictOn = ({ signature }: Member, text: string): Verdict => {
 }
 
 /** Fails if no call of a client with this signature can work. Run it only for a caller with the right to the member. */
-export const requireFit = (member: Member, text: string | undefined): Effect.Effect<void, StoreError> =>
+export const requireFit = (member: Signed, text: string | undefined): Effect.Effect<void, StoreError> =>
   Effect.suspend(() => {
     const verdict = text === undefined ? undefined : verdictOn(member, text)
     return verdict?.fit === "none" ? Effect.fail(outdated(member.name, verdict.why)) : Effect.void

@@ -5,7 +5,7 @@ import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { requireRights } from "../../auth/permitted.ts"
-import { Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
+import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
 import type { Member } from "../../collections/Kind.ts"
 import type { Plan } from "../../collections/plan.ts"
 import {
@@ -16,14 +16,16 @@ import {
   type Opening,
   type Wanted
 } from "../../protocol/liveFrames.ts"
+import { progressTag } from "../../protocol/mutations.ts"
 import { pusher } from "../../protocol/pushes.ts"
 import { outdated } from "../../protocol/signatures.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
 import { requireFit } from "../calls/verdicts.ts"
+import { progressQuery } from "../calls/Mutation.ts"
+import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
 import { failForCaller } from "../errors/redactErrors.ts"
 import { behindError, JointRuns } from "./agreement.ts"
-import { Backlogs } from "./Backlogs.ts"
 import { Reader, type Surroundings } from "./Reader.ts"
 import { ServedQuery } from "./ServedQuery.ts"
 import { type Setting, SharedQuery } from "./SharedQuery.ts"
@@ -68,14 +70,15 @@ const presentOf =
 
 /** Gives each query of a message the signature that the client has sent once for its tag. */
 const withSignatures = <M extends Change | Opening>(message: M): M => {
-  const firsts = new Map<string, Wanted>()
-  for (const wanted of message.added.toReversed()) firsts.set(wanted.tag, wanted)
-  return { ...message, added: message.added.map((wanted) => ({ ...firsts.get(wanted.tag), ...wanted })) }
+  const byTag = new Map<string, Pick<Wanted, "signature">>()
+  for (const { signature, tag } of message.added) if (signature !== undefined) byTag.set(tag, { signature })
+  return { ...message, added: message.added.map((wanted) => ({ ...wanted, ...byTag.get(wanted.tag) })) }
 }
 
 interface Served {
   readonly query: ServedQuery
-  readonly member: Member
+  readonly store: string
+  readonly signature?: Member["signature"]
 }
 
 export class LiveQueries {
@@ -83,20 +86,35 @@ export class LiveQueries {
   /** That of the handlers' Layer. It has nothing of any reader, and no caller. */
   readonly #context: Context.Context<never>
   readonly #served = new Map<string, Served>()
+  /** The queries of the progress of mutations. They need no right, because a user reaches only its own entries. */
+  readonly #ofProgress = new Set<ServedQuery>()
   readonly #readers = new Map<string, Reader>()
   readonly #queries = new Map<string, SharedQuery>()
   readonly #jointRuns = new JointRuns()
-  readonly #backlogs = new Backlogs()
+  /** For readers whose connections have no account: those over TCP, or over a transport of the application. */
+  readonly #memory: Memory
   /** The read of a right can fail in the store. That error travels in a frame, and not as the end of the stream. */
   readonly #failForCaller = failForCaller("live queries")
   #opened = 0
 
-  constructor(members: Plan["members"], guard: Guards, context: Context.Context<never>, hasEndUsers: boolean) {
+  constructor(
+    members: Plan["members"],
+    guard: Guards,
+    context: Context.Context<never>,
+    hasEndUsers: boolean,
+    memory: Memory
+  ) {
+    this.#memory = memory
     this.#guard = guard
     this.#context = Context.omit(Caller)(context)
-    for (const [tag, member] of members)
-      if (member.query !== undefined)
-        this.#served.set(tag, { query: new ServedQuery(tag, member.query, hasEndUsers), member })
+    for (const [tag, { query, signature, store }] of members)
+      if (query !== undefined)
+        this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), signature, store: store!.key })
+    for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
+      const query = new ServedQuery(progressTag(store.key), progressQuery(store), hasEndUsers)
+      this.#served.set(progressTag(store.key), { query, store: store.key })
+      this.#ofProgress.add(query)
+    }
   }
 
   /** Streams the frames of a new reader. */
@@ -133,16 +151,13 @@ export class LiveQueries {
     })
   }
 
-  /** Runs a call that writes, and lets the reader of its client report it. See `OwnCalls.run`. */
-  reporting<A, E, R>(
-    { headers }: Call,
-    handle: (onAttempt: Effect.Effect<void> | undefined) => Effect.Effect<A, E, R>
-  ): Effect.Effect<A, E, R> {
-    const call = liveCallOf(headers[liveHeader])
-    if (call === undefined) return handle(undefined)
-    return Effect.flatMap(
-      currentCaller,
-      ({ user }) => this.#readerOf(call.name, user)?.calls.run(call, handle) ?? handle(undefined)
+  /** Runs a call that writes. If it succeeds, the reader of its client reports it. */
+  reporting<A, E, R>({ headers }: Call, write: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    const named = liveCallOf(headers[liveHeader])
+    if (named === undefined) return write
+    return Effect.tap(
+      write,
+      Effect.map(currentCaller, ({ user }) => this.#readerOf(named.name, user)?.report(named.call))
     )
   }
 
@@ -167,17 +182,25 @@ export class LiveQueries {
     return {
       user,
       inTurn,
-      backlogs: this.#backlogs,
+      accountOf: (onEviction) => {
+        const ofConnection = Context.get(own, CurrentAccount)
+        if (ofConnection !== undefined) return { account: ofConnection, close: () => {} }
+        const account = new Account(this.#memory, "", onEviction)
+        account.assignTo(user, "")
+        return { account, close: () => account.close() }
+      },
       present,
       runJointly: (queries) => this.#jointRuns.run(queries, inTurn("live queries")),
-      checkOf: ({ name }) =>
-        caller._tag === "Administrator"
+      checkOf: (served) =>
+        caller._tag === "Administrator" ||
+        this.#ofProgress.has(served) ||
+        isGranted(caller, [{ kind: "function", name: served.name }])
           ? undefined
-          : Effect.catch(requireRights([{ kind: "function", name }]), this.#failForCaller),
+          : Effect.catch(requireRights([{ kind: "function", name: served.name }]), this.#failForCaller),
       admit: (wanted, follow) => {
         const served = this.#served.get(wanted.tag)
         const admitted =
-          served?.member.store?.key === store.key
+          served?.store === store.key
             ? this.#admitted(served, wanted, call, follow)
             : Effect.fail(outdated(wanted.tag.slice(0, 200), "the server has no such query"))
         return Effect.runForkWith(own as Context.Context<any>)(admitted)
@@ -190,7 +213,7 @@ export class LiveQueries {
           new SharedQuery(key, served, body, { ...common, personal: isAlone ? personal : undefined })
         this.#queries.set(key, query)
         query.followers.add(follower)
-        query.forgetFailure()
+        query.forgetIfInDoubt()
         return query
       },
       leave: (follower, query) => {
@@ -203,17 +226,21 @@ export class LiveQueries {
   }
 
   #admitted(
-    { member, query: served }: Served,
+    { query: served, signature: own }: Served,
     { payload, signature }: Wanted,
     call: Call,
     follow: Parameters<Surroundings["admit"]>[1]
   ) {
     const { label, name } = served
     const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
-    const decoded = Effect.andThen(requireFit(member, signature), served.bodyOf(payload))
-    const followed = Effect.flatMap(decoded, (body) => follow(served, body))
+    const decoded = Effect.andThen(requireFit({ name, signature: own }, signature), served.bodyOf(payload))
+    const followed = Effect.flatMap(decoded, (body) =>
+      Effect.flatMap(served.authorization?.bodyOf(payload) ?? Effect.undefined, (authorize) =>
+        follow(served, body, authorize)
+      )
+    )
     // A wrong payload is about the caller, so its error passes the redaction as a result.
-    const guarded = this.#guard.call(label, target, (_, __, permit) =>
+    const guarded = this.#guard.call(label, this.#ofProgress.has(served) ? undefined : target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
     )
     return guarded([payload, signature], call) as Effect.Effect<never, StoreError, any> // as `followed`

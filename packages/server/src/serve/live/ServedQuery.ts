@@ -37,6 +37,9 @@ export class ServedQuery {
   readonly label: string
   /** The name by which users have the right. */
   readonly name: string
+  readonly lifetimeMillis: number | undefined
+  /** The step `authorize`, as a query of its own. Any value admits the reader, and an error replaces the result. */
+  readonly authorization: ServedQuery | undefined
   readonly #query: QueryBody<unknown, unknown, unknown>
   readonly #decode: (json: string) => Effect.Effect<unknown, StoreError>
   readonly #valueText: Encoder
@@ -46,6 +49,7 @@ export class ServedQuery {
   constructor(tag: string, query: QueryBody<unknown, unknown, unknown>, hasEndUsers: boolean) {
     this.label = `${tag}.live`
     this.name = query.name
+    this.lifetimeMillis = query.lifetimeMillis
     this.#query = query
     const decode = Schema.decodeUnknownEffect(Schema.fromJsonString(checkedPayload(query.payload, true)))
     this.#decode = (json) =>
@@ -53,6 +57,9 @@ export class ServedQuery {
         onFailure: (error) => protocolError(this.label, error),
         onSuccess: (input) => refusalOf(this.name, input) ?? Effect.succeed(input)
       })
+    this.authorization =
+      query.authorize &&
+      new ServedQuery(tag, { ...query, success: Schema.Void, body: query.authorize, authorize: undefined }, hasEndUsers)
     this.#valueText = encoderOf("result", valueMark, query.success)
     const errorText = encoderOf("error", errorMark, failuresOf(query.error))
     const shown = redactErrors(this.label)

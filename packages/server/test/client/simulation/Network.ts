@@ -81,6 +81,8 @@ interface Port {
 }
 
 export class Network {
+  /** By the name of a host, the milliseconds that its link adds in each direction. */
+  readonly latencies = new Map<string, number>()
   readonly #world: World
   readonly #rates: Rates
   readonly #ports = new Map<string, Port>()
@@ -230,6 +232,7 @@ export class Network {
         world.note(`fault: delayed ${what}`, `${where}, by ${Math.round(millis)} ms`)
       }
     }
+    millis += this.latencies.get(from.place) ?? this.latencies.get(from.peer.place) ?? 0
     if (from.outgoing.push({ segment, dueMillis: sim.elapsedMillis + millis }) === 1) this.#awaitNext(from)
   }
 

@@ -1,0 +1,147 @@
+/** The memory that pages may take. `crowds.processes.test.ts` compares the estimates with a real heap. */
+import type { IncomingMessage } from "node:http"
+import { Effect, Exit, Layer } from "effect"
+import { expect, it } from "vitest"
+import { Store } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Sim } from "@weft/domain/testing/Sim"
+import { until } from "@weft/domain/testing/until"
+import { nobody } from "../../src/auth/needs.ts"
+import * as Login from "../../src/Login.ts"
+import { intakes } from "../../src/serve/limits/Intake.ts"
+import { Account, Memory } from "../../src/serve/limits/Memory.ts"
+import { ConnectionSlots } from "../../src/serve/net/ConnectionSlots.ts"
+import { visitorAddress } from "../../src/serve/net/visitorAddress.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { blog, fill, posts, remote, rights } from "../support/blog.ts"
+import { blogPage } from "../support/blogPage.ts"
+import { portOf, reasonOf } from "../support/endUsers.ts"
+import { greeds, visitGreedily } from "../support/greedy.ts"
+import { patient } from "../support/patient.ts"
+import { run } from "../support/served.ts"
+
+const login = Login.make({ authenticate: () => Effect.undefined, rights })
+
+const start = Effect.fnUntraced(function* (options: StoreServer.OptionsWithCollections) {
+  const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+  const locally = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
+  yield* locally(fill)
+  const server = StoreServer.layerWith(blog, { port: 0, login, failoverMillis: 120_000, ...patient, ...options })
+  return { port: portOf(yield* Layer.build(Layer.provide(server, backend))), locally }
+})
+
+const greedily = (...args: Parameters<typeof visitGreedily>) =>
+  Effect.acquireRelease(
+    Effect.promise(() => visitGreedily(...args)),
+    ({ socket }) => Effect.sync(() => socket.terminate())
+  )
+
+const connectionsOf: Readonly<Record<string, number>> = { "an unfinished line": 3, "idle connections": 110 }
+
+it.for(Object.entries(greeds))("a visitor with %s loses its connection, and others keep theirs", ([name, greed]) =>
+  run(
+    Effect.gen(function* () {
+      const { port } = yield* start({ maxClientBytes: 5e6, maxLiveBytes: 1e9 })
+      const page = yield* blogPage(port)
+      const visits = yield* Effect.replicateEffect(greedily(port, greed, 45), connectionsOf[name] ?? 1)
+      yield* Effect.promise(() => Promise.race(visits.map(({ closed }) => closed)))
+      expect([yield* page.like, yield* (yield* blogPage(port)).like, page.wasAway]).toEqual([1, 2, false])
+    })
+  )
+)
+
+it("only the queries beyond maxLiveBytes fail, also if they are shared or grow, and their bytes come back", () =>
+  run(
+    Effect.gen(function* () {
+      const { locally, port } = yield* start({ maxLiveBytes: 350_000, maxClientBytes: 3e6 })
+      const [page, other] = [yield* blogPage(port), yield* blogPage(port)]
+      const [three, two, one] = [17, 18, 19].map((from) => remote.posts.with({ from }))
+      yield* other.follow([three!])
+      for (let round = 0; round < 2; round++) {
+        const [fits, excess] = [yield* page.follow([two!, one!]), yield* page.follow([three!])]
+        expect(fits.exits.map(Exit.isSuccess)).toEqual([true, true])
+        expect(yield* reasonOf(excess.exits[0]!)).toMatchObject({ _tag: "LimitExceeded", limit: "maxLiveBytes" })
+        for (const { end } of [fits, excess]) end()
+        yield* page.like
+      }
+      yield* locally(posts.set(20, "x".repeat(50_000)))
+      yield* until(() => other.live.snapshot().get(three!)?._tag === "Failure")
+      expect([page.wasAway, other.wasAway]).toEqual([false, false])
+    })
+  ))
+
+it("the waits of one visitor don't use up the bytes of calls of the others", () =>
+  run(
+    Effect.gen(function* () {
+      const { port } = yield* start({ maxUserQueueBytes: 20_000 })
+      const queries = Array.from({ length: 20 }, (_, i) => remote.posts.with({ from: 100 + i }))
+      yield* (yield* blogPage(port)).follow(queries)
+      expect((yield* (yield* blogPage(port)).follow(queries.slice(0, 1))).exits).toEqual([Exit.succeed([])])
+    })
+  ))
+
+it("calls, queries and responses that have ended take no memory", () =>
+  run(
+    Effect.gen(function* () {
+      const page = yield* blogPage((yield* start({ maxClientBytes: 800_000 })).port)
+      for (let round = 0; round < 25; round++) {
+        const { end } = yield* page.follow([19, 20, 21].map((from) => remote.posts.with({ from })))
+        end()
+        yield* Effect.replicateEffect(page.like, 2)
+      }
+      expect(page.wasAway).toBe(false)
+    })
+  ))
+
+it("a flood of messages leaves turns of the event loop to other users and addresses", () => {
+  const sim = new Sim()
+  const [memory, intakeOf, order] = [new Memory({}), intakes(), [] as Array<string>]
+  const read = (user: string, address: string, count: number) => {
+    const account = new Account(memory, "", () => {})
+    account.assignTo(user, address)
+    const message = Effect.map(intakeOf(account), (leave) => {
+      order.push(address)
+      sim.elapsedMillis += 20
+      leave()
+    })
+    return Effect.replicateEffect(message, count)
+  }
+  const floods = Array.from({ length: 10 }, () => read(nobody, "flood", 10))
+  const all = Effect.all([...floods, read("ada", "ada", 1), read(nobody, "visitor", 1)], { concurrency: "unbounded" })
+  return sim.run(Effect.map(all, () => expect(order.slice(0, 4)).toEqual(["flood", "ada", "flood", "visitor"])))
+})
+
+it("a shared result counts once, the greediest user and address lose, and nothing stays behind", () => {
+  const [memory, shared, evicted] = [new Memory({ maxClientBytes: 100 }), { bytes: 20 }, [] as Array<string>]
+  const open = (user: string, address: string, bytes: number) => {
+    const account = new Account(memory, "", () => evicted.push(`${address} ${bytes}`))
+    account.assignTo(user, address)
+    account.add(bytes)
+    return account
+  }
+  const all = Array.from({ length: 10 }, (_, i) => open(nobody, `reader ${i}`, 0))
+  for (const reader of all) reader.replace(undefined, shared)
+  all.push(open("greedy", "home", 81), open("ada", "office", 45), ...[9, 10, 9, 8].map((n) => open(nobody, "many", n)))
+  expect([evicted, memory.total.bytes]).toEqual([["home 81", "many 10"], 91])
+  for (const account of all) account.close()
+  expect([memory.total.bytes, memory.total.parts.size]).toEqual([0, 0])
+})
+
+it("on a full server, the address with the most connections gives one up for a visitor or a user", () => {
+  const slots = new ConnectionSlots<string>(4)
+  for (const name of ["a1", "a2", "a3", "a4"]) slots.add(nobody, name, "a")
+  expect(slots.add(nobody, "a5", "a")).toBe("full")
+  expect(slots.add(nobody, "b1", "b")).toEqual({ user: nobody, connection: "a4" })
+  expect(slots.add("login:ada", "ada", "a")).toEqual({ user: nobody, connection: "a3" })
+  expect(slots.add(nobody, "b2", "b")).toBe("full")
+})
+
+it.for([
+  ["::ffff:192.0.2.1", "198.51.100.1", "192.0.2.1"],
+  ["10.0.0.1", "198.51.100.1, 192.0.2.1:4711, 10.0.0.2", "192.0.2.1"],
+  ["::1", "192.168.0.7", "192.168.0.7"],
+  ["2001:db8::5:6:7:8", undefined, "2001:db8:0:0"]
+])("a request from %s for %s is one of %s", ([remoteAddress, forwarded, expected]) => {
+  const request = { socket: { remoteAddress }, headers: { "x-forwarded-for": forwarded } }
+  expect(visitorAddress(request as unknown as IncomingMessage)).toBe(expected)
+})
