@@ -262,6 +262,7 @@ const accept = Effect.fnUntraced(function* (options: AllOptions, webSockets?: We
   const watchSocket = options.login && (yield* Effect.provideService(followDisconnects, Store, own))
   return yield* listen({ ...options, port, watchSocket, webSockets }, contextOf, () => ({
     isLate: isLate(),
+    ...(lost() !== undefined && { hasLostStore: true }),
     ...(failoverMillis !== undefined && { failoverMillis })
   }))
 })

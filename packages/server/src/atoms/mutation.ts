@@ -80,7 +80,7 @@ export const mutationAtom = <P, A, E>(
   })
   /** A write returns nothing, so it leaves its call here. */
   let lastCall: Fiber.Fiber<A, unknown>
-  const atom = Atom.writable(
+  const status = Atom.writable(
     (get) => get(state).calls.result,
     (context, payload: P) => {
       const { calls, registry } = context.get(state)
@@ -99,6 +99,8 @@ export const mutationAtom = <P, A, E>(
       lastCall = fiber
     }
   )
+  const notCalled: Result<A> = AsyncResult.initial()
+  const atom = Atom.withServerValue(status, () => notCalled)
   const awaited = <B>(run: (call: Effect.Effect<A, unknown>) => Promise<B>) =>
     Atom.readable(({ registry }) => (payload: P) => {
       registry.set(atom, payload)

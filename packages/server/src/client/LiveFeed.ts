@@ -1,16 +1,37 @@
 /** The live queries of a client in one store, and the stream that brings their results (`protocol/liveFrames.ts`). */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
+import { hasCode } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { applyPatch, type Change, type Frame, liveTag, maxHoldMillis, type Opening } from "../protocol/liveFrames.ts"
+import {
+  applyPatch,
+  type Change,
+  type Frame,
+  liveTag,
+  maxHoldMillis,
+  type Opening,
+  valueMark
+} from "../protocol/liveFrames.ts"
 import { textHash } from "../protocol/textHash.ts"
 import { randomName } from "./CallIds.ts"
 import type { Client } from "./calls.ts"
 import type { LiveQuery, Shown } from "./LiveTypes.ts"
 import { type SentMutation, SentMutations } from "./SentMutations.ts"
+
+/** A deploy must not blank a page. So a query that no longer fits keeps its last result, which is not current any more. */
+const shownAfter = (before: Shown | undefined, exit: Shown["exit"], isCurrent: boolean, text = valueMark): Shown => {
+  if (Exit.isSuccess(exit) || !hasCode(Cause.squash(exit.cause), "Outdated")) return { exit, isCurrent }
+  const keeps = before !== undefined && Exit.isSuccess(before.exit) && !isOfApplication(text)
+  return { exit: keeps ? before.exit : exit, isCurrent: isCurrent && !keeps, misfit: exit }
+}
+
+/** An error of the application that the client can't read may say that the user has lost a right. */
+const isOfApplication = (text: string): boolean =>
+  !text.startsWith(valueMark) && JSON.parse(text.slice(1))?.reason?.code !== "Outdated"
 
 export interface Entry {
   id: number
@@ -45,7 +66,7 @@ export class OwnCall {
   }
 }
 
-export interface Owner extends Pick<Client, "ask" | "fork" | "listen"> {
+export interface Owner extends Pick<Client, "ask" | "fork" | "listen" | "signatures"> {
   /** Makes a new snapshot, in which these calls have arrived. */
   readonly publish: (arrived: ReadonlyArray<OwnCall>) => void
 }
@@ -151,7 +172,7 @@ export class LiveFeed {
 
   /** No frame has come in time. The results lack a change, so the snapshot must not give them as present ones. */
   giveUp(call: OwnCall): void {
-    for (const entry of this.entries.values()) entry.shown &&= { exit: entry.shown.exit, isCurrent: false }
+    for (const entry of this.entries.values()) entry.shown &&= { ...entry.shown, isCurrent: false }
     this.#forget(call)
     this.#mutations.forgetFrame()
     this.#restart()
@@ -213,12 +234,19 @@ export class LiveFeed {
     const calls = [...this.#calls.values()].filter(({ isAnswered, knownTo }) => isAnswered && knownTo !== name)
     for (const entry of entries) entry.isTold = true
     for (const call of calls) call.knownTo = name
-    const added = entries.map(({ id, query: { "~request": request }, text }) => ({
-      id,
-      tag: request.tag,
-      payload: request.payload,
-      ...(text !== "" && { has: textHash(name, text) })
-    }))
+    const signed = new Set<string>()
+    const added = entries.map(({ id, query, text }) => {
+      const { payload, tag } = query["~request"]
+      const signature = signed.has(tag) ? undefined : this.#owner.signatures.textFor(tag)
+      signed.add(tag)
+      return {
+        id,
+        tag,
+        payload,
+        ...(signature !== undefined && { signature }),
+        ...(text !== "" && { has: textHash(name, text) })
+      }
+    })
     return { name, added, answered: calls.map(({ number }) => number) }
   }
 
@@ -278,9 +306,12 @@ export class LiveFeed {
       const entry = this.#byId.get(Number(id))
       if (entry === undefined) continue
       const text = patch.length === 0 ? entry.text : applyPatch(entry.text, patch)
-      const exit = text === entry.text ? entry.shown?.exit : entry.query["~request"].decode(text, entry.shown?.exit)
+      const exit =
+        text === entry.text
+          ? (entry.shown?.misfit ?? entry.shown?.exit)
+          : entry.query["~request"].decode(text, entry.shown?.exit)
       entry.text = text
-      entry.shown = exit && { exit, isCurrent: isCurrent === 1 }
+      entry.shown = exit && shownAfter(entry.shown, exit, isCurrent === 1, text)
     }
     const included = this.#mutations.compare(this.entries.get(this.#mutations.key)?.shown)
     const calls = numbers.flatMap((number) => this.#calls.get(number) ?? []).concat(included)
@@ -298,7 +329,7 @@ export class LiveFeed {
     for (const entry of this.entries.values()) {
       if (isRetryable && entry.shown !== undefined) continue
       entry.text = ""
-      entry.shown = { exit: Exit.fail(error), isCurrent: true }
+      entry.shown = shownAfter(entry.shown, Exit.fail(error), true)
     }
     this.#publish(isRetryable ? [] : this.#takeAnswered())
     return isRetryable

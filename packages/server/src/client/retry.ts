@@ -10,7 +10,15 @@ import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { make, StoreError } from "@weft/domain/StoreError"
 import { hasCode, isRefusedBy, isTransient, unavailable } from "@weft/domain/internal/errors"
 import { speaksOfOneCopy } from "../protocol/callId.ts"
-import { type ClockSkew, isClockSkew, isOutOfTurn, isTooEarly, type OutOfTurn } from "../protocol/protocolError.ts"
+import {
+  type ClockSkew,
+  defectOf,
+  isClockSkew,
+  isOutOfTurn,
+  isTooEarly,
+  isUnknownCall,
+  type OutOfTurn
+} from "../protocol/protocolError.ts"
 import type { Dated } from "./datedCalls.ts"
 import { isFinalRefusal } from "../protocol/introduction.ts"
 
@@ -127,6 +135,9 @@ export const untilAnswered = <A, E>(copy: Effect.Effect<A, E>, retries: Retries<
       refusal = refusalForNow(cause)
       // A test's clock is wrong, too, and would never end a backoff.
       if (dated?.corrects(Cause.squash(cause))) return next
+      // A server without this call can't look up what a lost copy has done.
+      if (isLost && !retries.waits && unknown !== undefined && isUnknownCall(defectOf(cause)?.defect))
+        return Effect.succeed(Effect.fail(unknown("the next server has no such call")))
       if (isTooEarly(Cause.squash(cause))) return again
       const leaving = hasLostStore(refusal) ? leave : undefined
       // A fault of one mutation would block its queue for ever.

@@ -66,10 +66,18 @@ export const layerRemoteOf = (
     Remote,
     Effect.suspend(() => {
       const { group, served } = plan()
-      const routes = served.flatMap(([tag, { name, store, table }]) =>
+      const routes = served.flatMap(([tag, { name, signature, store, table }]) =>
         Object.entries(table).map(([operation, { isUpkeep = false, mode, runs }]) => {
           const isTransaction = store !== undefined && runs === undefined
-          const route = { mode, isUpkeep, isTransaction, store: store?.key, member: `${store?.key} ${name}` }
+          const route = {
+            mode,
+            isUpkeep,
+            isTransaction,
+            store: store?.key,
+            member: `${store?.key} ${name}`,
+            tag,
+            signature
+          }
           return [`${tag}.${operation}`, route] as const
         })
       )

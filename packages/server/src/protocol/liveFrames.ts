@@ -24,6 +24,8 @@ const Wanted = Schema.Struct({
   id: Schema.Int,
   tag: Schema.String,
   payload: Schema.String,
+  /** As `signatureHeader`. It also applies to the later queries of its message that have this tag. */
+  signature: Schema.optionalKey(Schema.String),
   /** The `textHash` of a result from an earlier stream, salted by the name of this one. The server does not send it again. */
   has: Schema.optionalKey(Schema.String.check(Schema.isMaxLength(64)))
 })

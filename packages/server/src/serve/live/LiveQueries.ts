@@ -6,12 +6,21 @@ import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import { requireRights } from "../../auth/permitted.ts"
 import { Caller, callerOf, currentCaller, isGranted } from "../../auth/Caller.ts"
+import type { Member } from "../../collections/Kind.ts"
 import type { Plan } from "../../collections/plan.ts"
-import { type Change, type Frame, liveCallOf, liveHeader, type Opening } from "../../protocol/liveFrames.ts"
+import {
+  type Change,
+  type Frame,
+  liveCallOf,
+  liveHeader,
+  type Opening,
+  type Wanted
+} from "../../protocol/liveFrames.ts"
 import { progressTag } from "../../protocol/mutations.ts"
-import { protocolError } from "../../protocol/protocolError.ts"
 import { pusher } from "../../protocol/pushes.ts"
+import { outdated } from "../../protocol/signatures.ts"
 import type { Call, Guards } from "../calls/middleware.ts"
+import { requireFit } from "../calls/verdicts.ts"
 import { progressQuery } from "../calls/Mutation.ts"
 import { Account, CurrentAccount, type Memory } from "../limits/Memory.ts"
 import { Upgraded } from "../net/Upgraded.ts"
@@ -59,11 +68,24 @@ const presentOf =
     )
   }
 
+/** Gives each query of a message the signature that the client has sent once for its tag. */
+const withSignatures = <M extends Change | Opening>(message: M): M => {
+  const byTag = new Map<string, Pick<Wanted, "signature">>()
+  for (const { signature, tag } of message.added) if (signature !== undefined) byTag.set(tag, { signature })
+  return { ...message, added: message.added.map((wanted) => ({ ...wanted, ...byTag.get(wanted.tag) })) }
+}
+
+interface Served {
+  readonly query: ServedQuery
+  readonly store: string
+  readonly signature?: Member["signature"]
+}
+
 export class LiveQueries {
   readonly #guard: Guards
   /** That of the handlers' Layer. It has nothing of any reader, and no caller. */
   readonly #context: Context.Context<never>
-  readonly #served = new Map<string, { readonly query: ServedQuery; readonly store: string }>()
+  readonly #served = new Map<string, Served>()
   /** The queries of the progress of mutations. They need no right, because a user reaches only its own entries. */
   readonly #ofProgress = new Set<ServedQuery>()
   readonly #readers = new Map<string, Reader>()
@@ -85,9 +107,9 @@ export class LiveQueries {
     this.#memory = memory
     this.#guard = guard
     this.#context = Context.omit(Caller)(context)
-    for (const [tag, { query, store }] of members)
+    for (const [tag, { query, signature, store }] of members)
       if (query !== undefined)
-        this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), store: store!.key })
+        this.#served.set(tag, { query: new ServedQuery(tag, query, hasEndUsers), signature, store: store!.key })
     for (const store of new Set(members.flatMap(([, member]) => member.store ?? []))) {
       const query = new ServedQuery(progressTag(store.key), progressQuery(store), hasEndUsers)
       this.#served.set(progressTag(store.key), { query, store: store.key })
@@ -99,7 +121,7 @@ export class LiveQueries {
   open(store: StoreKey<any>, opening: Opening, call: Call): Stream.Stream<Frame, StoreError> {
     const start = Effect.contextWith((context: Context.Context<never>) =>
       Effect.sync(() => {
-        const reader = new Reader(opening, this.#surroundingsOf(store, call, context))
+        const reader = new Reader(withSignatures(opening), this.#surroundingsOf(store, call, context))
         this.#readers.set(opening.name, reader)
         return reader
       })
@@ -124,7 +146,7 @@ export class LiveQueries {
   change(change: Change): Effect.Effect<boolean> {
     return Effect.map(currentCaller, ({ user }) => {
       const reader = this.#readerOf(change.name, user)
-      reader?.change(change)
+      reader?.change(withSignatures(change))
       return reader !== undefined
     })
   }
@@ -175,12 +197,12 @@ export class LiveQueries {
         isGranted(caller, [{ kind: "function", name: served.name }])
           ? undefined
           : Effect.catch(requireRights([{ kind: "function", name: served.name }]), this.#failForCaller),
-      admit: ({ payload, tag }, follow) => {
-        const served = this.#served.get(tag)
+      admit: (wanted, follow) => {
+        const served = this.#served.get(wanted.tag)
         const admitted =
           served?.store === store.key
-            ? this.#admitted(served.query, payload, call, follow)
-            : Effect.fail(protocolError(`${tag.slice(0, 200)}.live`, "the server has no such query"))
+            ? this.#admitted(served, wanted, call, follow)
+            : Effect.fail(outdated(wanted.tag.slice(0, 200), "the server has no such query"))
         return Effect.runForkWith(own as Context.Context<any>)(admitted)
       },
       join: (follower, name, served, body, isPersonal) => {
@@ -203,10 +225,16 @@ export class LiveQueries {
     }
   }
 
-  #admitted(served: ServedQuery, payload: string, call: Call, follow: Parameters<Surroundings["admit"]>[1]) {
+  #admitted(
+    { query: served, signature: own }: Served,
+    { payload, signature }: Wanted,
+    call: Call,
+    follow: Parameters<Surroundings["admit"]>[1]
+  ) {
     const { label, name } = served
     const target = { kind: "function", name, call: label, isWrite: false, store: undefined, waits: true } as const
-    const followed = Effect.flatMap(served.bodyOf(payload), (body) =>
+    const decoded = Effect.andThen(requireFit({ name, signature: own }, signature), served.bodyOf(payload))
+    const followed = Effect.flatMap(decoded, (body) =>
       Effect.flatMap(served.authorization?.bodyOf(payload) ?? Effect.undefined, (authorize) =>
         follow(served, body, authorize)
       )
@@ -215,6 +243,6 @@ export class LiveQueries {
     const guarded = this.#guard.call(label, this.#ofProgress.has(served) ? undefined : target, (_, __, permit) =>
       permit(Effect.flip(followed)).pipe(Effect.catch(this.#failForCaller), Effect.flatMap(Effect.fail))
     )
-    return guarded(payload, call) as Effect.Effect<never, StoreError, any> // as `followed`
+    return guarded([payload, signature], call) as Effect.Effect<never, StoreError, any> // as `followed`
   }
 }
