@@ -71,7 +71,8 @@ export class SentMutations<Call> {
   /** Called after each frame, with its result of the query. Returns the mutations that it includes. */
   compare(shown: Shown | undefined): ReadonlyArray<Call> {
     if (this.#sent.size === 0) return []
-    this.#isRefused = shown?.exit._tag === "Failure"
+    // A query that is asked for again keeps its earlier failure until it has loaded.
+    this.#isRefused = shown?.isCurrent === true && Exit.isFailure(shown.exit)
     if (shown?.isCurrent !== true || Exit.isFailure(shown.exit)) {
       for (const call of this.#sent.keys()) this.#uncertain.add(call)
       return []
