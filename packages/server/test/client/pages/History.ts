@@ -46,7 +46,8 @@ class History implements Stage {
     this.cluster = new Cluster(world, this.network, {
       users: [],
       recentCommits: 16_384,
-      faultRate: plan.storeFaultRate, hasReplicas: plan.hasReplicas
+      faultRate: plan.storeFaultRate,
+      hasReplicas: plan.hasReplicas
     })
     this.conditions = { delays: new Map(), loginMillis: plan.loginMillis, isLoginDown: false, runs: [] }
   }
@@ -158,9 +159,10 @@ class History implements Stage {
     for (let millis = 20; ; millis *= 1.25) {
       yield* Effect.sleep(millis / 4)
       const found = [...unsettled(this.ledger)]
-      for (const { connection, host, pending, visit } of this.#pages.values()) {
-        const mayBeOutdated = this.ledger.releases.has("old") && connection === "outdated"
-        if (connection !== "connected" && !mayBeOutdated) found.push(`${host.name} is ${connection}`)
+      for (const [i, { connection, host, pending, visit }] of this.#pages) {
+        const isNewer = this.#plan.pages[i]!.release === "new" && [...this.#releases.values()].includes("old")
+        if (connection !== "connected" && !(connection === "outdated" && isNewer))
+          found.push(`${host.name} is ${connection}`)
         if (pending !== visit.calls.filter(({ ended }) => ended === undefined).length)
           found.push(`${host.name} says that ${pending} mutations wait`)
       }

@@ -50,6 +50,8 @@ export interface Screen extends Moment {
 export interface Visit {
   readonly page: string
   readonly user: string
+  /** How far the clock of the page is ahead. */
+  readonly aheadMillis: number
   readonly calls: Array<Call>
   readonly screens: Array<Screen>
   ended?: Moment

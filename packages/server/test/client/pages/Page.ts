@@ -159,7 +159,7 @@ export class Page {
   }
 
   #beginVisit(): void {
-    this.visit = { page: this.host.name, user: this.cookie, calls: [], screens: [] }
+    this.visit = { page: this.host.name, user: this.cookie, aheadMillis: this.host.aheadMillis, calls: [], screens: [] }
     this.#around.ledger.visits.push(this.visit)
   }
 

@@ -30,6 +30,9 @@ const versionsOf = (ledger: Ledger): Versions => {
 
 const includes = ({ edits }: State, { payload }: Call) => edits.some(({ op }) => op === payload.op)
 
+const hasUpdate = ({ isOptimistic, name }: Call, { view }: Shown) =>
+  isOptimistic && updatedBy[name].includes(view.query)
+
 const isSameRow = (a: Row, b: Row | undefined) => a.key === b?.key && a.text === b.text
 
 const mayRead = (state: State, user: string, { query, team }: Shown["view"]) =>
@@ -52,15 +55,19 @@ const wrongUpdates = (state: State, { calls }: Visit, { results, tick }: Screen)
     return call.ended!.tick > tick && current.some(({ updates }) => updates.includes(call.payload.op))
   })
   for (const shown of current) {
-    const updating = later.filter(
-      ({ isOptimistic, name }) => isOptimistic && updatedBy[name].includes(shown.view.query)
-    )
-    const ops = updating.map(({ payload }) => payload.op)
+    const ops = later.filter((call) => hasUpdate(call, shown)).map(({ payload }) => payload.op)
     if (ops.join() !== shown.updates.join()) return `${textOf(shown)} must have the updates [${ops.join(" ")}]`
   }
   const missing = later.find(({ ended }) => ended !== undefined && ended.tick < tick)
   return missing && current.length > 0 ? `it lacks ${missing.payload.op}, which has returned` : undefined
 }
+
+/** A result that is not current may have a version of its own. Each call that succeeds is either in it, or on top of it. */
+const explainsOlder = (state: State, { calls, user }: Visit, { tick }: Screen, shown: Shown): boolean =>
+  holds(state, user, shown) &&
+  calls
+    .filter((call) => call.began.tick < tick && typeof call.outcome === "number" && hasUpdate(call, shown))
+    .every((call) => includes(state, call) !== shown.updates.includes(call.payload.op))
 
 /** Also a result that is not current has only rows that existed by a time at which its user was a member. */
 const leakedRow = (past: Versions, user: string, { rows, view }: Shown): Row | undefined => {
@@ -100,13 +107,12 @@ function* checkScreens(versions: Versions, visit: Visit): Generator<string> {
       if (leaked) yield `privacy: ${where} shows ${user} the row ${leaked.key}=${leaked.text}`
       if (shown.updates.some((op) => !visit.calls.some(({ payload }) => payload.op === op)))
         yield `privacy: ${where} shows ${user} an update of another user`
-      if (!shown.isCurrent && shown.rows !== undefined) { // EXTRA
-        const fit = past.filter((state) => holds(state, user, shown))
-        const own = visit.calls.filter((c) => c.began.tick < screen.tick && typeof c.outcome === "number" && c.isOptimistic && updatedBy[c.name].includes(shown.view.query))
-        if (fit.length === 0) yield `xmixed: ${where}`
-        else if (fit.every((s) => own.some((c) => includes(s, c) && shown.updates.includes(c.payload.op)))) yield `xtwice: ${where} ${shown.view.query === "tasks"}`
-        else if (before?.rows && fit.every((s) => own.some((c) => !includes(s, c) && !shown.updates.includes(c.payload.op)))) yield `xundone: ${where} ${shown.view.query === "tasks"}`
-      }
+      if (
+        !shown.isCurrent &&
+        shown.rows !== undefined &&
+        !past.some((state) => explainsOlder(state, visit, screen, shown))
+      )
+        yield `older result: ${where} has ${textOf(shown)}, which lacks an edit or has it twice`
       const lost = lostRow(past.slice(oldestOf.get(shown.view)), user, before, shown)
       if (lost) yield `list: ${where} has lost the row ${lost.key}, which is still in the query`
       if (shown.error !== undefined && !mayFail(visit, before, shown.error))
@@ -131,7 +137,9 @@ const isJustified = (ledger: Ledger, visit: Visit, { began, ended, name, outcome
   if (outcome === "ServerDefect") return name === "crash"
   if (outcome === "SchemaMismatch") return ledger.releases.has("old") && (name === "pin" || "isPrivate" in payload)
   if (outcome === "Unauthenticated") return visit.hadOtherCookie === true
-  if (outcome === "CommitUnknown" && ended!.millis - began.millis >= expiryMillis) return true
+  // Until a server has told its time, a page dates its calls by its own clock.
+  const ageMillis = ended!.millis - began.millis + Math.max(0, -visit.aheadMillis)
+  if (outcome === "CommitUnknown" && ageMillis >= expiryMillis) return true
   // A server that lacks the function can't look up what has become of an earlier copy.
   if (outcome === "CommitUnknown" && name === "pin" && ledger.releases.has("old")) return true
   if (["Closed", "CommitUnknown", "interrupted"].includes(String(outcome)))

@@ -92,7 +92,10 @@ const delays = [30, 600, 1100, 2500]
 
 const ofLoad = {
   "slow query": ({ conditions }, { choose, lasts, page }) =>
-    during(lasts, replace(conditions.delays, page.visit.screens.at(-1)!.results[0]?.view.query ?? "tasks", choose(delays))),
+    during(
+      lasts,
+      replace(conditions.delays, page.visit.screens.at(-1)!.results[0]?.view.query ?? "tasks", choose(delays))
+    ),
   "slow authorization": ({ conditions }, { choose, lasts }) =>
     during(lasts, replace(conditions.delays, "authorize", choose(delays))),
   "slow function": ({ conditions }, { choose, lasts }) =>
@@ -100,7 +103,9 @@ const ofLoad = {
   "store unreachable": ({ network }, { lasts }) => during(lasts, () => network.partition(isolate("store"))),
   // The page goes on at the server whose reads lag, half of the time.
   "replica of the store lags": ({ cluster, network }, { lasts, page, server }) =>
-    during(Effect.all([lasts, Effect.sync(() => network.cut(page.host)), lasts]), () => cluster.lag(server === "s1" ? "s2" : "s1")),
+    during(Effect.all([lasts, Effect.sync(() => network.cut(page.host)), lasts]), () =>
+      cluster.lag(server === "s1" ? "s2" : "s1")
+    ),
   // Another client of the same user fills a lane of the server.
   overload: ({ network, world }, { choose, millis, page, server }) => {
     const { longRead, longWrite } = Api.remote(apis.old)

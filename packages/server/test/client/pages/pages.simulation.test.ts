@@ -20,7 +20,7 @@ const mustOccur = Object.entries({
   fault: [...faultNames, "for more than 30 s", "lost request", "lost response"],
   call: ["ok", "Missing", "NotMember", "ServerDefect", "SchemaMismatch", "Closed", "CommitUnknown"],
   result: ["current", "not current", "with several updates", "NotMember"],
-  connection: ["reconnecting", "denied"]
+  connection: ["reconnecting", "denied", "outdated", "unavailable"]
 }).flatMap(([prefix, names]) => names.map((name) => `${prefix}: ${name}`))
 
 const lawOf = (violation: string) => violation.split(":")[0]
