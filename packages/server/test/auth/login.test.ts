@@ -168,6 +168,7 @@ describe("a login", () => {
         const ada = { user: "ada", expiresAtMillis: Number.POSITIVE_INFINITY }
         const results: Array<Effect.Effect<Login.Identity, unknown, Store>> = [
           Effect.die("a bug"),
+          Effect.tryPromise(() => Promise.reject(new TypeError("fetch failed"))),
           Effect.fail(unavailable("no store")),
           Effect.succeed({ ...ada, user: undefined as never }),
           Effect.succeed({ ...ada, user: "" }),

@@ -8,7 +8,7 @@ import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import type { InTurn } from "@weft/domain/internal"
-import { limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import { limitExceeded, overloaded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import {
   type Change,
@@ -16,10 +16,14 @@ import {
   maxLiveQueries,
   type Opening,
   type Update,
+  valueMark,
   type Wanted
 } from "../../protocol/liveFrames.ts"
+import { textHash } from "../../protocol/textHash.ts"
+import { Intake } from "../limits/Intake.ts"
+import type { Account } from "../limits/Memory.ts"
 import { agree, type Agreement } from "./agreement.ts"
-import type { Backlogs, Holder } from "./Backlogs.ts"
+import { KeptResult } from "./KeptResult.ts"
 import type { ResultText } from "./ResultText.ts"
 import { failureText, type Outcome, type ServedQuery } from "./ServedQuery.ts"
 import type { Follower, Result, SharedQuery } from "./SharedQuery.ts"
@@ -30,11 +34,12 @@ type Body = Effect.Effect<Outcome, StoreError, any>
 export interface Surroundings {
   readonly user: string | undefined
   readonly inTurn: (label: string) => InTurn
-  readonly backlogs: Backlogs
+  /** Returns the account of the connection, or else a new one. */
+  readonly accountOf: (onEviction: () => void) => { readonly account: Account; readonly close: () => void }
   /** Runs `follow` in a fiber of its own, for as long as the user has the right. It counts as a call that waits. */
   readonly admit: (
     wanted: Wanted,
-    follow: (served: ServedQuery, body: Body) => Effect.Effect<never>
+    follow: (served: ServedQuery, body: Body, authorize: Body | undefined) => Effect.Effect<never>
   ) => Fiber.Fiber<never, StoreError>
   /** Returns the query with a key. `isPersonal`: it is to run for this reader alone. */
   readonly join: (follower: Follower, key: string, served: ServedQuery, body: Body, isPersonal: boolean) => SharedQuery
@@ -51,21 +56,32 @@ class Subscription implements Follower {
   readonly user: string | undefined
   readonly inTurn: Follower["inTurn"]
   readonly wake: () => void
-  /** Opens when there is a `query` or a `refusal`. */
+  /** Opens when there is a `query`, an `authorization` or a `refusal`. */
   readonly admitted = Latch.makeUnsafe()
   fiber: Fiber.Fiber<unknown, unknown> | undefined
+  /** A reader that `authorization` refuses has none, so it causes no runs. */
   query: SharedQuery | undefined
-  /** Replaces `query` by one that runs for this reader alone. */
-  runAlone: (() => void) | undefined
+  /** The step `authorize` of the query, which runs for this reader alone. */
+  authorization: SharedQuery | undefined
+  /** Sets `query`. If it has one, which has asked for the identity, the new one runs for this reader alone. */
+  join: (() => void) | undefined
   refusal: StoreError | undefined
   /** What the client has, and whether it takes that for the result at the version of its last frame. */
   text: ResultText | undefined
   isCurrent: boolean | undefined
   /** The client must not get a result that is older. */
   minVersion: number | undefined
+  /** Tells whether the client has a text from an earlier stream. */
+  isKnown: ((text: ResultText) => boolean) | undefined
+  /** Asks for its admission. `undefined` once it has. */
+  start: (() => void) | undefined
+  readonly kept: KeptResult
+  readonly keep: Follower["keep"]
 
-  constructor(id: number, { inTurn, user }: Surroundings, wake: () => void) {
+  constructor(id: number, { inTurn, user }: Surroundings, wake: () => void, kept: KeptResult, keep: Follower["keep"]) {
     this.id = id
+    this.kept = kept
+    this.keep = keep
     this.user = user
     this.inTurn = inTurn
     this.wake = wake
@@ -74,25 +90,52 @@ class Subscription implements Follower {
   /** Returns what the client must learn, if anything. */
   update(text: ResultText | undefined, isCurrent: boolean): Update | undefined {
     const earlier = this.text
-    const isSame = text === undefined || text.equals(earlier)
-    if (isSame && isCurrent === this.isCurrent) return undefined
+    const isSame = text === undefined || (earlier === undefined ? this.isKnown?.(text) === true : text.equals(earlier))
     this.text = text ?? earlier
+    this.kept.setSent(this.text)
+    if (isSame && isCurrent === this.isCurrent) return undefined
     this.isCurrent = isCurrent
     return isSame ? [this.id, Number(isCurrent)] : [this.id, Number(isCurrent), ...text.patchFrom(earlier)]
   }
 
-  updateBy({ behind, results, version }: Agreement): Update | undefined {
-    const result = results.get(this.query!)
+  /** Whether the newest result of `authorization` admits the reader. It may be behind. */
+  isAuthorized({ results }: Agreement): boolean {
+    return this.authorization !== undefined && results.get(this.authorization)?.text?.mark === valueMark
+  }
+
+  mustJoin(agreement: Agreement): boolean {
+    return this.query?.readsIdentity ?? this.isAuthorized(agreement)
+  }
+
+  /** Returns the query whose result the client may have, if any. */
+  sourceIn(agreement: Agreement): SharedQuery | undefined {
+    const { authorization, query } = this
+    if (authorization === undefined) return query
+    if (!this.isAuthorized(agreement)) return authorization
+    const { behind, results } = agreement
+    // The result of a late run may be from before the reader was admitted.
+    const isTooOld = (results.get(query!)?.until ?? -1) < results.get(authorization)!.from
+    return isTooOld || behind.includes(authorization) ? undefined : query
+  }
+
+  updateBy(agreement: Agreement): Update | undefined {
+    if (this.query === undefined && this.authorization === undefined) return undefined
+    const { behind, results, version } = agreement
+    const source = this.sourceIn(agreement)
+    const result = source && results.get(source)
     const minVersion = (this.minVersion ??= version)
     if (result === undefined) return this.update(undefined, false)
-    const holds = !behind.includes(this.query!)
+    const holds = !behind.includes(source!)
     if (!holds && result.until < minVersion) return this.update(undefined, false)
     this.minVersion = holds ? version : result.until
     return this.update(result.text, holds && result.text !== undefined)
   }
 }
 
-export class Reader implements Holder {
+/** What a call takes in memory until a frame has reported it. */
+const reportBytes = 32
+
+export class Reader {
   readonly #around: Surroundings
   readonly #subscriptions = new Map<number, Subscription>()
   /** Open if the client may need a frame. */
@@ -105,13 +148,16 @@ export class Reader implements Holder {
   /** The writes of the client that the next frame reports. */
   readonly #answered: Array<number> = []
   #failure: StoreError | undefined
-  /** The refused queries that the client has not heard of. */
-  #refusals = 0
-  /** What `Backlogs` knows. */
+  readonly #name: string
+  readonly #memory: ReturnType<Surroundings["accountOf"]>
+  /** The unreported calls that the account has. */
   #backlog = 0
 
   constructor(opening: Opening, around: Surroundings) {
     this.#around = around
+    this.#name = opening.name
+    // An eviction may come in the middle of a frame.
+    this.#memory = around.accountOf(() => queueMicrotask(() => this.#end(evicted(this.#memory.account))))
     this.#clientVersion = opening.minVersion
     this.change({ ...opening, removed: [] })
   }
@@ -136,13 +182,8 @@ export class Reader implements Holder {
 
   #countBacklog(): void {
     if (this.#failure !== undefined) this.#answered.length = 0
-    const items = this.#refusals + this.#answered.length
-    if (items !== this.#backlog) this.#around.backlogs.set(this, (this.#backlog = items))
-  }
-
-  /** The client then opens its stream again. */
-  endForBacklog(): void {
-    this.#end(unavailable("The client reads no live queries"))
+    this.#memory.account.add(reportBytes * (this.#answered.length - this.#backlog))
+    this.#backlog = this.#answered.length
   }
 
   #end(failure: StoreError): void {
@@ -157,11 +198,11 @@ export class Reader implements Holder {
     if (this.#subscriptions.size + added.length > maxLiveQueries) this.#end(tooManyQueries())
     if (this.#failure !== undefined) return
     // One frame must answer the whole change, and a frame can begin as soon as anything wakes this reader.
-    const starts = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
+    const news = added.flatMap((wanted) => (this.#subscriptions.has(wanted.id) ? [] : [this.#add(wanted)]))
     this.#answered.push(...answered)
     this.#isAfterOthers ||= answered.length > 0
     this.#needsPresent ||= added.length + answered.length > 0
-    for (const start of starts) start()
+    for (const { start } of news.slice(0, startsPerTurn)) start?.()
     if (this.#needsPresent) this.#catchUp()
   }
 
@@ -169,42 +210,68 @@ export class Reader implements Holder {
     this.#failure ??= unavailable("The stream of live queries has ended")
     for (const id of this.#subscriptions.keys()) this.#remove(id)
     this.#countBacklog()
+    this.#memory.close()
   }
 
   #remove(id: number): void {
     const subscription = this.#subscriptions.get(id)
     if (subscription === undefined) return
     this.#subscriptions.delete(id)
-    if (subscription.refusal !== undefined) this.#refusals--
     this.#leave(subscription)
+    subscription.kept.release()
     subscription.fiber?.interruptUnsafe()
     subscription.admitted.openUnsafe()
   }
 
   #leave(subscription: Subscription): void {
+    const { authorization } = subscription
+    subscription.authorization = undefined
+    subscription.kept.drop(authorization)
+    this.#leaveQuery(subscription)
+    if (authorization !== undefined) this.#around.leave(subscription, authorization)
+  }
+
+  #leaveQuery(subscription: Subscription): void {
     const { query } = subscription
     subscription.query = undefined
+    subscription.kept.drop(query)
     if (query !== undefined) this.#around.leave(subscription, query)
   }
 
-  /** Returns the function that starts the subscription. */
-  #add(wanted: Wanted): () => void {
-    const subscription = new Subscription(wanted.id, this.#around, this.#wake)
+  #add(wanted: Wanted): Subscription {
+    const { account } = this.#memory
+    const kept = new KeptResult(account, wanted)
+    const keep = (query: SharedQuery) => {
+      const refusal = kept.setNewest(query)
+      if (refusal !== undefined) this.#refuse(subscription, refusal)
+    }
+    const subscription = new Subscription(wanted.id, this.#around, this.#wake, kept, keep)
+    if (wanted.has !== undefined) subscription.isKnown = ({ text }) => textHash(this.#name, text) === wanted.has
     this.#subscriptions.set(wanted.id, subscription)
     const isWanted = () => this.#subscriptions.get(wanted.id) === subscription
-    const follow = (served: ServedQuery, body: Body) => {
+    const follow = (served: ServedQuery, body: Body, authorize: Body | undefined) => {
       const key = JSON.stringify([wanted.tag, wanted.payload])
-      const join = (isPersonal: boolean) => this.#around.join(subscription, key, served, body, isPersonal)
       if (!isWanted()) return Effect.never
-      subscription.query = join(false)
-      subscription.runAlone = () => {
-        this.#leave(subscription)
-        subscription.query = join(true)
+      subscription.join = () => {
+        const isPersonal = subscription.query !== undefined
+        this.#leaveQuery(subscription)
+        if (isWanted()) subscription.query = this.#around.join(subscription, key, served, body, isPersonal)
+        if (subscription.query !== undefined) keep(subscription.query)
       }
+      if (authorize === undefined) subscription.join()
+      else
+        subscription.authorization = this.#around.join(
+          subscription,
+          `authorize ${key}`,
+          served.authorization!,
+          authorize,
+          true
+        )
       return Effect.andThen(subscription.admitted.open, Effect.never)
     }
-    return () => {
-      if (!isWanted()) return
+    subscription.start = () => {
+      subscription.start = undefined
+      if (!isWanted() || account.isClosed) return
       subscription.fiber = this.#around.admit(wanted, follow)
       subscription.fiber.addObserver((exit) => {
         if (!isWanted()) return
@@ -212,6 +279,7 @@ export class Reader implements Holder {
         this.#refuse(subscription, error ?? unavailable("The server has interrupted a live query"))
       })
     }
+    return subscription
   }
 
   /** An outage ends the stream instead, so that the client tries again, perhaps at another server. */
@@ -219,10 +287,8 @@ export class Reader implements Holder {
     if (error.reason._tag === "Unavailable" || error.reason._tag === "Closed") return this.#end(error)
     if (subscription.refusal !== undefined || this.#subscriptions.get(subscription.id) !== subscription) return
     subscription.refusal = error
-    this.#refusals++
     this.#leave(subscription)
     subscription.admitted.openUnsafe()
-    this.#countBacklog()
     this.#wake()
   }
 
@@ -244,23 +310,23 @@ export class Reader implements Holder {
       calls = calls.concat(this.#answered.splice(0))
       const subscriptions = [...this.#subscriptions.values()]
       if (this.#needsPresent) yield* this.#readPresent()
+      if (subscriptions.some(({ start }) => start !== undefined)) yield* startInTurns(subscriptions)
       for (const { admitted } of subscriptions) if (!admitted.isOpen()) yield* admitted.await
       const agreement = yield* agree(queriesOf(subscriptions), this.#version, this.#around.runJointly)
       this.#version = agreement.version
       if (agreement.isOutdated) this.#wake()
-      const alone = subscriptions.filter(({ query }) => query?.readsIdentity === true)
-      for (const subscription of alone) subscription.runAlone!()
-      if (alone.length > 0) continue
+      const joining = subscriptions.filter((subscription) => subscription.mustJoin(agreement))
+      for (const subscription of joining) subscription.join!()
+      if (joining.length > 0) continue
       for (const check of this.#checksOf(subscriptions, agreement)) yield* check
       if (this.#failure !== undefined) return yield* this.#failure
       const updates: Array<Update> = []
       for (const subscription of subscriptions) {
-        const { id, query, refusal } = subscription
+        const { authorization, id, refusal } = subscription
+        if (authorization !== undefined && !subscription.isAuthorized(agreement)) this.#leaveQuery(subscription)
         if (refusal !== undefined) this.#remove(id)
         const update =
-          refusal === undefined
-            ? query && subscription.updateBy(agreement)
-            : [id, 1, (yield* failureText(refusal)).text]
+          refusal === undefined ? subscription.updateBy(agreement) : [id, 1, (yield* failureText(refusal)).text]
         if (update !== undefined) updates.push(update)
       }
       this.#countBacklog()
@@ -275,11 +341,14 @@ export class Reader implements Holder {
   }
 
   /** The user may have lost a right with the commit that has changed a result. So the check follows the run. */
-  #checksOf(subscriptions: ReadonlyArray<Subscription>, { results }: Agreement): ReadonlyArray<Effect.Effect<void>> {
+  #checksOf(subscriptions: ReadonlyArray<Subscription>, agreement: Agreement): ReadonlyArray<Effect.Effect<void>> {
     const checks: Array<Effect.Effect<void>> = []
     for (const subscription of subscriptions) {
-      const { query, text } = subscription
-      const check = query && results.get(query)?.text !== text ? this.#around.checkOf(query.served) : undefined
+      const query = subscription.sourceIn(agreement)
+      const check =
+        query && agreement.results.get(query)?.text !== subscription.text
+          ? this.#around.checkOf(query.served)
+          : undefined
       if (check !== undefined)
         checks.push(Effect.catch(check, (error) => Effect.sync(() => this.#refuse(subscription, error))))
     }
@@ -287,11 +356,37 @@ export class Reader implements Holder {
   }
 }
 
+const startsPerTurn = 32
+
+/** One message may add thousands of queries. Starting them all at once would block the server for a second. */
+function* startInTurns(subscriptions: ReadonlyArray<Subscription>): Effect.fn.Return<void> {
+  const intake = yield* Intake
+  const waiting = subscriptions.filter(({ start }) => start !== undefined)
+  while (waiting.length > 0) {
+    const leave = intake && (yield* intake)
+    for (const subscription of waiting.splice(0, startsPerTurn)) {
+      subscription.start?.()
+      void (subscription.query ?? subscription.authorization)?.refresh()
+    }
+    leave?.()
+  }
+}
+
 const queriesOf = (subscriptions: ReadonlyArray<Subscription>): ReadonlySet<SharedQuery> => {
   const queries = new Set<SharedQuery>()
-  for (const { query } of subscriptions) if (query !== undefined) queries.add(query)
+  for (const { authorization, query } of subscriptions) {
+    if (authorization !== undefined) queries.add(authorization)
+    if (query !== undefined) queries.add(query)
+  }
   return queries
 }
+
+/** The client then opens its stream again. */
+const evicted = ({ memory }: Account): StoreError =>
+  overloaded(
+    "The live queries of all clients take too much memory (maxClientBytes), and this client had the most. Its stream has ended. Follow fewer queries, or raise maxClientBytes",
+    { limit: "maxClientBytes", max: memory.limits.maxClientBytes }
+  )
 
 const tooManyQueries = (): StoreError =>
   limitExceeded(

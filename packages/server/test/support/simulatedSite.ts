@@ -1,0 +1,96 @@
+/** Real servers with a login and their pages, over the simulated network. A page's token is the name of its user. */
+import { WebSocket } from "@effect/platform-node/NodeWS"
+import { Effect, Exit, Layer, References, type Scope } from "effect"
+import { Backend, Store } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Prng } from "@weft/domain/testing/Prng"
+import { Sim } from "@weft/domain/testing/Sim"
+import { layerProtocol } from "../../src/client/failover.ts"
+import { webSocketTransport } from "../../src/client/webSocketTransport.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as Live from "../../src/Live.ts"
+import * as Login from "../../src/Login.ts"
+import { OpenPort } from "../../src/serve/net/listen.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { Network } from "../client/simulation/Network.ts"
+import { World } from "../client/simulation/World.ts"
+import { blog, rights } from "./blog.ts"
+
+interface PageOptions {
+  readonly servers?: ReadonlyArray<string>
+  readonly address?: string
+  readonly roundTripMillis?: number
+  /** A client in Node. */
+  readonly isService?: boolean
+}
+
+const openPage = Effect.fnUntraced(function* (world: World, network: Network, user: string, options: PageOptions) {
+  const { address = "", isService = false, roundTripMillis = 0, servers = ["one"] } = options
+  const host = world.addHost(user)
+  network.latencies.set(user, roundTripMillis / 2)
+  const sockets: Array<ReturnType<Network["connect"]>> = []
+  const connect = (server: string) => {
+    const socket = network.connect(host, server)
+    sockets.push(socket)
+    // TCP and TLS take a round trip each.
+    const isFirst = roundTripMillis > 0 && sockets.every((each) => each.bytesRead === 0)
+    if (isFirst)
+      world.sim.after(
+        2.5 * roundTripMillis,
+        network.partition((from) => from === user)
+      )
+    return socket
+  }
+  const transport = webSocketTransport({
+    credentials: Effect.succeed(user),
+    isSecure: false,
+    token: undefined,
+    open: (url, server) =>
+      new WebSocket(url, { createConnection: () => connect(server.host), headers: { "x-forwarded-for": address } })
+  })
+  const addresses = servers.map((name) => ({ host: name, port: 80 }))
+  const protocol = layerProtocol(addresses, { ...transport, page: isService ? undefined : {} })
+  const live = yield* Effect.provide(
+    Live.client,
+    yield* Layer.build(Layer.provide(Collections.layerRemote(blog), protocol))
+  )
+  const valueOf = <A>(query: Live.LiveQuery<A, unknown>) => {
+    const exit = live.snapshot().get(query)
+    return exit !== undefined && Exit.isSuccess(exit) ? exit.value : undefined
+  }
+  return { live, sockets, valueOf, state: () => live.snapshot().connection }
+})
+
+type Authenticate = (user: string) => Effect.Effect<Login.Identity | undefined, unknown>
+
+const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate) {
+  const world = new World(sim, new Prng(1), yield* Effect.context<never>())
+  const network = new Network(world, { delay: 0, loss: 0 })
+  const backend = Layer.succeed(Backend, MemoryBackend.make())
+  const login = Login.make({ authenticate: ({ token }) => authenticate(token!), rights })
+  const serve = Effect.fnUntraced(function* (name: string, options: StoreServer.OptionsWithCollections = {}) {
+    const host = world.addHost(name)
+    const server = Layer.provide(StoreServer.layerWith(blog, { login, ...options }), backend)
+    yield* Effect.provideService(Layer.build(server), OpenPort, () => network.listen(host))
+    yield* Effect.sleep(1)
+    return { kill: () => network.kill(host) }
+  })
+  return {
+    login,
+    serve,
+    locally: Effect.provideContext(yield* Layer.build(Store.layer(backend))),
+    page: (user: string, options: PageOptions = {}) => openPage(world, network, user, options)
+  }
+})
+
+export const forEver = (user: string): Login.Identity => ({ user, expiresAtMillis: Number.POSITIVE_INFINITY })
+
+/** Runs a test in simulated time. */
+export const onSite = (
+  authenticate: Authenticate,
+  test: (site: Effect.Success<ReturnType<typeof siteOf>>) => Effect.fn.Return<void, unknown, Scope.Scope>
+): Promise<void> => {
+  const sim = new Sim()
+  const tested = Effect.flatMap(siteOf(sim, authenticate), (site) => Effect.gen(() => test(site)))
+  return sim.run(Effect.provideService(Effect.scoped(tested), References.MinimumLogLevel, "None"))
+}
