@@ -26,3 +26,5 @@ export const includes = ({ last, waiting }: Progress, number: number): boolean =
 
 /** The live query of a queue's `Progress`. Its payload is `{ pipeline }`. No record has a member of this name. */
 export const progressTag = (store: string): string => `mutations of ${store}`
+
+export const isProgressTag = (tag: string): boolean => tag.startsWith(progressTag(""))

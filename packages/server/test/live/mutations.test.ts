@@ -288,6 +288,34 @@ test("a frame without the progress is not shown", function* () {
   expect(shown).toEqual(["a"])
 })
 
+test("a slow query shows no result from before an edit that has ended", function* () {
+  const [mayEnd, begun] = [Latch.makeUnsafe(true), new Array<string>()]
+  const pause = (text: string) =>
+    Effect.andThen(
+      Effect.sync(() => begun.push(text)),
+      mayEnd.await
+    )
+  const slow = ServerQuery.make("slow", { payload: {}, success: Schema.String, run: () => Effect.tap(stored, pause) })
+  const { client, holdEnds, local } = yield* world({ ...record, slow })
+  const { follow, live, use, valueOf } = yield* client()
+  const query = Collections.remote({ slow }).slow.with({})
+  yield* Effect.all([follow(query), mayEnd.close, holdEnds.open, local(append("z")), until(() => begun.includes("z"))])
+  const seen = new Set<unknown>()
+  live.onSnapshot((snapshot) => seen.add(snapshot.latest(query)))
+  yield* live.mutate(use(remote.one({ letter: "a" })))
+  yield* Effect.andThen(
+    mayEnd.release,
+    until(() => begun.includes("za"))
+  )
+  // This call returns after a frame.
+  yield* use(remote.texts.set("other", ""))
+  yield* Effect.andThen(
+    mayEnd.open,
+    until(() => valueOf(query) === "za")
+  )
+  expect([...seen]).toEqual([Exit.succeed(""), Exit.succeed("za")])
+})
+
 test("if the server refuses the query of the progress, results go on as not current", function* () {
   const { edit, live, local, shown } = yield* start({ maxCalls: 2 })
   edit("one", "a")

@@ -22,6 +22,7 @@ import {
 import { textHash } from "../../protocol/textHash.ts"
 import { Intake } from "../limits/Intake.ts"
 import type { Account } from "../limits/Memory.ts"
+import { isProgressTag } from "../../protocol/mutations.ts"
 import { agree, type Agreement } from "./agreement.ts"
 import { KeptResult } from "./KeptResult.ts"
 import type { ResultText } from "./ResultText.ts"
@@ -71,6 +72,8 @@ class Subscription implements Follower {
   isCurrent: boolean | undefined
   /** The client must not get a result that is older. */
   minVersion: number | undefined
+  /** Whether it is the progress of the client's mutations. */
+  isProgress = false
   /** Tells whether the client has a text from an earlier stream. */
   isKnown: ((text: ResultText) => boolean) | undefined
   /** Asks for its admission. `undefined` once it has. */
@@ -246,6 +249,7 @@ export class Reader {
       if (refusal !== undefined) this.#refuse(subscription, refusal)
     }
     const subscription = new Subscription(wanted.id, this.#around, this.#wake, kept, keep)
+    subscription.isProgress = isProgressTag(wanted.tag)
     if (wanted.has !== undefined) subscription.isKnown = ({ text }) => textHash(this.#name, text) === wanted.has
     this.#subscriptions.set(wanted.id, subscription)
     const isWanted = () => this.#subscriptions.get(wanted.id) === subscription
@@ -320,6 +324,7 @@ export class Reader {
       if (joining.length > 0) continue
       for (const check of this.#checksOf(subscriptions, agreement)) yield* check
       if (this.#failure !== undefined) return yield* this.#failure
+      withholdOlderResults(subscriptions, agreement, calls.length > 0)
       const updates: Array<Update> = []
       for (const subscription of subscriptions) {
         const { authorization, id, refusal } = subscription
@@ -370,6 +375,22 @@ function* startInTurns(subscriptions: ReadonlyArray<Subscription>): Effect.fn.Re
     }
     leave?.()
   }
+}
+
+/**
+ * A frame may end a mutation while a late run from before it is still going. Its result would undo the edit on the page.
+ * So a client that shows a result then gets no other one that is older than this frame.
+ */
+const withholdOlderResults = (
+  subscriptions: ReadonlyArray<Subscription>,
+  { results, version }: Agreement,
+  reportsCalls: boolean
+): void => {
+  const progress = subscriptions.find(({ isProgress }) => isProgress)
+  if (progress === undefined) return
+  if (!reportsCalls && progress.isCurrent && results.get(progress.query!)?.text?.equals(progress.text)) return
+  for (const subscription of subscriptions)
+    if (subscription.text !== undefined || subscription.isKnown !== undefined) subscription.minVersion = version
 }
 
 const queriesOf = (subscriptions: ReadonlyArray<Subscription>): ReadonlySet<SharedQuery> => {
