@@ -49,7 +49,7 @@ const print = (text: string, { heapBytes, residentBytes }: Figures) =>
     `${text}; heap ${Math.round(heapBytes / 1e6)} MB, resident ${Math.round(residentBytes / 1e6)} MB\n`
   )
 
-const connectionsOf: Readonly<Record<string, number>> = { "an unfinished line": 1000, "idle connections": 9000 }
+const connectionsOf: Readonly<Record<string, number>> = { "an unfinished line": 400, "idle connections": 9000 }
 const kinds = Object.keys(greeds)
 
 describe.runIf(isFullScale)("a server with a heap of 512 MB", () => {

@@ -19,7 +19,9 @@ export const blogPage = Effect.fnUntraced(function* (port: number, user?: string
     yield* until(() => queries.every((query) => live.snapshot().get(query) !== undefined))
     return { exits: queries.map((query) => live.snapshot().get(query)!), end: () => ends.forEach((end) => end()) }
   })
-  yield* follow([remote.likes.with({})])
+  const likes = remote.likes.with({})
+  live.subscribe(likes)
+  yield* until(() => live.snapshot().get(likes)?._tag === "Success")
   const page = { follow, live, like: use(remote.like({})), wasAway: false }
   live.onSnapshot(({ connection }) => (page.wasAway ||= connection !== "connected"))
   return page

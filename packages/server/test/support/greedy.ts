@@ -36,9 +36,11 @@ export const greeds = {
   "unread responses": { text: (size) => times(size, () => request("posts.call", { args: { from: 0 } })), isDeaf: true },
   "large calls that wait": {
     text: (size) =>
-      times(Math.min(size, 40), () => request("untilPost.call", { args: { from: -1 } }, [["x".repeat(200_000), ""]]))
+      times(Math.min(size, 40), () =>
+        request("untilPost.call", { args: { from: -1 } }, [[String(next).padEnd(200_000, "x"), ""]])
+      )
   },
-  "an unfinished line": { text: () => "–".repeat(330_000) },
+  "an unfinished line": { text: () => "–".padEnd(1000, "x").repeat(990) },
   "idle connections": { text: () => "" }
 } satisfies Record<string, Greed>
 

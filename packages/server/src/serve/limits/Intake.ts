@@ -8,7 +8,6 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Socket from "effect/socket/Socket"
 import { defaultMaxQueueMillis } from "@weft/domain/internal"
-import { chunksOf } from "../../protocol/webSocketFrames.ts"
 import { Lane, type Turn } from "./Lane.ts"
 import type { Account } from "./Memory.ts"
 
@@ -43,6 +42,15 @@ export const intakes = () => {
 /** The bytes of one turn: about 30 small calls. */
 const turnBytes = 4096
 
+/** A line costs time only at its end, so a long one is not split. */
+function* chunksOf(bytes: Buffer): Generator<Buffer> {
+  for (let start = 0; start < bytes.length;) {
+    const end = bytes.indexOf("\n", start + turnBytes) + 1 || bytes.length
+    yield bytes.subarray(start, end)
+    start = end
+  }
+}
+
 /** Returns the same connection. It gives its bytes in turns, each of which lasts until the next pull. */
 export const readingInTurns = (socket: Socket.Socket, intake: Intake): Socket.Socket =>
   Socket.make({
@@ -51,7 +59,7 @@ export const readingInTurns = (socket: Socket.Socket, intake: Intake): Socket.So
       let leave = () => {}
       const read = Effect.map(reader.pull, (messages) => {
         // The stream of a WebSocket has no strings.
-        chunks = messages.flatMap((message) => [...chunksOf(message as Uint8Array, turnBytes)])
+        chunks = messages.flatMap((message) => [...chunksOf(message as Buffer)])
       })
       const next = Effect.map(intake, (end) => {
         leave = end

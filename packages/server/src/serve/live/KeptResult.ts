@@ -6,7 +6,7 @@ import type { Account, Shared } from "../limits/Memory.ts"
 import type { Result, SharedQuery } from "./SharedQuery.ts"
 
 /** A subscription with its fibers, and a query that it shares with no other. */
-const subscriptionBytes = 12 * 1024
+const subscriptionBytes = 18 * 1024
 
 /** A payload is kept as JSON, in keys, and decoded. */
 const bytesPerCharacter = 16
