@@ -97,6 +97,7 @@ export const leftOut: ReadonlyArray<string> = [
   "test/bench.processes.test.ts",
   "test/billing/portal.browser.test.ts",
   "test/billing/service.processes.test.ts",
+  "test/board/board.browser.test.ts",
   "test/bystanders.processes.test.ts",
   "test/callsInFlight.processes.test.ts",
   "test/connections/outageLog.chaos.test.ts",
