@@ -10,6 +10,7 @@
  * For a call that takes something, the items are stored with the result. If the caller is interrupted before the result
  * arrives, the client asks to requeue them. A copy of the call that arrives later does nothing.
  */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -20,7 +21,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { attemptOf } from "@weft/domain/internal"
 import { hasCode, invalidInput, isDenial } from "@weft/domain/internal/errors"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { ifPermitted, type Permit } from "../../auth/permitted.ts"
 import type { IdempotencyKey, Requeuing } from "../../collections/Kind.ts"
@@ -149,6 +150,25 @@ const storageOf = <A>({ error, store, success }: Options, isOfMutations: boolean
   return { ...codec, decode, calls: storedCalls(store, keepMutationMillis), maxAge: mutationExpiryMillis }
 }
 
+/**
+ * A store checks what a transaction has read only when it commits. If its reads may lag, a mutation could thus fail for the
+ * lack of the one before it. So there a failure that the data has caused commits with the reads of its run.
+ */
+const outcomeOf = <A>(
+  run: Run<A>,
+  store: StoreKey<any>,
+  fiber: Fiber.Fiber<unknown, unknown>,
+  { mutation }: Call
+): Run<Outcome<A>> => {
+  if (mutation === undefined || Context.getUnsafe(fiber.context, store).capabilities.reads !== "local")
+    return Effect.map(run, Exit.succeed)
+  return Effect.catchIf(
+    Effect.map(Tx.transactWith(run, { store }), Exit.succeed),
+    (error) => !StoreError.is(error) || error.reason._tag === "NotUnique",
+    (error) => Effect.succeed(Exit.fail(error))
+  )
+}
+
 /** Returns a function that runs calls, and stores their outcomes in the store. */
 const inStore = <A>(given: Options, isOfMutations: boolean) => {
   const { label, name, store, takes } = given
@@ -211,7 +231,7 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
 
   const options = { label, store }
   return (fiber: Fiber.Fiber<unknown, unknown>, run: Run<A>, call: Call): Run<A> => {
-    const first = Tx.transactWith(byId(fiber, call, byKey(fiber, call, Effect.map(run, Exit.succeed))), options)
+    const first = Tx.transactWith(byId(fiber, call, byKey(fiber, call, outcomeOf(run, store, fiber, call))), options)
     const settled = Effect.catchCause(reportingDefects(label, first), (cause) => {
       const found = finalErrorOf(cause)
       if (Option.isNone(found)) return Effect.failCause(cause)

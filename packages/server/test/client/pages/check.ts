@@ -62,12 +62,13 @@ const wrongUpdates = (state: State, { calls }: Visit, { results, tick }: Screen)
   return missing && current.length > 0 ? `it lacks ${missing.payload.op}, which has returned` : undefined
 }
 
-/** A result that is not current may have a version of its own. Each call that succeeds is either in it, or on top of it. */
-const explainsOlder = (state: State, { calls, user }: Visit, { tick }: Screen, shown: Shown): boolean =>
+/** A result that is not current may have a version of its own. But it shows no edit twice, and undoes none that succeeds. */
+const explainsOlder = (state: State, { calls, user }: Visit, before: Shown | undefined, shown: Shown): boolean =>
   holds(state, user, shown) &&
-  calls
-    .filter((call) => call.began.tick < tick && typeof call.outcome === "number" && hasUpdate(call, shown))
-    .every((call) => includes(state, call) !== shown.updates.includes(call.payload.op))
+  calls.every((call) => {
+    if (shown.updates.includes(call.payload.op)) return !includes(state, call)
+    return includes(state, call) || typeof call.outcome === "string" || !before?.updates.includes(call.payload.op)
+  })
 
 /** Also a result that is not current has only rows that existed by a time at which its user was a member. */
 const leakedRow = (past: Versions, user: string, { rows, view }: Shown): Row | undefined => {
@@ -110,7 +111,7 @@ function* checkScreens(versions: Versions, visit: Visit): Generator<string> {
       if (
         !shown.isCurrent &&
         shown.rows !== undefined &&
-        !past.some((state) => explainsOlder(state, visit, screen, shown))
+        !past.some((state) => explainsOlder(state, visit, before, shown))
       )
         yield `older result: ${where} has ${textOf(shown)}, which lacks an edit or has it twice`
       const lost = lostRow(past.slice(oldestOf.get(shown.view)), user, before, shown)

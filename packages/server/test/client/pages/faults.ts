@@ -101,9 +101,9 @@ const ofLoad = {
   "slow function": ({ conditions }, { choose, lasts }) =>
     during(lasts, replace(conditions.delays, choose(["put", "rename", "remove"]), choose(delays))),
   "store unreachable": ({ network }, { lasts }) => during(lasts, () => network.partition(isolate("store"))),
-  // The page goes on at the server whose reads lag, half of the time.
+  // A server checks its store by a commit twice a second, and catches up then. So the page moves there soon.
   "replica of the store lags": ({ cluster, network }, { lasts, page, server }) =>
-    during(Effect.all([lasts, Effect.sync(() => network.cut(page.host)), lasts]), () =>
+    during(Effect.all([Effect.sleep(100), Effect.sync(() => network.cut(page.host)), lasts]), () =>
       cluster.lag(server === "s1" ? "s2" : "s1")
     ),
   // Another client of the same user fills a lane of the server.

@@ -118,7 +118,7 @@ export class Cluster {
 
   /** Lets the replica of a server catch up only when that server commits. Returns the function that ends this. */
   lag(name: string): () => void {
-    this.#lagging.set(name, this.machine.version)
+    this.#lagging.set(name, this.machine.openSnapshot())
     const heal = this.#network.partition((from, to) => from === "leader" && to === name)
     return () => {
       this.#lagging.delete(name)
@@ -128,7 +128,7 @@ export class Cluster {
 
   #replicaOf(name: string, replicate: Effect.Effect<void>): Backend["Service"] {
     const { machine, store } = this
-    const catchUp = Effect.sync(() => this.#lagging.has(name) && this.#lagging.set(name, machine.version))
+    const catchUp = Effect.sync(() => this.#lagging.has(name) && this.#lagging.set(name, machine.openSnapshot()))
     return {
       ...store,
       capabilities: { ...store.capabilities, reads: "local" },

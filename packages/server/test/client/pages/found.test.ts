@@ -1,0 +1,56 @@
+/** Shrunk histories in which the simulation has found a fault. They are too rare for its short form. */
+import { expect, it } from "vitest"
+import type { FaultName } from "./faults.ts"
+import { play } from "./History.ts"
+import type { FunctionName, QueryName } from "./model.ts"
+import type { Action, Plan } from "./plan.ts"
+
+const show = (query: QueryName): Action => ({ kind: "show", query, team: "red" })
+
+const fault = (name: FaultName, millis: number, choice = 0): Action => ({ kind: "fault", name, millis, choice })
+
+const payloadOf = (op: string) => ({ op, team: "red", id: 9, rank: 0 })
+
+const mutate = (name: FunctionName, op: string): Action => ({
+  kind: "mutate",
+  name,
+  payload: payloadOf(op),
+  isOptimistic: true,
+  hasKey: false
+})
+
+/** `actions`: those of one page, by their times in milliseconds. */
+const test = (name: string, setup: Partial<Plan>, actions: Record<number, Action>) =>
+  it(name, async () => {
+    const { log, violations } = await play({
+      seed: 1,
+      storeFaultRate: undefined,
+      hasReplicas: false,
+      messageFaultRate: 0,
+      loginMillis: 3_600_000,
+      releases: ["new", "new"],
+      pages: [{ user: "ada", release: "new", isBalanced: false, aheadMillis: 0, latencyMillis: 20 }],
+      steps: Object.entries(actions).map(([at, action]) => ({ ...action, atMillis: Number(at), page: 0 })),
+      ...setup
+    })
+    expect(violations, log.join("\n")).toEqual([])
+  })
+
+test(
+  "an edit shows once when its user has logged in again",
+  {},
+  { 0: show("mine"), 500: mutate("put", "a"), 1000: fault("login in another tab", 2000), 1100: mutate("put", "b") }
+)
+
+test(
+  "a server whose reads lag does not refuse an edit for the lack of the edit before it",
+  { storeFaultRate: 0, hasReplicas: true },
+  {
+    0: mutate("remove", "a"),
+    500: fault("connection reset", 0),
+    1000: mutate("remove", "b"),
+    1520: fault("replica of the store lags", 1000),
+    1521: mutate("put", "c"),
+    1700: mutate("rename", "d")
+  }
+)
