@@ -222,11 +222,11 @@ it.effect("a list whose entries are mostly removed again does not reach its limi
   Effect.gen(function* () {
     const client = listOf(newest)
     yield* client.settle()
-    for (let key = 0; key < 420; key += 7) {
-      yield* Effect.andThen(fill(key, key + 7), client.settle())
-      yield* Effect.andThen(scores.removeMany(yield* scores.keys({ from: key + 1 })), client.settle())
+    for (let key = 0; key < 240; key += 4) {
+      yield* Effect.andThen(fill(key, key + 4), scores.removeMany([key - 9, key - 10, key - 11]))
+      yield* client.settle()
     }
-    assert.lengthOf(client.list.entries, 60)
+    assert.deepStrictEqual(client.list.entries, yield* scores.entries({ reverse: true }))
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
