@@ -3,6 +3,7 @@
  * earlier result in the place of equal new ones. Libraries for that, such as TanStack's, lose a row when it moves.
  */
 import * as Equal from "effect/Equal"
+// oxlint-disable-next-line no-restricted-imports -- these hashes are neither stored nor sent
 import * as Hash from "effect/Hash"
 import * as Option from "effect/Option"
 import { isIterable } from "effect/Predicate"
