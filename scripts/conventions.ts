@@ -19,7 +19,7 @@ const usesStoredTimes =
 
 /** Classes of the platform, and those of Effect that only the command line asks for. */
 const foreignClasses =
-  "Error RangeError TypeError AggregateError Uint8Array Map Set Date IncomingMessage TLSSocket PlatformError CliError"
+  "Error RangeError TypeError AggregateError Uint8Array Map Set Date URL IncomingMessage TLSSocket PlatformError CliError"
 /** Our classes whose objects are thrown and caught inside one store, log or handler, and so stay in one copy of Weft. */
 const privateClasses =
   "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown LogStorage.Ended Failure CommandError Ready Failed"

@@ -1,7 +1,7 @@
 /** Results that depend on the time. The servers' clock jumps ahead here, so no timer has fired yet. */
 import { Clock, Effect, Exit, Schema } from "effect"
 import { expect, it } from "vitest"
-import { DCounter } from "@weft/domain"
+import { DCounter, DMap } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
@@ -9,6 +9,7 @@ import { run } from "../support/served.ts"
 import { world } from "./world.ts"
 
 const edits = DCounter.make("edits")
+const links = DMap.make("links", { key: Schema.Int, value: Schema.Int })
 
 const start = Effect.gen(function* () {
   const time = { skipped: 0, isCheckStuck: false }
@@ -24,6 +25,15 @@ const start = Effect.gen(function* () {
     noticed: ServerQuery.make("noticed", { ...number, run: () => noticed }),
     unnoticed: ServerQuery.make("unnoticed", { ...number, run: () => unnoticed }),
     brief: ServerQuery.make("brief", { ...number, lifetime: 100, run: () => unnoticed }),
+    hasLink: ServerQuery.make("hasLink", {
+      payload: { skips: Schema.Boolean },
+      success: Schema.Boolean,
+      run: Effect.fnUntraced(function* ({ skips }) {
+        const millis = yield* edits.get
+        if (skips) time.skipped = millis
+        return yield* links.has(1)
+      })
+    }),
     trial: ServerQuery.make("trial", {
       ...number,
       authorize: () => (time.isCheckStuck ? Effect.never : Effect.map(noticed, (millis) => millis === 0)),
@@ -78,3 +88,19 @@ it.each([false, true])("an authorization admits nothing after its lifetime (the 
     })
   )
 )
+
+it("results agree although one expires while another query runs", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local, remote } = yield* start
+      const { follow, live, valueOf } = yield* client()
+      const queries = [false, true].map((skips) => remote.hasLink.with({ skips }))
+      yield* local(links.set(1, 1, { timeToLive: "1 hour" }))
+      yield* follow(...queries)
+      const seen: Array<string> = []
+      live.onSnapshot(() => seen.push(queries.map(valueOf).join()))
+      yield* local(edits.add(3_600_001))
+      yield* until(() => seen.includes("false,false"))
+      expect(seen).not.toContain("true,false")
+    })
+  ))
