@@ -143,5 +143,6 @@ it.for([
   ["2001:db8::5:6:7:8", undefined, "2001:db8:0:0"]
 ])("a request from %s for %s is one of %s", ([remoteAddress, forwarded, expected]) => {
   const request = { socket: { remoteAddress }, headers: { "x-forwarded-for": forwarded } }
+  // The function reads only these fields.
   expect(visitorAddress(request as unknown as IncomingMessage)).toBe(expected)
 })
