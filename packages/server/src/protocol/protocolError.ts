@@ -63,7 +63,7 @@ export const protocolError = (call: string, defect: unknown): StoreError =>
 export const isUnreadableResult = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && /\n\s+at \["value"\]/.test(defect.message)
 
-/** Whether a call has failed with an error that does not fit the client's Schema. */
+/** Whether a call has failed with an error that does not fit the client's Schema. Effect has no code for that. */
 export const isUnreadableError = (defect: unknown): boolean =>
   Schema.isSchemaError(defect) && /\n\s+at \["cause"\]/.test(defect.message)
 

@@ -125,7 +125,7 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
       if (way !== "live query") yield* page.says("outdated")
       return "refused"
     }
-    const received = part === "error" ? (outcome as any)?.value : outcome
+    const received = part === "error" ? Object(outcome).value : outcome
     const skipped = part === "payload" ? [] : unknownFields(writer, reader)
     expect(part === "payload" ? received : textOf(received, skipped), what).toBe(textOf(sent, skipped))
     return own === server ? "same release" : "passed"
@@ -146,9 +146,8 @@ const checkPair = Effect.fnUntraced(function* (number: number) {
         outcomes.push(yield* checkCall(page, own, server, way))
       if (own.extra !== undefined && own.extra !== server.extra) {
         yield* page.says("outdated")
-        const call: Effect.Effect<unknown> = (Collections.remote(own.record) as any)[own.extra](
-          own.payloadOf(own.drawValue(random))
-        )
+        const remote: Record<string, any> = Collections.remote(own.record)
+        const call: Effect.Effect<unknown> = remote[own.extra](own.payloadOf(own.drawValue(random)))
         expect(outcomeOf(yield* Effect.exit(page.on(call)))).toBe("Outdated")
       } else if (
         server === own ||

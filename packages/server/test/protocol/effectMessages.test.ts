@@ -10,8 +10,11 @@ import { run } from "../support/served.ts"
 const returning = <A>(name: string, success: Schema.Codec<A>, value: A) =>
   ServerFunction.make(name, { payload: {}, success, run: () => Effect.succeed(value) })
 
-const served = { changed: returning("changed", Schema.String, "text") }
-const known = { changed: returning("changed", Schema.Boolean, true), missing: returning("missing", Schema.Int, 1) }
+/** The comparison of declarations can't see the code of a check. */
+const only = (text: string) => Schema.String.check(Schema.makeFilter((given: string) => given === text))
+
+const served = { changed: returning("changed", only("new"), "new") }
+const known = { changed: returning("changed", only("old"), "old"), missing: returning("missing", Schema.Int, 1) }
 const { changed, missing } = Collections.remote(known)
 
 it("a client tells an unknown call from a write whose result it can't read", () =>
@@ -23,7 +26,7 @@ it("a client tells an unknown call from a write whose result it can't read", () 
       const calls = Effect.all([Effect.flip(missing({})), Effect.flip(changed({}))])
       const errors = yield* Effect.provide(calls, Client.layer(known, `ws://127.0.0.1:${portOf(server)}`))
       expect(errors.map((error) => [error.reason._tag, error.isRetryable, error.mayHaveTakenEffect])).toEqual([
-        ["Denied", false, false],
+        ["SchemaMismatch", false, false],
         ["Undecodable", false, true]
       ])
     })

@@ -48,7 +48,7 @@ describe("collections that differ between client and server", () => {
       )
     )
 
-  it("an unknown call changes nothing; of another payload, a write is of unknown outcome", () =>
+  it("an unknown call changes nothing, nor does a write with another payload", () =>
     connected(
       RpcServer.layer(Collections.rpcs(theirs)).pipe(
         Layer.provide(Collections.layerHandlers(theirs)),
@@ -59,7 +59,7 @@ describe("collections that differ between client and server", () => {
         expect(yield* reasonOf(client.added.set(1))).toBe("Denied")
         expect(yield* reasonOf(Stream.runDrain(client.added.changes()))).toBe("Denied")
         expect(yield* reasonOf(client.notes.get(1))).toBe("Denied")
-        expect(yield* reasonOf(client.notes.set(1, "a"))).toBe("CommitUnknown")
+        expect(yield* reasonOf(client.notes.set(1, "a"))).toBe("SchemaMismatch")
       })
     ))
 

@@ -196,9 +196,8 @@ it("over WebSockets, a client with another Schema gets its values as they are, o
       yield* Effect.gen(function* () {
         yield* letters.offer("ab")
         const { message } = yield* Effect.flip(letters.offer(null))
-        expect(message).toContain("the same collections and Schemas")
-        // The client can't tell whether the request or the response was misunderstood.
-        expect(message).not.toContain("Nothing was changed")
+        expect(message).toContain(`declare "letters" differently`)
+        expect(message).toContain("Nothing was changed")
         expect((yield* Effect.flip(flags.get("ada"))).reason._tag).toBe("Denied")
       }).pipe(Effect.provide(Client.layer(other, `ws://127.0.0.1:${port}`)))
       expect(yield* Effect.provide(shop.letters.take, rawStore(port))).toBe("ab")
