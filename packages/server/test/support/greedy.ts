@@ -31,13 +31,16 @@ export const greeds = {
   "large read sets": { text: (size) => follow("comments", size, allPosts) },
   "many small queries": { text: (size) => follow("posts", 10 * size, noPost) },
   "many streams": { text: (size) => times(5 * size, () => follow("posts", 0, noPost)) },
+  "unacknowledged frames": { text: (size) => times(Math.min(2 * size, 100), () => follow("posts", 1, () => 0)) },
   "unread frames": { text: (size) => times(size, () => follow("posts", 1, () => 0)), isDeaf: true },
   "unread responses": { text: (size) => times(size, () => request("posts.call", { args: { from: 0 } })), isDeaf: true },
   "large calls that wait": {
     text: (size) =>
-      times(Math.min(size, 40), () => request("untilPost.call", { args: { from: -1 } }, [["x".repeat(200_000), ""]]))
+      times(Math.min(size, 40), () =>
+        request("untilPost.call", { args: { from: -1 } }, [[String(next).padEnd(200_000, "x"), ""]])
+      )
   },
-  "an unfinished line": { text: () => "–".repeat(330_000) },
+  "an unfinished line": { text: () => "–".padEnd(1000, "x").repeat(990) },
   "idle connections": { text: () => "" }
 } satisfies Record<string, Greed>
 
