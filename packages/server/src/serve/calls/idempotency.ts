@@ -162,11 +162,11 @@ const outcomeOf = <A>(
 ): Run<Outcome<A>> => {
   if (mutation === undefined || Context.getUnsafe(fiber.context, store).capabilities.reads !== "local")
     return Effect.map(run, Exit.succeed)
-  return Effect.catchIf(
-    Effect.map(Tx.transactWith(run, { store }), Exit.succeed),
-    (error) => !StoreError.is(error) || error.reason._tag === "NotUnique",
-    (error) => Effect.succeed(Exit.fail(error))
-  )
+  return Effect.matchEffect(Tx.transactWith(run, { store }), {
+    onSuccess: (result) => Effect.succeed(Exit.succeed(result)),
+    onFailure: (error) =>
+      StoreError.is(error) && error.reason._tag !== "NotUnique" ? Effect.fail(error) : Effect.succeed(Exit.fail(error))
+  })
 }
 
 /** Returns a function that runs calls, and stores their outcomes in the store. */

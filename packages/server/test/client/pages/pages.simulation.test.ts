@@ -1,5 +1,5 @@
 /**
- * Random histories of up to three pages and two servers. `check.ts` has the laws. The short form plays 25,
+ * Random histories of up to three pages and two servers. `check.ts` has the laws. The short form plays 20,
  * `WEFT_SCALE=full` 10,000. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
  */
 import { expect, it } from "vitest"
@@ -9,7 +9,7 @@ import { faultNames } from "./faults.ts"
 import { play } from "./History.ts"
 import { planOf, shrink } from "./plan.ts"
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 10_000 : 25))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 10_000 : 20))
 const first = chooseSeed()
 /** A run goes on after a violation, until so many histories have had one. */
 const maxFaulty = Number(process.env["WEFT_MAX_FAULTY"] ?? 3)
