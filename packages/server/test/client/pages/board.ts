@@ -60,7 +60,7 @@ const member = Effect.fnUntraced(function* (team: string, op = "") {
 })
 
 const authorize = ({ team }: { readonly team: string }) =>
-  member(team).pipe(Effect.andThen(delay("authorize")), Effect.as(true))
+  member(team).pipe(Effect.result, Effect.tap(delay("authorize")), Effect.flatMap(Effect.fromResult), Effect.as(true))
 
 /** Makes an edit within a transaction. Returns the number of the run. */
 export const apply = Effect.fnUntraced(function* (edit: Model.Edit) {

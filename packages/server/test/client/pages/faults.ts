@@ -49,6 +49,14 @@ const deafen = (network: Stage["network"], host: Page["host"]) => () => {
 
 const otherUser = ({ visit }: Page) => users.find((user) => user !== visit.user)!
 
+const removeMember: Fault = (stage, { choose, lasts, page: { visit } }) =>
+  Effect.all([
+    stage.operate("leave", "red", visit.user),
+    stage.operate("put", "red", "operator"),
+    lasts,
+    choose([true, true, false]) ? stage.operate("join", "red", visit.user) : Effect.void
+  ])
+
 /** A server has only one of these at a time. */
 export const ofServers = {
   "server killed": (stage, { lasts, server }) =>
@@ -91,13 +99,14 @@ const ofLinks = {
 const delays = [30, 600, 1100, 2500]
 
 const ofLoad = {
-  "slow query": ({ conditions }, { choose, lasts, page }) =>
+  // A write starts the slow run, so that the edits of pages meet it.
+  "slow query": (stage, { choose, lasts, page }) =>
     during(
-      lasts,
-      replace(conditions.delays, page.visit.screens.at(-1)!.results[0]?.view.query ?? "tasks", choose(delays))
+      Effect.andThen(stage.operate("put", "red", "operator"), lasts),
+      replace(stage.conditions.delays, page.visit.screens.at(-1)!.results[0]?.view.query ?? "tasks", choose(delays))
     ),
-  "slow authorization": ({ conditions }, { choose, lasts }) =>
-    during(lasts, replace(conditions.delays, "authorize", choose(delays))),
+  "slow authorization": (stage, target) =>
+    during(removeMember(stage, target), replace(stage.conditions.delays, "authorize", target.choose(delays))),
   "slow function": ({ conditions }, { choose, lasts }) =>
     during(lasts, replace(conditions.delays, choose(["put", "rename", "remove"]), choose(delays))),
   "store unreachable": ({ network }, { lasts }) => during(lasts, () => network.partition(isolate("store"))),
@@ -126,12 +135,7 @@ const ofLoad = {
 } satisfies Record<string, Fault>
 
 const ofUsers = {
-  "member removed": (stage, { choose, lasts, page: { visit } }) =>
-    Effect.all([
-      stage.operate("leave", "red", visit.user),
-      lasts,
-      choose([Effect.void, stage.operate("join", "red", visit.user)])
-    ]),
+  "member removed": removeMember,
   "user disconnected": (_, { page }) => login.disconnect(page.visit.user),
   "change of user": (_, { page }) => Effect.sync(() => page.logIn(otherUser(page))),
   // Before its first connection, a page can't know whose edits it has.
