@@ -30,7 +30,7 @@ const [open, change] = [`${liveTag(Store.key)}.open`, `${liveTag(Store.key)}.cha
 
 const ofEve = /of eve|login:eve/
 
-const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.(call|compare)$/.test(tag)
+const isPublic = (tag: string) => /^(public|optional|sometimes|inBranch|despiteAll)\.call$/.test(tag)
 
 const start = Effect.gen(function* () {
   const world = makeWorld()
@@ -140,8 +140,12 @@ const hostileRun = Effect.gen(function* () {
       isUpkeep === true || right === "own" || runs === "unguarded" ? [`${tag}.${name}`] : []
     )
   )
+  // Everybody has the right to these, though some of them always fail.
+  const mayCompare = planOf(served).members.flatMap(([tag, { name }]) =>
+    name.startsWith("web ") ? `${tag}.compare` : []
+  )
   const [byEve = [], byNobody = []] = [eve, nobody].map(({ successes }) =>
-    [...successes.keys()].filter((tag) => !needsNoRight.includes(tag))
+    [...successes.keys()].filter((tag) => !needsNoRight.includes(tag) && !mayCompare.includes(tag))
   )
   expect(byEve).toEqual(expect.arrayContaining(["save.call", "page.call", "total.call", "secret.call"]))
   expect(byEve.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(10)

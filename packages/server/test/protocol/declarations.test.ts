@@ -39,7 +39,8 @@ it.for<readonly [name: string, page: Fields, server: Fields, payload: {}]>([
     Effect.gen(function* () {
       const { serve } = yield* oneStore()
       const own = taking(ofPage)
-      const page = yield* openPage(own, yield* serve(taking(ofServer), { login }), { credentials: sign("ada") })
+      const other = yield* serve(taking(ofServer), { login })
+      const page = yield* openPage(own, other, { credentials: sign("ada") })
       const { fn, query } = Collections.remote(own)
       const keyed = fn(payload, { idempotencyKey: "key" })
       for (const call of [fn(payload), keyed, query(payload), Stream.runHead(query.live(payload))])
@@ -48,6 +49,8 @@ it.for<readonly [name: string, page: Fields, server: Fields, payload: {}]>([
       yield* page.moveTo(yield* serve(own, { login }))
       expect(yield* page.on(keyed)).toBe(1)
       yield* page.says("connected")
+      yield* page.moveTo(other)
+      expect(yield* page.on(outcome(fn(payload)))).toBe("Outdated")
     })
   )
 )
