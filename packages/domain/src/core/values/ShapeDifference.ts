@@ -9,7 +9,7 @@
  */
 import { cellPath, equal, type Field, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
-import { mayGetMark } from "./ShapeJson.ts"
+import { mayGetMark, withoutRepeats } from "./ShapeJson.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
 
 /**
@@ -234,7 +234,8 @@ class Comparison {
     const unionChecks = (shape: Shape) =>
       layouts.flatten(shape).flatMap((each) => (each.t === "union" ? checksOf(each) : []))
     this.#compareChecks(unionChecks(oldUnion), unionChecks(nextUnion), path)
-    const [old, next] = [layouts.members(oldUnion), layouts.members(nextUnion)]
+    const membersOf = (union: Shape) => (this.#isJson ? withoutRepeats(layouts.members(union)) : layouts.members(union))
+    const [old, next] = [membersOf(oldUnion), membersOf(nextUnion)]
     const successors = this.#successors(old, next)
     const keepsMarks = !this.#isJson || equal(oldUnion, nextUnion)
     old.forEach((member, i) => {
@@ -256,7 +257,7 @@ class Comparison {
       const twin = next.find((each, at) => {
         const before = successors.indexOf(each)
         const isInPlace = before !== -1 && before < i === at < next.indexOf(successor)
-        return each !== successor && !isInPlace && mayGetMark(layouts, member, each)
+        return each !== successor && !isInPlace && mayGetMark(layouts, member, each, old)
       })
       if (twin !== undefined) this.#report(path, `the JSON of ${describe(member)} may read as ${describe(twin)}`)
     })

@@ -18,8 +18,17 @@ const isNative = (member: Shape): boolean => ["String", "Number", "Boolean", "Nu
 const mayBeNaN = (stored: Shape): boolean =>
   stored.t === "leaf" && stored.kind === "Number" && !stored.checks?.some((check) => /\/is(Int|Finite)$/.test(check))
 
-/** Whether `member` may get a mark because `other` is in its union. */
-export const mayGetMark = (layouts: Layouts, member: Shape, other: Shape): boolean => {
+/** Nested unions may repeat a member such as `null`. Only the first one gets values, and the others change no mark. */
+export const withoutRepeats = (members: ReadonlyArray<Shape>): ReadonlyArray<Shape> => {
+  const keyOf = (member: Shape) =>
+    isNative(member) || kindOf(member) === "Undefined" ? JSON.stringify(member) : member
+  return [...new Map(members.map((member) => [keyOf(member), member])).values()]
+}
+
+/** Whether `member` may get a mark because `other` joins the union of `members`, or moves in it. */
+export const mayGetMark = (layouts: Layouts, member: Shape, other: Shape, members: ReadonlyArray<Shape>): boolean => {
+  // One more string causes no mark that the first one has not caused.
+  if (isNative(other) && members.some((each) => kindOf(each) === kindOf(other))) return false
   const looksLike = (own: Shape, theirs: Shape): boolean => {
     const [type, otherType] = [jsonTypeOf(own), jsonTypeOf(theirs)]
     if (mayBeNaN(own) && (otherType === "String" || otherType === "json")) return true
