@@ -100,7 +100,7 @@ const layer = (name: string, files: ReadonlyArray<string>, ...bans: Array<Ban>):
   )
 
 const engine = ["backend", "transaction", "schema"]
-const structures = [...engine, "sessions", "collections"]
+const structures = [...engine, "sessions", "collections", "due"]
 
 /** The other folders of `domain/src` that each folder may import, besides `core`. */
 const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
@@ -108,6 +108,7 @@ const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   transaction: ["backend"],
   schema: engine,
   sessions: structures,
+  due: [...structures, "jobs"],
   collections: structures,
   jobs: structures,
   locks: structures,

@@ -28,7 +28,14 @@ import {
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import type { Key, Stamp } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
-import { isInTransaction, outsideTransactions, patiently, recoverAbandoned, storeIn } from "@weft/domain/internal"
+import {
+  eviction,
+  isInTransaction,
+  outsideTransactions,
+  patiently,
+  recoverAbandoned,
+  storeIn
+} from "@weft/domain/internal"
 import { transactWith } from "@weft/domain/Tx"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -50,6 +57,7 @@ import { typeId } from "@weft/domain/core/typeId"
 import { describer } from "./internal/describer.ts"
 import { limitsOf } from "./internal/limits.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
+import { ExpirySearch } from "./internal/ExpirySearch.ts"
 
 /** Most dead letters that one transaction takes. */
 const maxDeadLetters = 10_000
@@ -119,6 +127,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   private readonly isTuple: (value: unknown) => boolean
   private readonly watchers = new WeakMap<object, SpaceWatcher.SpaceWatcher<T>>()
   private readonly indexes: Indexes<T>
+  private readonly expirySearch: ExpirySearch<T>
 
   constructor(name: string, definition: StoreDefinition<Schema.Constraint, Ps, Id>) {
     this.name = name
@@ -135,6 +144,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
         migrates: "onRewrite"
       },
       {
+        evict: eviction(() => this.expirySearch.step, { needsHandle: true }),
         prepareRewrite: (tx, items) => prepareRewrite(this.cells, tx, items),
         removal: () => ({
           prefixes: [this.cells.keys.tuples, this.cells.keys.dead],
@@ -145,6 +155,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     this.limits = limitsOf(definition)
     this.cells = new SpaceCells(this.base, this.limits.maxReturns, definition.maxTuples)
     this.indexes = new Indexes(this.cells)
+    this.expirySearch = new ExpirySearch(this.cells)
     this.isBounded = definition.maxTuples !== undefined
     this.describe = describer(definition.tuple)
     this.isTuple = Schema.is(definition.tuple)
@@ -162,10 +173,10 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       return this.isBounded ? Effect.tapError(put, (error) => this.removeExpired(error)) : put
     })
 
-  /** Lets expired tuples of a full space be removed. Otherwise that happens only while a process waits. */
+  /** Expired tuples may take up the capacity of a full space. */
   private removeExpired({ reason }: StoreError): Effect.Effect<void, never, any> {
     const isFull = reason._tag === "LimitExceeded" && reason.limit === "maxTuples"
-    return isFull ? Effect.map(this.watcher, (watcher) => watcher.removeExpiredSoon()) : Effect.void
+    return isFull ? this.expirySearch.hurry : Effect.void
   }
 
   // Operations that never wait ---------------------------------------------------------------------------------------

@@ -10,8 +10,7 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection, type SetOptions } from "./base/Collection.ts"
-import { expiryOf, withExpiry } from "../core/values/ValueMetadata.ts"
-import type { Key } from "../core/keys/Key.ts"
+import { withExpiry } from "../core/values/ValueMetadata.ts"
 import type { Value } from "../core/values/Value.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { withDescription } from "./base/Description.ts"
@@ -23,6 +22,8 @@ import type { Migration } from "../schema/SchemaRegistry.ts"
 import type { Store } from "../transaction/Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { checkFeatures } from "./base/features.ts"
+import { eviction } from "../due/reminders.ts"
+import { evictCell } from "./base/Items.ts"
 
 export type { SetOptions } from "./base/Collection.ts"
 export { migration, type Migration } from "../schema/SchemaRegistry.ts"
@@ -169,18 +170,9 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   const { initial, store, value } = options
   const base: Collection<S["Type"]> = new Collection(
     { ...options, name, kind: "DRef", value: codecOf(value) },
-    { evict: () => base.operation("evict", (tx) => evict(tx, base.items)) }
+    { evict: eviction(() => base.operation("evict", (tx) => evictCell(tx, base.items))) }
   )
   return withDescription(new Impl<S["Type"]>(base, initial), { kind: "DRef", base, store, value })
-}
-
-/** Removes an expired value. Returns the expiry time of one that has not expired. */
-const evict = (tx: TxView, key: Key): number | undefined => {
-  const value = tx.get(key)
-  const expiry = value === undefined ? undefined : expiryOf(value)
-  if (expiry === undefined || expiry > tx.nowMillis()) return expiry
-  tx.delete(key)
-  return undefined
 }
 
 class Impl<A> implements DRef<A, any> {

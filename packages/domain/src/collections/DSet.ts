@@ -26,6 +26,7 @@ import type { Store } from "../transaction/Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { boundFields, unlessUndefined } from "../backend/selections.ts"
 import { checkFeatures } from "./base/features.ts"
+import { eviction } from "../due/reminders.ts"
 
 export type { SetOptions } from "./base/Collection.ts"
 export type { Range } from "../schema/KeyRange.ts"
@@ -182,7 +183,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   checkFeatures("DSet.make", options, ["timeToLive"])
   const key = new KeyOf<S["Type"]>(options.value, `set ${JSON.stringify(name)}`)
   const { store, timeToLive } = options
-  const hooks: Hooks = { evict: () => evict, removal: () => Items.removalOf(base, key) }
+  const hooks: Hooks = { evict: eviction(() => evict), removal: () => Items.removalOf(base, key) }
   const base: Collection<void> = new Collection({ name, kind: "DSet", store, timeToLive, key }, hooks)
   const evict = Items.evictionOf(base)
   return withDescription(new Impl<S["Type"]>(base, key), { kind: "DSet", base, store, key: options.value })

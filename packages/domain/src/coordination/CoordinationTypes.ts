@@ -136,7 +136,7 @@ export interface Latch<out R = never> {
 
 /** One release of a barrier. */
 export interface Passage {
-  /** Number of the release, from 0. */
+  /** Number of the release, from 0. In a store, it may begin at 0 again after 40 days without a release. */
   readonly generation: number
   /** Order of arrival, from 0. The last party has `parties - 1`. */
   readonly index: number
@@ -173,7 +173,7 @@ export interface Barrier<out R = never> {
 export interface Term {
   /**
    * Number of the term. It never falls. If it grows by 1, a reader has missed no term. It grows by more after a loss of
-   * commits, a move to another store, or a time without any session.
+   * commits, a move to another store, a time without any session, or 40 days without a new term.
    */
   readonly number: number
   readonly leader: string

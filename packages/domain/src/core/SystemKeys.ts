@@ -15,7 +15,8 @@ export const isSystemKey = (key: Key): boolean => key.startsWith(systemPrefix)
 /** The next part of these keys is the name of a collection. A user has the same right to them as to that collection. */
 export const perCollection = {
   schemas: prefix("schema"),
-  inbox: prefix("inbox")
+  inbox: prefix("inbox"),
+  retention: prefix("retention")
 } as const
 
 /** These keys belong to no collection. A user reaches only its own, and those of the locks that it has a right to. */
@@ -28,7 +29,8 @@ export const shared = {
   latches: prefix("latch"),
   barriers: prefix("barrier"),
   elections: prefix("election"),
-  reports: prefix("report")
+  reports: prefix("report"),
+  reminders: prefix("due")
 } as const
 
 /** This cell is there while a store is being restored. Every user may read it, and only an administrator write it. */

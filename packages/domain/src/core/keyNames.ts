@@ -38,6 +38,7 @@ const plain = (part: string): string =>
 const ofWeft = new Map([
   ["session", "sessions of processes"],
   ["schema", "Schemas"],
+  ["due", "reminders of what expires"],
   ["lock", "locks"],
   ["waiters", "locks"],
   ["modes", "semaphores"],

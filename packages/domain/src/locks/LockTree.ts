@@ -159,7 +159,10 @@ export interface AnyLock<out R = never> {
   /**
    * Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it.
    *
-   * - Conflicts: returns `None` instead of waiting.
+   * If the holder has sent no heartbeat for a lease, it has probably died. The call then waits until that is certain: for
+   * at most one more lease, or the request's `timeout`.
+   *
+   * - Conflicts: returns `None` instead of waiting for a living holder.
    * - Cost: as `withLock` for a free lock.
    */
   readonly withLockIfFree: <A, E, R2>(

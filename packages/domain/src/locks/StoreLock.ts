@@ -15,7 +15,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
 import type { Key, Part } from "../core/keys/Key.ts"
-import { recoverAbandoned } from "../sessions/recovery.ts"
+import { despiteDeadHolders } from "./internal/despiteDeadHolders.ts"
 import type { Range } from "../core/commits/Commit.ts"
 import * as Cells from "../core/locks/LockCells.ts"
 import * as Rules from "../core/locks/LockRules.ts"
@@ -257,13 +257,14 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     { conflictRanges, nodes }: NodesToLock,
     options: LockRequest
   ): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> {
+    let holders: ReadonlyArray<string> = []
     const request = this.makeRequest(nodes, options, (target, requester, cleanup) => {
       const { session } = requester
       const appendIfFree = (tx: TxView) => {
         const isFree = lockOps.isFree(tx, this.rangesToRead(tx, requester, conflictRanges), session.existsKey)
         this.noteContention(requester, !isFree)
         if (isFree) return lockOps.request(tx, session, cleanup, [])
-        recoverAbandoned(tx, target.store)
+        holders = lockOps.sessionsIn(tx, conflictRanges)
         return "taken" as const
       }
       return Effect.flatMap(
@@ -271,7 +272,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         (queued) => heldIfGranted(queued, (stamp) => new HeldLock(target, session, stamp, cleanup))
       )
     })
-    return Effect.map(request, ({ held }) => held)
+    return despiteDeadHolders(this.store, options, request, () => holders)
   }
 
   /**

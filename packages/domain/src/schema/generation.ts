@@ -32,9 +32,16 @@ export const raiseGeneration = (tx: TxView, name: string): number => {
 /** For each open store, the generations in which this process has dropped collections. */
 const ownDrops = sharedByCopies("ownDrops", () => new WeakMap<object, Map<string, number>>())
 
+/** The most drops that a process remembers. A handle from before an older drop fails as in any other process. */
+const maxOwnDrops = 10_000
+
 /** A process that drops a collection knows that it is gone. So its handles may use the next collection of that name. */
-export const noteOwnDrop = (store: object, name: string, generation: number): void =>
-  void ownDrops.set(store, (ownDrops.get(store) ?? new Map<string, number>()).set(name, generation))
+export const noteOwnDrop = (store: object, name: string, generation: number): void => {
+  const drops = ownDrops.get(store) ?? new Map<string, number>()
+  drops.delete(name)
+  ownDrops.set(store, drops.set(name, generation))
+  if (drops.size > maxOwnDrops) drops.delete(drops.keys().next().value!)
+}
 
 /**
  * Returns the generation since which a handle uses a collection. `before` is the result of its last opening, if there was

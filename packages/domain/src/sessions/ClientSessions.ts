@@ -31,6 +31,7 @@ import { SessionEnd } from "./SessionEnd.ts"
 import * as sessionOps from "./sessionOps.ts"
 import * as Sessions from "./Sessions.ts"
 import { sharedByCopies } from "../backend/copies.ts"
+import { watchOf } from "./SessionWatch.ts"
 
 /** The longest lease of a client, in milliseconds. If the client dies, others wait that long for its locks. */
 const maxLeaseMillis = 600_000
@@ -57,14 +58,13 @@ interface Known {
    * that call waits here.
    */
   readonly opening: Map<string, Deferred.Deferred<void>>
-  isObserving: boolean
 }
 
 const known = sharedByCopies("clientSessions", () => new WeakMap<Engine, Known>())
 
 const knownOf = (engine: Engine): Known => {
   let found = known.get(engine)
-  if (found === undefined) known.set(engine, (found = { sessions: new Map(), opening: new Map(), isObserving: false }))
+  if (found === undefined) known.set(engine, (found = { sessions: new Map(), opening: new Map() }))
   return found
 }
 
@@ -108,7 +108,7 @@ const write = Effect.fnUntraced(function* <Id>(
     if (sessionOps.exists(tx, id)) return tx.versionOf(Cells.existsKey(id))
     sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
     refuseDuringRestore(tx)
-    sessionOps.open(tx, id, leaseMillis)
+    sessionOps.open(tx, id, leaseMillis, undefined, shape.engine.nowMillis(clock))
     return undefined
   })
   observeAll(store, shape)
@@ -119,12 +119,7 @@ const write = Effect.fnUntraced(function* <Id>(
  * Makes this server watch all sessions, and remove those that have expired. Clients have no engine, so they can't clean
  * up after each other.
  */
-const observeAll = <Id>(store: StoreKey<Id>, shape: StoreShape): void => {
-  const all = knownOf(shape.engine)
-  if (all.isObserving) return
-  all.isObserving = true
-  shape.engine.fork(inBackground(Effect.provideService(Sessions.observe(store), store, shape)))
-}
+const observeAll = <Id>(store: StoreKey<Id>, { engine }: StoreShape): void => watchOf(engine, store).whileAnyExists()
 
 /**
  * Writes a heartbeat for a client. The session may have ended, and a late copy of `open` may have made a new session
@@ -137,7 +132,7 @@ export const renew = <Id>(store: StoreKey<Id>, id: string, opened: Version): Eff
       tx.prefetch([Cells.existsKey(id), Cells.heartbeatKey(id)], [])
       const last = tx.get(Cells.heartbeatKey(id))
       if (last === undefined || tx.versionOf(Cells.existsKey(id)) !== opened) return false
-      return sessionOps.heartbeat(tx, id, Cells.heartbeatOf(last) + 1)
+      return sessionOps.heartbeat(tx, id, Cells.heartbeatOf(last) + 1, shape.engine.nowMillis())
     })
     return Effect.map(heartbeat, ({ value: isOpen, version }) => {
       if (isOpen) observeAll(store, shape)

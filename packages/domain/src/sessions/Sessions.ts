@@ -4,7 +4,7 @@
  * A process keeps its session alive by a heartbeat every quarter of a lease. Every process with a session also
  * *observes* the others. If a session's heartbeat does not change for a lease, the observer removes that session. The
  * observer measures by its own monotonic clock, and counts only time in which the store answers. The removal conflicts
- * if a heartbeat has arrived after all.
+ * if a heartbeat has arrived after all (`SessionWatch.ts`).
  *
  * Whatever must be released when a session ends (queue items in progress, lock requests) is recorded as a cleanup
  * action. Any process may run it after the session has ended.
@@ -25,13 +25,11 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
-import type { Cell, Entry } from "../core/commits/Commit.ts"
+import type { Cell } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { tokenAt, type TokenOrigin } from "../core/locks/TokenRules.ts"
-import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
-import { timeoutsOf } from "../core/sessions/Timeouts.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
 import { Fences } from "../transaction/run/LockFences.ts"
@@ -39,9 +37,9 @@ import * as Operation from "../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import { leaseOf, OfClient, type Session } from "./sessionContext.ts"
 import { Lease, newEpoch, Owner, SessionEnd } from "./SessionEnd.ts"
-import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
+import { runCleanup } from "./afterSession.ts"
 import { Renewals } from "./Renewals.ts"
-import { outsideTurns } from "./Turns.ts"
+import { watchOf } from "./SessionWatch.ts"
 import { versioned } from "../transaction/run/withVersion.ts"
 import * as sessionOps from "./sessionOps.ts"
 import { withDefaultPolicy } from "../transaction/engine/Policy.ts"
@@ -75,8 +73,6 @@ export const cleanupAt = (tx: TxView, session: Session, slot: Key): Cells.Cleanu
 /** Removes a cleanup action without running it. */
 export const dropCleanup = (tx: TxView, session: Session, slot: Key): void =>
   tx.delete(Cells.cleanupPrefix(session.id) + slot)
-
-const monotonicMillis: Effect.Effect<number> = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
 
 class OpenSession extends SessionEnd implements Session {
   readonly leaseMillis: number
@@ -154,7 +150,7 @@ const openSession = <Id>(
     const { value: origin, version } = yield* versioned(store, "session.open", (tx) => {
       refuseDuringRestore(tx)
       const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
-      sessionOps.open(tx, id, leaseMillis, name)
+      sessionOps.open(tx, id, leaseMillis, name, engine.nowMillis(clock))
       // The reads are done, so the lease need not pay for their round trips.
       sinceMillis = Number(clock.monotonicTimeNanosUnsafe()) / 1e6
       return origin
@@ -166,8 +162,8 @@ const openSession = <Id>(
     // lease.
     const patienceMillis = Math.min(leaseMillis, engine.options.commitGraceMillis)
     yield* Effect.addFinalizer(() => Effect.ignore(Effect.timeoutOption(close(store, session), patienceMillis)))
-    yield* Effect.forkScoped(inBackground(sendHeartbeats(store, session)))
-    yield* Effect.forkScoped(inBackground(outsideTurns(observeOthers(store, session))))
+    yield* Effect.forkScoped(inBackground(sendHeartbeats(store, engine, session)))
+    yield* watchOf(engine, store).during(id, leaseMillis)
     yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
     return session
   })
@@ -196,13 +192,17 @@ const closeInNewEpoch = <Id>(store: StoreKey<Id>, engine: Engine, session: OpenS
  * Sends heartbeats until the session ends, or none is acknowledged for a lease. A heartbeat assumes the session's cell
  * instead of reading it, so it needs one round trip.
  */
-const sendHeartbeats = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, never, Id> => {
+const sendHeartbeats = <Id>(
+  store: StoreKey<Id>,
+  engine: Engine,
+  session: OpenSession
+): Effect.Effect<void, never, Id> => {
   let sent = 0
-  const heartbeat = Effect.suspend(() => {
+  const heartbeat = Effect.clockWith((clock) => {
     const count = ++sent
     return Operation.make(store, "session.heartbeat", (tx) => {
       tx.assume(session.existsKey, session.existsCell)
-      return sessionOps.heartbeat(tx, session.id, count)
+      return sessionOps.heartbeat(tx, session.id, count, engine.nowMillis(clock))
     })
   })
   const isAcknowledged = Effect.match(heartbeat, {
@@ -218,82 +218,6 @@ const sendHeartbeats = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.E
   )
   return Effect.ignore(session.guard(expired))
 }
-
-/**
- * Reads all heartbeats every quarter of a lease, and removes the sessions that have expired. Goes on after failures.
- *
- * Ends once `session` is lost and this process has opened another session, which then does the observing. Behind a
- * server, a user's process sees only the sessions of that user. The server observes all.
- */
-const observeOthers = <Id>(
-  store: StoreKey<Id>,
-  session: Pick<Session, "isLost" | "leaseMillis">
-): Effect.Effect<void, never, Id> =>
-  Effect.gen(function* () {
-    const { engine }: StoreShape = yield* store
-    const { leaseMillis } = session
-    const isReplaced = () => session.isLost() && shared.get(engine)?.session?.isLost() === false
-    const observer = new HeartbeatObserver(leaseMillis)
-    const { cleanup, exists: existing, heartbeat: beating } = Cells.prefixes
-    const ranges = [beating, existing].map((prefix) => Cells.rangeOf(prefix, engine.user))
-    const actions = Cells.rangeOf(cleanup, engine.user)
-    const [removeFor, cleanUpFor] = [oneFiberPerUser<Id>(), oneFiberPerUser<Id>()]
-    for (let round = 0; !isReplaced(); round++) {
-      yield* Effect.sleep(leaseMillis / 4)
-      const reply = yield* Effect.result(engine.backend.read({ keys: [], ranges }))
-      if (reply._tag === "Failure") {
-        observer.readFailed()
-        continue
-      }
-      engine.noticeEpoch(reply.success.version)
-      const [heartbeatEntries, sessions] = reply.success.ranges
-      const leases = new Map(withSids(sessions!, existing).map(({ sid, value }) => [sid, Cells.leaseOf(value)]))
-      const heartbeats = withSids(heartbeatEntries!, beating).map(
-        ({ sid, value }) => [sid, Cells.heartbeatOf(value), leases.get(sid)] as const
-      )
-      const expired = observer.observe(yield* monotonicMillis, reply.success.version, heartbeats)
-      for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
-        const removeAll = Effect.forEach(ofUser, ([sid, heartbeat]) => Effect.ignore(remove(store, sid, heartbeat)))
-        yield* user === undefined ? removeAll : removeFor(user, removeAll)
-      }
-      // An observer may have died after removing a session and before running its cleanup. So every 16th round looks
-      // for cleanup actions without a session.
-      if (round % 16 !== 0) continue
-      const between = orphanRanges(actions, [...leases.keys()])
-      const found = yield* Effect.result(engine.backend.read({ keys: [], ranges: between }))
-      if (found._tag === "Success" && found.success.ranges.some(({ length }) => length > 0))
-        yield* Effect.ignore(cleanUpOrphans(store, actions, cleanUpFor))
-    }
-  })
-
-const withSids = (entries: ReadonlyArray<Entry>, prefix: Key) =>
-  entries.flatMap(({ cell: { value }, key }) => {
-    const sid = Cells.trySidOf(key, prefix)
-    return sid === undefined ? [] : [{ sid, value }]
-  })
-
-/**
- * Runs the cleanup for each user in a separate fiber, so that a user who leaves very much behind does not delay the
- * others. If that user's fiber is still busy, the work is dropped. A later round finds it again.
- */
-const oneFiberPerUser = <Id>(): ForUser<Id> => {
-  const busy = new Set<string>()
-  return (user, work) =>
-    Effect.suspend(() => {
-      if (busy.has(user)) return Effect.void
-      busy.add(user)
-      return Effect.forkChild(Effect.onExit(Effect.ignore(work), () => Effect.sync(() => busy.delete(user))))
-    })
-}
-
-/** Observes the other sessions from a process that has no session itself. Ends when this process has opened one. */
-export const observe = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
-  Effect.flatMap(Lease, (lease) =>
-    Effect.flatMap(
-      Effect.orElseSucceed(leaseOf(lease, undefined), () => timeoutsOf().leaseMillis),
-      (leaseMillis) => observeOthers(store, { isLost: () => true, leaseMillis })
-    )
-  )
 
 /** Marks a shared session as ended, so the next use opens another one. */
 export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<void, never, Id> =>

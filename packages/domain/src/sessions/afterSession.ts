@@ -37,10 +37,10 @@ export const endSession = <Id>(store: StoreKey<Id>, sid: string): Effect.Effect<
   }).pipe(Effect.tap(() => runCleanup(store, sid)))
 
 /**
- * Whether a cleanup has failed because of an action or its cells, and not because the store is unavailable. Trying the
+ * Whether a cleanup has failed because of the cells that it found, and not because the store is unavailable. Trying the
  * same again would not help then.
  */
-const isOfAction = (cause: Cause.Cause<StoreError>): boolean =>
+export const isOfCells = (cause: Cause.Cause<StoreError>): boolean =>
   Option.match(Cause.findErrorOption(cause), {
     onNone: () => Cause.hasDies(cause),
     onSome: ({ reason }) => ["Corrupt", "Denied", "InvalidInput", "LimitExceeded"].includes(reason._tag)
@@ -60,7 +60,7 @@ export const runCleanup = <Id>(
     {
       onSuccess: (count) => (count < max ? Effect.void : runCleanup(store, sid, max)),
       onFailure: (cause) => {
-        if (!isOfAction(cause)) return Effect.failCause(cause)
+        if (!isOfCells(cause)) return Effect.failCause(cause)
         // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and at
         // last each action alone.
         return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runEach(store, sid)
@@ -78,7 +78,7 @@ const runEach = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: strin
       sessionOps.exists(tx, sid) ? undefined : tx.peek(next)[0]?.key
     )
     if (key === undefined) break
-    yield* Effect.catchCauseIf(endWith(store, key), isOfAction, (cause) => Effect.sync(() => void (failure ??= cause)))
+    yield* Effect.catchCauseIf(endWith(store, key), isOfCells, (cause) => Effect.sync(() => void (failure ??= cause)))
     start = successor(key)
   }
   if (failure === undefined) return

@@ -13,9 +13,9 @@ import { retry, type TxView } from "../transaction/run/TxView.ts"
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
 
-export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: string): void => {
+export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: string, atMillis?: number): void => {
   tx.set(Cells.existsKey(sid), Cells.existsValue(leaseMillis, name))
-  tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(0))
+  tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(0, atMillis))
 }
 
 /**
@@ -41,9 +41,9 @@ export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrig
 }
 
 /** Writes a heartbeat. Returns false if the session has ended. */
-export const heartbeat = (tx: TxView, sid: string, count: number): boolean => {
+export const heartbeat = (tx: TxView, sid: string, count: number, atMillis?: number): boolean => {
   if (!exists(tx, sid)) return false
-  tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(count))
+  tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(count, atMillis))
   return true
 }
 

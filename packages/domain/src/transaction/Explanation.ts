@@ -7,7 +7,7 @@ import { asRange, curesOf, keyInWords } from "../core/keyNames.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encode } from "../core/keys/KeyCodec.ts"
 import { format } from "../core/keys/KeyDecode.ts"
-import { perCollection, restoreMarker } from "../core/SystemKeys.ts"
+import { perCollection, restoreMarker, shared } from "../core/SystemKeys.ts"
 import type { Reads } from "./engine/reads/Fetched.ts"
 
 /** What a transaction would do. The strings are for people, and their wording may change. */
@@ -42,7 +42,8 @@ const distinct = <A>(all: ReadonlyArray<A>): ReadonlyArray<A> => [...new Set(all
 /** Commits also check that no migration or restore has changed a collection. Users can neither see nor change those cells. */
 const bookkeepingOf = (kinds: Kinds): ((key: Key) => boolean) => {
   const own = new Set([...kinds.keys()].flatMap((name) => [encode([name]), generationsKey(encode([name, null]))]))
-  return (key) => own.has(key) || key === restoreMarker || key.startsWith(perCollection.schemas)
+  const prefixes = [perCollection.schemas, shared.reminders]
+  return (key) => own.has(key) || key === restoreMarker || prefixes.some((prefix) => key.startsWith(prefix))
 }
 
 const rangeInWords = ({ end, limit, start }: Range, kinds: Kinds): string => {

@@ -294,6 +294,7 @@ const makeShape = (options: EngineOptions) =>
   Effect.gen(function* () {
     const backend = yield* Backend
     const engine = yield* Engine.make(backend, options)
+    yield* Effect.addFinalizer(() => engine.dueWork.close)
     yield* startReports(engine)
     const shape: StoreShape = { capabilities: backend.capabilities, engine }
     return shape

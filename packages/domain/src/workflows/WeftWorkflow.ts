@@ -27,7 +27,6 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Workflow from "effect/workflow/Workflow"
 import * as WorkflowEngine from "effect/workflow/WorkflowEngine"
-import type { StoreError } from "../backend/StoreError.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { millisOption } from "../transaction/run/durations.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
@@ -39,7 +38,7 @@ import { awaitChild, startChild } from "./children.ts"
 import { DataWaits } from "./DataWaits.ts"
 import { type Halt, prefixes, type Ref } from "./entries.ts"
 import { Executions } from "./Executions.ts"
-import { expire } from "./expiry.ts"
+import { startExpiry } from "./expiry.ts"
 import { handleJob } from "./handleJob.ts"
 import { takenItems } from "./items.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./outcomes.ts"
@@ -205,10 +204,11 @@ const make = Effect.fnUntraced(function* (options: Options) {
   const { dataWaits, executions, store } = shared
   const closed = Deferred.makeUnsafe<never>()
   yield* Effect.addFinalizer(() => Deferred.interrupt(closed))
-  const chores: ReadonlyArray<Effect.Effect<void, StoreError, Store>> =
-    keepMillis < Infinity ? [dataWaits.takeOver, expire(executions, keepMillis)] : [dataWaits.takeOver]
   const startChores = yield* Effect.cached(
-    Effect.forEach(chores, (chore) => Effect.forkIn(forever(Effect.forever(chore)), scope))
+    Effect.andThen(
+      Effect.forkIn(forever(Effect.forever(dataWaits.takeOver)), scope),
+      keepMillis < Infinity ? startExpiry(executions, keepMillis, scope) : Effect.void
+    )
   )
   const register = Effect.fnUntraced(
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {

@@ -4,7 +4,6 @@ import { Effect, Fiber, Layer, Option, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import { DQueue, Store } from "../../src/index.ts"
 import { Backend } from "../../src/backend/Backend.ts"
-import { afterSighting } from "../../src/core/sessions/Sightings.ts"
 import * as Lock from "../../src/locks/Lock.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
@@ -59,12 +58,3 @@ for (const [name, attempt] of Object.entries({
     })
   )
 }
-
-it("a sighting counts only on the same clock, and only while the heartbeat stays", () => {
-  const first = { heartbeat: 1, monotonicMillis: 0, originMillis: 5_000 }
-  const later = { ...first, monotonicMillis: 10_000 }
-  assert.strictEqual(afterSighting([first], later, 10_000), "expired")
-  assert.isUndefined(afterSighting([first], later, 10_001))
-  assert.lengthOf(afterSighting([first], { ...later, originMillis: 6_000 }, 10_000)!, 2)
-  assert.deepStrictEqual(afterSighting([first], { ...later, heartbeat: 2 }, 10_000), [{ ...later, heartbeat: 2 }])
-})

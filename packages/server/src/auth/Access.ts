@@ -6,6 +6,7 @@
  * | collections and their schemas | by the right | anything, by the right |
  * | priority marks, quotas of waiters | its own | its own, if it may write or lock anything |
  * | reports | none | appends its own, if it may write or lock anything, about its own collections |
+ * | reminders | none | sets those of the collections that it may write |
  * | sessions | its own | the same, if they are well-formed (`ownCells.ts`) |
  * | cleanup actions | its own | the same, if it may do itself what the action does |
  * | tickets of locks and semaphores | those that can block it | its own, where it may lock (`ownCells.ts`) |
@@ -28,13 +29,15 @@ import * as Stats from "@weft/domain/core/reports/Stats"
 import { newReportsOf } from "@weft/domain/core/reports/ReportCells"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
-import { toCounter, type Value } from "@weft/domain/core/values/Value"
+import type { Value } from "@weft/domain/core/values/Value"
 import { checkAction } from "@weft/domain/internal"
 import { collectionRanges, isCovered, type KeyRange, keysBelow, latchRanges, ticketRanges } from "./keyRanges.ts"
 import { mayHaveSessions, type Rights } from "./needs.ts"
 
 const { cleanup, exists, heartbeat } = Cells.prefixes
-const { locks, modeLocks, waiterQuotas } = SystemKeys.shared
+const { locks, modeLocks, reminders, waiterQuotas } = SystemKeys.shared
+
+const maxReminderBytes = 16
 
 const only = (key: Key): KeyRange => ({ start: key, end: successor(key) })
 
@@ -164,14 +167,22 @@ export class Access {
     return report?.stats.every(isOwn) === true
   }
 
+  /** The server reads many reminders at once, and then sweeps their subjects with its own rights. */
+  #mayRemind(key: Key, value: Value): boolean {
+    const [, , millis, name, ...rest] = partsOf(key) ?? []
+    const isWellFormed = typeof millis === "number" && typeof name === "string" && rest.length === 0
+    return isWellFormed && value.size <= maxReminderBytes && isCovered(this.#writable, keysBelow(encode([name])))
+  }
+
   #maySet(key: Key, value: Value): boolean {
+    if (key.startsWith(reminders)) return this.#mayRemind(key, value)
     if (isTicket(key)) return isCovered(this.#tickets, only(key))
     if (!this.#mayOpenSessions || !isCovered(this.#sessions, only(key))) return false
     if (key.startsWith(cleanup)) return this.mayLeave(key, value)
     const sid = sessionOf(key, exists) ?? sessionOf(key, heartbeat)
     if (sid === undefined) return false
     if (key === Cells.existsKey(sid)) return Cells.existsOf(value) !== undefined
-    return key === Cells.heartbeatKey(sid) && Number.isSafeInteger(toCounter(value))
+    return key === Cells.heartbeatKey(sid) && Cells.decodeHeartbeat(value) !== undefined
   }
 
   /** Whether the user may leave this cleanup action to others, because it may do the same itself. */

@@ -152,7 +152,14 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       const index = tx.nextIndex()
       tx.append(this.keys.tuples, index, "", value)
       for (const each of classes) tx.append(this.keys.entries + each, index, "", entryValue)
+      if (expiry !== undefined) this.#scheduleSearch(tx, expiry, "ownWrite")
     }
+  }
+
+  /** Tuples that expire within the same second share a search. */
+  #scheduleSearch(tx: TxView, expiry: number, cause: "ownWrite" | "foreignWrite"): void {
+    const { expiring } = this.base
+    if (expiring !== undefined) tx.scheduleEviction(expiring, Math.ceil(expiry / 1000) * 1000, cause)
   }
 
   /**
@@ -206,15 +213,8 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       // If the engine could not undo this, it would not undo a take in the same transaction either.
       this.#remove(tx, { stamp, key, value, tuple }, this.#registry.read(tx, tuple.length), "engine")
       this.#capacity.release(tx)
-    }
+    } else this.#scheduleSearch(tx, tx.nowMillis(), "foreignWrite")
     return undefined
-  }
-
-  /** Returns the expired ones of the next `max` tuples, and where to continue. */
-  expired(tx: TxView, from: Key, max: number): { readonly stamps: ReadonlyArray<Key>; readonly next?: Key } {
-    const items = tx.range({ start: from, end: prefixEnd(this.keys.tuples), limit: max })
-    const stamps = items.filter(({ value }) => isExpiredNow(tx, value)).map(({ key }) => stampOf(key))
-    return items.length < max ? { stamps } : { stamps, next: successor(items[items.length - 1]!.key) }
   }
 
   /** Removes expired tuples. Reads no range, so it doesn't conflict with new tuples. */

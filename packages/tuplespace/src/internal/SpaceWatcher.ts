@@ -2,8 +2,7 @@
  * Serves the takes and reads of one process that wait for a tuple in a store. It follows new tuples, tells the readers,
  * and decides which taker gets which tuple.
  *
- * It uses timers only for two things. If the first waiting taker belongs to another process, that process gets a short
- * time to act first. And now and then it removes some expired tuples.
+ * If the first waiting taker belongs to another process, that process gets a short time to act first.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -14,14 +13,7 @@ import type { Change } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import type { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
-import {
-  GroupTake,
-  inSmallSteps,
-  isExpiredNow,
-  outsideLocks,
-  type Source,
-  type StoreShape
-} from "@weft/domain/extension"
+import { GroupTake, isExpiredNow, outsideLocks, type Source, type StoreShape } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Compiled, Predicates } from "../core/Template.ts"
 import * as matchInStore from "./matchInStore.ts"
@@ -34,12 +26,6 @@ import { StepLimit } from "@weft/domain/internal"
 
 /** Time that the process of the first taker has before another process acts for it, in milliseconds. */
 const helpMillis = 10
-/** Interval between two searches for expired tuples, in milliseconds. */
-const expirySearchMillis = 1000
-/** The same while the space is full. */
-const fullSpaceSearchMillis = 10
-/** Tuples to check for expiry in one search. */
-const maxExpirySearch = 256
 /** It stops after this time without anything that waits, in milliseconds. */
 export const idleMillis = 1000
 
@@ -80,8 +66,6 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   private isStarted = false
   /** Most tuples to hand over in one commit. Fewer after the store has refused so many, because they are large. */
   private readonly handOvers = new StepLimit(matchInStore.maxHandOvers)
-  /** Rounds of removing expired tuples to do even if nothing waits. */
-  private extraExpiryRounds = 0
 
   /** Groups of takes with equal templates, by template. */
   private readonly takeGroups = new Map<string, GroupTake<Taken<T> | undefined>>()
@@ -114,7 +98,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   /** An application may make a handle for each request, so nothing may go on after the last wait. */
   private runWhileNeeded(): Effect.Effect<void> {
-    const all = Effect.all([this.followChanges, this.matchForever, this.removeExpiredForever], { concurrency: 3 })
+    const all = Effect.all([this.followChanges, this.matchForever], { concurrency: 2 })
     return Effect.flatMap(Effect.forkChild(all), (running) =>
       Effect.flatMap(this.untilIdle(), () => {
         // Whatever begins to wait now needs the next round.
@@ -138,14 +122,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   }
 
   private get isIdle(): boolean {
-    return this.waiting === 0 && this.extraExpiryRounds === 0
-  }
-
-  /** Starts to remove expired tuples soon. */
-  removeExpiredSoon(): void {
-    // The rest of the current round, and a full one.
-    this.extraExpiryRounds = 2
-    this.start()
+    return this.waiting === 0
   }
 
   /** Takes together with all takes of the same name. */
@@ -299,28 +276,6 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
         })
       )
     )
-  }
-
-  /** Removes expired tuples while something waits in this process. Several processes may do this at once. */
-  private get removeExpiredForever(): Effect.Effect<never> {
-    const { base, keys } = this.cells
-    let from = keys.tuples
-    const search = inSmallSteps(maxExpirySearch, (limit) =>
-      base.operation("expired", (tx) => this.cells.expired(tx, from, limit))
-    )
-    const step = Effect.gen({ self: this }, function* () {
-      const { next, stamps } = yield* search
-      // In a separate step, because the range read would conflict with every take in the range.
-      if (stamps.length > 0) yield* base.operation("reap", (tx) => this.cells.removeExpired(tx, stamps))
-      from = next ?? keys.tuples
-      if (next === undefined && this.extraExpiryRounds > 0) this.extraExpiryRounds--
-    })
-    // After a failure, check the same tuples again.
-    const searchIfNeeded = Effect.suspend(() => (this.isIdle ? Effect.void : Effect.ignore(this.withStore(step))))
-    const pause = Effect.suspend(() =>
-      Effect.sleep(this.extraExpiryRounds > 0 ? fullSpaceSearchMillis : expirySearchMillis)
-    )
-    return Effect.forever(Effect.andThen(pause, searchIfNeeded))
   }
 
   private keepForNextRound({ tickets, tuples }: matchInStore.NewKeys): void {

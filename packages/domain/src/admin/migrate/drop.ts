@@ -26,6 +26,7 @@ import {
 import { thenPause } from "./rewrite.ts"
 import { keysOf } from "../../schema/valueCells.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { retentionKey } from "../../jobs/stored/retention.ts"
 
 /** How far `drop` is. */
 export interface DropProgress {
@@ -52,6 +53,7 @@ const begin = (
   writeHistory(tx, name, { ...history, isDropping: true, droppedIn, ...(!isFencing && { isReset: true }) })
   // Index cells go before their entries. A process that has the map open must not trust what is left of them.
   tx.delete(generationsKey(encode([name, null])))
+  tx.delete(retentionKey(name))
   return { existed: true, droppedIn }
 }
 
@@ -102,6 +104,7 @@ export const dropInSteps = <E, R>(
       // The handles of this process open the collection again, which fails until the drop has ended.
       noteOwnDrop(engine, name, droppedIn)
       engine.forgetOpened()
+      engine.dueWork.cancel(keysOf(name))
     }
     const inInbox = yield* removeAll(store, `${name}.drop`, InboxCells.cellsOf(name))
     let removed = inInbox

@@ -230,8 +230,7 @@ export const commits = <C>(
     // this process evicts them, too.
     const { expiring } = base
     const clock = yield* Clock.Clock
-    if (expiring !== undefined)
-      engine.evictor.scheduleEviction(expiring, engine.nowMillis(clock), clock, "foreignWrite")
+    if (expiring !== undefined) engine.dueWork.schedule(expiring, engine.nowMillis(clock), clock, "foreignWrite")
     const after = (record: CommitRecord, handledIndex: number) =>
       despiteOutages(base.store, changesOf(record, handledIndex, record.id.client === engine.clientId))
     const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<C | Gap>, StoreError, any> => {

@@ -24,12 +24,11 @@ import type { Migration } from "../../schema/Migration.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import { generationKey } from "../../schema/generation.ts"
 import { Registration, type RegistrationOptions } from "../../schema/SchemaRegistry.ts"
-import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { FirstReads, Opening } from "../../transaction/run/OperationSpec.ts"
-import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { ExpiringCollection, Item, TxView } from "../../transaction/run/TxView.ts"
 import type { KeySpan } from "../../transaction/scan.ts"
 import { Store } from "../../transaction/Store.ts"
 
@@ -71,14 +70,12 @@ export const presenceMarker = new Value(encodeString("", 0))
 export type ChangedBy = "import" | "migrate"
 
 /**
- * What a kind of collection adds to the base. Each hook is a function that is first called after the constructor has
+ * What a kind of collection adds to the base. Each hook but `evict` is first called after the constructor has
  * returned, so it may use objects that are made from the collection.
  */
 export interface Hooks {
-  /** Returns the effect that removes some expired values (`ExpiringCollection.evict`). */
-  readonly evict?: (() => ExpiringCollection["evict"]) | undefined
-  /** Whether `evict` depends on the handle's time to live. Otherwise one handle evicts for all with the same name. */
-  readonly evictsByTimeToLive?: boolean | undefined
+  /** Makes the chore that removes expired values (`eviction` in `due/reminders.ts`). The constructor calls it. */
+  readonly evict?: ((base: Collection<any>) => ExpiringCollection) | undefined
   /** Called before an item of a map changes, to update the indexes. */
   readonly beforeChange?:
     | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy) => void)
@@ -175,12 +172,8 @@ export class Collection<A> {
       parts: this.parts.map(({ registration }) => registration)
     })
     this.values = new CollectionValues(this.registration, options.value, options.migrates)
-    const { evict, evictsByTimeToLive = false, indexes } = hooks
-    this.expiring = evict && {
-      key: evictsByTimeToLive ? this.items + encodePart(this.timeToLiveMillis) : this.items,
-      store: this.store,
-      evict: Effect.suspend(evict)
-    }
+    const { evict, indexes } = hooks
+    this.expiring = evict?.(this)
     this.opening =
       indexes === undefined
         ? this.registration

@@ -13,7 +13,7 @@ import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { newerReads } from "../../schema/newerValues.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
-import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
+import type { Chore } from "../../transaction/engine/DueWork.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -207,21 +207,33 @@ export const clear = (
     }
   })
 
-/** Most items that one commit of the evictor removes. */
+/** Most items that one eviction removes. */
 const maxEvictedItems = 1_000
 
 /** How expired items are removed from a map or set. */
-export const evictionOf = (base: Collection<any>): ExpiringCollection["evict"] =>
+export const evictionOf = (base: Collection<any>): Chore["step"] =>
   inSmallSteps(maxEvictedItems, (limit) =>
-    base.operation(
-      "evict",
-      (tx) => {
-        evictExpired(base, tx, limit)
-        return nextExpiry(base, tx, base.index)
-      },
-      base.registration
-    )
+    base.operation("evict", (tx) => evictSome(base, tx, limit), base.registration)
   )
+
+/** Removes up to `limit` expired items. Returns the next expiry time. */
+export const evictSome = (base: Collection<any>, tx: TxView, limit: number): number | undefined => {
+  const expired = { start: base.index, end: expiredEnd(base, tx), limit }
+  const later = { start: expired.end, end: prefixEnd(base.index), limit: 1 }
+  tx.prefetch([], [expired, later])
+  const isMore = tx.range(expired).length === limit
+  evictExpired(base, tx, limit)
+  return isMore ? Number.NEGATIVE_INFINITY : nextExpiry(base, tx, later.start)
+}
+
+/** Removes a cell if its value has expired. Returns the expiry time of a value that has not. */
+export const evictCell = (tx: TxView, key: Key): number | undefined => {
+  const value = tx.get(key)
+  const expiry = value === undefined ? undefined : expiryOf(value)
+  if (expiry === undefined || expiry > tx.nowMillis()) return expiry
+  tx.delete(key)
+  return undefined
+}
 
 /** Removes expired items. Checks the expiry time of each, so an item that was set again stays. */
 export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): number => {

@@ -77,6 +77,7 @@ export type {
   TotalOptions,
   Versioned
 } from "./MapTypes.ts"
+import { eviction } from "../../due/reminders.ts"
 export { KeyNotFound } from "./KeyNotFound.ts"
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -261,7 +262,7 @@ const build = <K, V>(name: string, options: MakeOptions<any, any, any>, declared
       `Entry ${formatEntry(cellKey.slice(base.items.length))} of map ${JSON.stringify(name)} would expire, but the total ${JSON.stringify(total)} can't count such an entry. Nothing was written. Set it without a time to live`
     )
   const hooks: Hooks = {
-    evict: () => evict,
+    evict: eviction(() => evict, { needsHandle: declared !== undefined }),
     beforeChange: (tx, cellKey, before, after, by) => indexes.update(tx, cellKey, before, after, by),
     beforeRemovals: (tx, cellKeys) => indexes.prefetchRemovals(tx, cellKeys),
     refuseExpiry: total === undefined ? undefined : refuseExpiry,

@@ -19,7 +19,7 @@ import { encodePart, stampLength } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { MoveBack, RequeueItem } from "../../core/sessions/SessionCells.ts"
 import type { Value } from "../../core/values/Value.ts"
-import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
+import type { Chore } from "../../transaction/engine/DueWork.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import { checkRoomToGrow, limitsOf } from "../../transaction/run/refusals.ts"
 import { nextPageLength } from "../../transaction/scan.ts"
@@ -67,11 +67,8 @@ export class QueueCells {
   /** Counts the items of all sections. */
   readonly capacity: ShardedCapacity
   readonly maxDeliveries: number
-  /**
-   * Makes this process watch for dead processes that hold items of this queue. It is no eviction, but uses the evictor
-   * to run once in the background when a take waits.
-   */
-  observing: ExpiringCollection | undefined = undefined
+  /** Runs once when a take waits. Makes this process watch the sessions, if any of them holds items of this queue. */
+  observing: Chore | undefined = undefined
   readonly #base: Collection<any>
   /** Backoff in milliseconds after the given number of deliveries. */
   readonly #backoffMillis: (deliveries: number) => number
@@ -239,7 +236,7 @@ export class QueueCells {
     const keys: Array<Key> = []
     let next = Number.POSITIVE_INFINITY
     const lookAt = ({ end, start }: Range): ReadonlyArray<Range> => {
-      const items = tx.range({ start, end, limit })
+      const items = tx.peek({ start, end, limit })
       for (const { key, value } of items) {
         const expiry = ValueMetadata.expiryOf(value) ?? Number.POSITIVE_INFINITY
         const isOver = expiry <= tx.nowMillis()

@@ -1,8 +1,9 @@
 /** Makes a `DQueue` or a `DPriorityQueue` from its options. Checks the options first. */
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { Range } from "../../core/commits/Commit.ts"
-import * as Sessions from "../../sessions/Sessions.ts"
+import { watchOf } from "../../sessions/SessionWatch.ts"
 import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
 import { codecOf, Collection, type Hooks } from "../base/Collection.ts"
@@ -12,6 +13,7 @@ import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { checkFeatures } from "../base/features.ts"
+import { eviction } from "../../due/reminders.ts"
 
 /** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
 const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
@@ -25,6 +27,7 @@ const searchIntervalMillis = 20
 /** Removes expired items. Returns the next expiry time that it has seen. */
 const evictExpired = (base: Collection<any>, cells: QueueCells) =>
   Effect.gen(function* () {
+    const { engine } = yield* base.store
     let next = Number.POSITIVE_INFINITY
     let unseen: ReadonlyArray<Range> | undefined
     // The search is a transaction of its own that only reads. The transaction that deletes then reads only the expired
@@ -37,7 +40,7 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
       if (found.keys.length > 0) yield* base.operation("evict", (tx) => cells.evict(tx, found.keys))
       next = Math.min(next, found.next)
       unseen = found.unseen
-      if (unseen.length === 0) return next === Number.POSITIVE_INFINITY ? undefined : next
+      if (unseen.length === 0 || engine.isClosing) return next === Number.POSITIVE_INFINITY ? undefined : next
       yield* found.keys.length === 0 ? Effect.sleep(searchIntervalMillis) : Effect.yieldNow
     }
   })
@@ -48,10 +51,12 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
  * such items. So if any item is in flight, this makes the process watch, too.
  */
 const observeHandlers = (base: Collection<any>, cells: QueueCells) =>
-  Effect.flatMap(
-    base.operation("observe", (tx) => cells.isAnyInFlight(tx)),
-    (isAny) => (isAny ? Effect.as(Sessions.observe(base.store), undefined) : Effect.undefined)
-  )
+  Effect.gen(function* () {
+    const { engine } = yield* base.store
+    const isAny = yield* base.operation("observe", (tx) => cells.isAnyInFlight(tx))
+    if (isAny) watchOf(engine, base.store).whileAnyExists(yield* Clock.Clock)
+    return undefined
+  })
 
 /**
  * Refuses an option that is none of the allowed words. A caller without types can misspell a word, and the queue would
@@ -77,7 +82,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   checkWord(`The strategy of ${label}`, strategy, ["suspend", "dropping", ...(kind === "DQueue" ? ["sliding"] : [])])
   if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
   const hooks: Hooks = {
-    evict: () => evictExpired(base, cells),
+    evict: eviction(() => evictExpired(base, cells)),
     removal: () => ({
       prefixes: [cells.items, cells.delayed, cells.dead],
       remove: (tx, items) => {
@@ -102,7 +107,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   const backoffMillis = (deliveries: number) =>
     millisOf("redeliverAfter", typeof redeliverAfter === "function" ? redeliverAfter(deliveries) : redeliverAfter)
   const cells = new QueueCells(base, capacity, maxDeliveries, backoffMillis, first)
-  cells.observing = { key: cells.inFlight, store: base.store, evict: observeHandlers(base, cells) }
+  cells.observing = { key: cells.inFlight, store: base.store, step: observeHandlers(base, cells) }
   const { store, value } = options
   return withDescription(new QueueImpl(base, cells, strategy), { kind, base, store, value, queueCells: cells })
 }

@@ -38,6 +38,7 @@ import { patiently } from "../../transaction/run/patiently.ts"
 import { reportListening } from "../../transaction/listen.ts"
 import { undefinedSelection } from "../../backend/selections.ts"
 import { checkFeatures } from "../base/features.ts"
+import { eviction } from "../../due/reminders.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -234,7 +235,7 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   checkFeatures("DTopic.make", options, ["migrations", "timeToLive"])
   const { store, timeToLive = "7 days", value } = options
   // Which messages a sweep passes as long-lived depends on the handle's time to live (`Retention.ts`).
-  const hooks: Hooks = { evict: () => retention.evict, evictsByTimeToLive: true }
+  const hooks: Hooks = { evict: eviction(() => retention.evict, { isByTimeToLive: true }) }
   const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) }, hooks)
   const retention = new Retention(base)
   return withDescription(new Impl<S["Type"]>(base, retention), { kind: "DTopic", base, store, value })

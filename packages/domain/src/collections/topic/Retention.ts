@@ -91,14 +91,27 @@ export class Retention {
     return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.#base.timeToLiveMillis
   }
 
-  #evict(tx: TxView, limit: number): Step {
+  /** Removes expired messages from the front. Returns when to go on. */
+  evictFront(tx: TxView, limit: number): number {
+    return this.#evictFront(tx, limit).nextMillis
+  }
+
+  #evictFront(tx: TxView, limit: number): { readonly nextMillis: number; readonly front?: Item } {
     const now = tx.nowMillis()
-    const found = this.#page(tx, this.#base.items, limit)
+    // Each short process that publishes looks here, and usually nothing has expired.
+    const first = this.#page(tx, this.#base.items, 1)
+    const found = first.some((message) => expiresAt(message) <= now) ? this.#page(tx, this.#base.items, limit) : first
     const firstLive = found.findIndex((message) => expiresAt(message) > now)
     this.removeFirst(tx, firstLive < 0 ? found : found.slice(0, firstLive))
     const front = found[firstLive]
-    if (front === undefined) return { nextMillis: found.length === 0 ? never : now }
-    if (!this.#isLongLived(tx, front)) return { nextMillis: expiresAt(front) }
+    if (front !== undefined) return { nextMillis: expiresAt(front), front }
+    return { nextMillis: found.length < limit ? never : now }
+  }
+
+  #evict(tx: TxView, limit: number): Step {
+    const now = tx.nowMillis()
+    const { front, nextMillis } = this.#evictFront(tx, limit)
+    if (front === undefined || !this.#isLongLived(tx, front)) return { nextMillis }
     const last = this.#sweeps.get(tx.store)
     const goesOn = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
     const fresh: Sweep = { from: front.key, startedMillis: now, passed: 0, passedExpiryMillis: never }

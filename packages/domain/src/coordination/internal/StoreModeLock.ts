@@ -10,7 +10,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
-import { recoverAbandoned } from "../../sessions/recovery.ts"
+import { despiteDeadHolders } from "../../locks/internal/despiteDeadHolders.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
@@ -209,17 +209,18 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
 
   private acquireIfFree(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> {
     const { queue, store } = this
+    let holders: ReadonlyArray<string> = []
     const requested = this.request(mode, options, (requester, wanted) =>
       Effect.flatMap(
         enqueue(store, `${queue.label}.requestIfFree`, requester, (tx) => {
           const result = modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, wanted)
-          if (result === "taken") recoverAbandoned(tx, store)
+          if (result === "taken") holders = modeOps.list(tx, queue).map(({ sid }) => sid)
           return result
         }),
         (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, wanted.owner))
       )
     )
-    return Effect.map(requested, ({ held }) => held)
+    return despiteDeadHolders(store, options, requested, () => holders)
   }
 
   private toHeld({ engine, session }: Requester, stamp: Key, owner: string): HeldModeRequest<Id> {

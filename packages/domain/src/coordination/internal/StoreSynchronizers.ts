@@ -8,7 +8,6 @@ import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
 import { type Remove, type Ticket, cleanupValue } from "../../core/sessions/SessionCells.ts"
-import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import * as Lock from "../../locks/LockTree.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { invalidInput } from "../../backend/errors.ts"
@@ -30,6 +29,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
+import { remind } from "../../due/reminders.ts"
 
 type Failure = Lock.LockError | StoreError
 
@@ -73,10 +73,12 @@ export class StoreBarrier<Id> implements Barrier<Id> {
   readonly await: Effect.Effect<Passage, Failure, Id>
   readonly waiting: Effect.Effect<number, StoreError, Id>
   private readonly prefix: Key
+  private readonly store: StoreKey<Id>
 
   constructor(name: string, parties: number, store: StoreKey<Id>) {
     this.name = name
     this.parties = lockErrors.countOption("parties", name, parties)
+    this.store = store
     this.prefix = Cells.barrierPrefix(name)
     const label = `barrier.${name}`
     const start = Cells.arrivalPrefix(this.prefix)
@@ -134,9 +136,10 @@ export class StoreBarrier<Id> implements Barrier<Id> {
     }
     if (others.length < this.parties - 1) return append(start, { sid: session.id, parties: this.parties, nonce })
     const generationKey = Cells.generationKey(this.prefix)
-    const counter = tx.get(generationKey)
-    const generation = counter === undefined ? 0 : (toCounter(counter) ?? 0)
-    tx.set(generationKey, fromCounter(generation + 1))
+    const stored = tx.get(generationKey)
+    const generation = stored === undefined ? 0 : Cells.fromValue<Cells.GenerationValue>(stored).releases
+    tx.set(generationKey, Cells.toValue({ releases: generation + 1, atMillis: tx.nowMillis() }))
+    if (stored === undefined) remind(tx, this.store, this.prefix, tx.nowMillis() + Cells.keepUnusedMillis)
     for (const [index, { key, value }] of others.entries()) {
       const stamp = stampOf(key)
       const { nonce: theirs, sid } = Cells.fromValue<Cells.ArrivalValue>(value)
@@ -220,7 +223,8 @@ export class StoreElection<Id> implements Election<Id> {
           // Later terms than the stored one may be lost. No number is above its token, so the new token is above them all.
           const number = before?.firstToken === firstToken ? before.number + 1 : held.token
           const term: Term = { number, leader, token: held.token }
-          tx.set(key, Cells.toValue({ ...term, firstToken, record: held.recordKey }))
+          tx.set(key, Cells.toValue({ ...term, firstToken, record: held.recordKey, atMillis: tx.nowMillis() }))
+          if (before === undefined) remind(tx, this.store, key, tx.nowMillis() + Cells.keepUnusedMillis)
           return term
         })
         return Effect.flatMap(patiently(this.store, begin), (term) => {

@@ -10,7 +10,7 @@
  * | arrival at a barrier | `(null, "barrier", name, 0, stamp)` | session, parties |
  * | its cleanup | `(null, "session", null, sid, "barrier", stamp)` | deletes the arrival |
  * | release of a party | `(null, "barrier", name, 1, stamp)` | generation and index, until the party has read them |
- * | generation | `(null, "barrier", name, 2)` | counter |
+ * | generation | `(null, "barrier", name, 2)` | the number of releases, and the time of the last |
  * | term of an election | `(null, "election", name)` | number, leader, token, the record of the leader's lock |
  */
 import type { Key } from "../keys/Key.ts"
@@ -70,6 +70,14 @@ export interface ReleaseValue {
   readonly index: number
 }
 
+export interface GenerationValue {
+  readonly releases: number
+  readonly atMillis: number
+}
+
+/** The store forgets a barrier or an election that has not been used for this time, in milliseconds. */
+export const keepUnusedMillis = 40 * 86_400_000
+
 export const termKey = (name: string): Key => checkLength(SystemKeys.shared.elections + encodePart(name))
 
 export interface TermValue {
@@ -83,9 +91,11 @@ export interface TermValue {
   readonly firstToken: number
   /** The key of the record of the leader's lock. If that cell is gone, the term has ended. */
   readonly record: Key
+  /** When the term began. */
+  readonly atMillis: number
 }
 
-export const toValue = (value: StoredModeRequest | ArrivalValue | ReleaseValue | TermValue): Value =>
+export const toValue = (value: StoredModeRequest | ArrivalValue | ReleaseValue | GenerationValue | TermValue): Value =>
   new Value(encodeString(JSON.stringify(value), 0, codecBytes.json))
 
 /** Decodes a value. Throws `SyntaxError` or `RangeError` for other bytes. The key determines the type. */

@@ -5,7 +5,7 @@
  * | cell | key | use |
  * |---|---|---|
  * | exists | `(null, "session", false, sid)` | the lease and the name of the process, written once, deleted at the end. Every request under the session reads it |
- * | heartbeat | `(null, "session", true, sid)` | written every quarter of a lease. Only observers read it |
+ * | heartbeat | `(null, "session", true, sid)` | a count and the store's time, written every quarter of a lease. Only observers read it |
  * | cleanup action | `(null, "session", null, sid, ...)` | one for each thing to release when the session ends |
  *
  * `exists` and `heartbeat` are separate cells. Otherwise every heartbeat would conflict with the requests under the
@@ -123,13 +123,18 @@ export const existsValue = (leaseMillis = 1, name?: string): Value =>
 export const existsOf = (value: Value): { readonly leaseMillis: number; readonly name?: string } | undefined => {
   const counter = toCounter(value)
   if (counter !== undefined) return Number.isSafeInteger(counter) ? { leaseMillis: counter } : undefined
+  // JSON has up to 6 bytes for a character.
+  const [leaseMillis, name] = fieldsOf(value, 8 * maxNameLength)
+  return Number.isSafeInteger(leaseMillis) && typeof name === "string" ? { leaseMillis, name } : undefined
+}
+
+/** Decodes an array of JSON. Returns an empty one for any other value, and for a larger one. */
+const fieldsOf = (value: Value, maxBytes: number): ReadonlyArray<any> => {
   try {
-    // JSON has up to 6 bytes for a character.
-    const stored = value.size <= 8 * maxNameLength ? jsonOf(value) : undefined
-    const [leaseMillis, name] = Array.isArray(stored) ? stored : []
-    return Number.isSafeInteger(leaseMillis) && typeof name === "string" ? { leaseMillis, name } : undefined
+    const stored = value.size <= maxBytes ? jsonOf(value) : undefined
+    return Array.isArray(stored) ? stored : []
   } catch {
-    return undefined
+    return []
   }
 }
 
@@ -138,8 +143,22 @@ export const leaseOf = (value: Value): number | undefined => {
   return millis > 1 ? millis : undefined
 }
 
-export const heartbeatValue = (count: number): Value => fromCounter(count)
-export const heartbeatOf = (value: Value): number => toCounter(value) ?? -1
+/** `atMillis` is the store's time. A heartbeat without it never makes its session suspect. */
+export const heartbeatValue = (count: number, atMillis?: number): Value =>
+  atMillis === undefined ? fromCounter(count) : jsonValue([count, Math.floor(atMillis)])
+
+/** Two safe integers fit into this many bytes. Every observer reads them. */
+const maxHeartbeatBytes = 64
+
+/** Decodes a heartbeat. `undefined` if it is malformed. */
+export const decodeHeartbeat = (value: Value): { readonly count: number; readonly atMillis?: number } | undefined => {
+  const counter = toCounter(value)
+  if (counter !== undefined) return Number.isSafeInteger(counter) ? { count: counter } : undefined
+  const [count, atMillis] = fieldsOf(value, maxHeartbeatBytes)
+  return Number.isSafeInteger(count) && Number.isSafeInteger(atMillis) ? { count, atMillis } : undefined
+}
+
+export const heartbeatOf = (value: Value): number => decodeHeartbeat(value)?.count ?? -1
 
 /**
  * Returns a queue item to its queue, for its next delivery. After `maxDeliveries` deliveries it becomes a dead letter.

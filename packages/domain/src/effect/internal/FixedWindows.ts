@@ -24,6 +24,7 @@ import { KeyOf } from "../../schema/Key.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import { Store } from "../../transaction/Store.ts"
+import { eviction } from "../../due/reminders.ts"
 
 /** `atMillis` is the time of the limit at which the window was written. */
 const StoredWindow = Schema.Struct({ tokens: Schema.Number, endMillis: Schema.Number, atMillis: Schema.Number })
@@ -65,7 +66,7 @@ export class FixedWindows {
     this.#base = new Collection<typeof StoredWindow.Type>(
       { name, kind: "DMap", key: this.#key, value: codecOf(StoredWindow) },
       {
-        evict: () => Items.evictionOf(this.#base),
+        evict: eviction(() => Items.evictionOf(this.#base), { needsHandle: true }),
         beforeChange: (tx, at, _, after) => void (after === undefined && tx.delete(this.#counterOf(at)))
       }
     )

@@ -24,12 +24,14 @@ import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { controlsKey } from "../stored/controls.ts"
 import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import * as Gates from "../stored/gates.ts"
-import type { TimedState } from "../stored/JobKeys.ts"
+import { type Kept, removeOld, storeRetention, sweepIntervalMillis } from "../stored/retention.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
 import { isOutage, isTooLarge } from "../../backend/errors.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { remind } from "../../due/reminders.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 
 /**
  * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
@@ -75,7 +77,7 @@ export class Maintenance {
   readonly #cells: JobStates
   readonly #relay: Relay
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
-  readonly #kept: ReadonlyArray<readonly [TimedState, number]>
+  readonly #kept: ReadonlyArray<Kept>
   readonly #keepCounts: KeepCounts
   /** For each engine, when `runAtTimes` last did the scheduler's work. */
   readonly #ranMillis = new WeakMap<object, number>()
@@ -100,12 +102,11 @@ export class Maintenance {
     ]
   }
 
-  /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
-  #removeOld(tx: TxView, [state, keepMillis]: readonly [TimedState, number], max: number): boolean {
-    if (keepMillis === Number.POSITIVE_INFINITY) return false
-    const { isMore, jobs } = this.#cells.listUntil(tx, state, tx.nowMillis() - keepMillis, max)
-    for (const job of jobs) this.#cells.removeFinished(tx, job)
-    return isMore
+  /** Makes sure that old jobs are removed even if no process uses the queue any more. The newest worker says when. */
+  #remind(tx: TxView, isNewWorker: boolean): void {
+    const { name, store } = this.#base
+    const isNewReminder = remind(tx, store, encodePart(name), tx.nowMillis() + sweepIntervalMillis)
+    if (isNewReminder || isNewWorker) storeRetention(tx, name, this.#kept)
   }
 
   /**
@@ -117,7 +118,7 @@ export class Maintenance {
       first?.(tx)
       return this.#cells.makeDueJobsReady(tx, max).isMore
     }
-    const removals = this.#kept.map((kept) => (tx: TxView, max: number) => this.#removeOld(tx, kept, max))
+    const removals = this.#kept.map((kept) => (tx: TxView, max: number) => removeOld(tx, this.#cells, kept, max))
     const together = this.#base.operation("keep", (tx) =>
       [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
     )
@@ -258,6 +259,7 @@ export class Maintenance {
         if (takesOver && Sessions.exists(tx, session)) {
           Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
           tx.set(cells.scheduler, jsonValue(name))
+          this.#remind(tx, true)
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
       }
@@ -336,7 +338,8 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        const steps = [this.#relay.step, this.#doDue(), this.#removeExcess(), this.#removeLapsed()]
+        const due = this.#doDue((tx) => this.#remind(tx, before === Number.NEGATIVE_INFINITY))
+        const steps = [this.#relay.step, due, this.#removeExcess(), this.#removeLapsed()]
         return Effect.map(despiteOutages(this.#base.store, Effect.all(steps), isOutage), (isMore) => {
           if (isMore.includes(true)) this.#ranMillis.delete(engine)
         })

@@ -87,6 +87,10 @@ export const isFree = (tx: TxView, ranges: ReadonlyArray<Range>, key: Key): bool
   return ranges.every((range) => tx.range(range).length === 0)
 }
 
+/** Returns the sessions of the tickets in some ranges. */
+export const sessionsIn = (tx: TxView, ranges: ReadonlyArray<Range>): ReadonlyArray<string> =>
+  ranges.flatMap((range) => tx.peek(range)).map(({ value }) => sidOfTicket(value))
+
 /**
  * Lets `LockRules` read tickets from the store. Each range ends at the request's own stamp, so later requests cause no
  * conflict.

@@ -15,7 +15,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
 import { commitJournalSync } from "./commitSync.ts"
-import { Evictor } from "./Evictor.ts"
+import { DueWork } from "./DueWork.ts"
 import { FutureTimes } from "./FutureTimes.ts"
 import { ChangeFeeds } from "./ChangeFeed.ts"
 import { LocalPriority } from "./LocalPriority.ts"
@@ -40,8 +40,7 @@ export class Engine extends StoreClient {
   readonly waiters: Waiters = new Waiters()
   readonly waitQueues: WaitQueues = new WaitQueues()
   readonly streamStarts: StreamStarts = new StreamStarts()
-  /** Removes expired values. */
-  readonly evictor: Evictor = new Evictor(this)
+  readonly dueWork: DueWork = new DueWork(this)
   readonly futureTimes: FutureTimes = new FutureTimes(this)
   readonly reader: SyncReader | AsyncReader
   /** `groupCommit` and `changeFeed` exist only for stores that answer asynchronously. */

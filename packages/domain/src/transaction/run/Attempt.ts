@@ -33,7 +33,7 @@ import { writesData } from "../external/strayWrites.ts"
 import { isInEffectTx, writeInEffectTx } from "../sharing/effectTx.ts"
 import { refuseSharedWork } from "../sharing/sharedWork.ts"
 import { TransactionEnded } from "./defects.ts"
-import type { ExpiringCollection, EvictionCause } from "../engine/Evictor.ts"
+import type { EvictionCause } from "../engine/DueWork.ts"
 import { maxAppendIndex } from "../../core/commits/Limits.ts"
 import type { Reader } from "../engine/SyncReader.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
@@ -43,7 +43,7 @@ import { concat } from "../engine/reads/Fetched.ts"
 import { IsReleasing, type WriteFence } from "../engine/writeFences.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
-import { type Item, retry, type TxView } from "./TxView.ts"
+import { type ExpiringCollection, type Item, retry, type TxView } from "./TxView.ts"
 
 /** The maximum number of keys that an engine remembers for `getUsuallyAbsent`. */
 const maxAbsentKeys = 65_536
@@ -634,7 +634,9 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   }
 
   scheduleEviction(expiring: ExpiringCollection, millis: number, cause: EvictionCause): void {
-    this.engine.evictor.scheduleEviction(expiring, millis, this.transaction.clock(), cause)
+    // A store in memory ends with its process, so no other one needs a reminder.
+    if (cause === "ownWrite" && this.engine.backend.capabilities.reach !== "process") expiring.remind?.(this, millis)
+    this.engine.dueWork.schedule(expiring, millis, this.transaction.clock(), cause)
   }
 
   nowMillis(): number {

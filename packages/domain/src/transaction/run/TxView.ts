@@ -14,12 +14,18 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Cell, Range } from "../../core/commits/Commit.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import type { ExpiringCollection, EvictionCause } from "../engine/Evictor.ts"
+import type { Chore, EvictionCause } from "../engine/DueWork.ts"
 import type { WriteFence } from "../engine/writeFences.ts"
 
 export interface Item {
   readonly key: Key
   readonly value: Value
+}
+
+/** The chore that removes the expired values of a collection. */
+export interface ExpiringCollection extends Chore {
+  /** Records in the store that a value expires at this time, in case this process does not live that long. */
+  readonly remind?: (tx: TxView, millis: number) => void
 }
 
 export interface TxView {
@@ -154,7 +160,7 @@ export interface TxView {
   /**
    * Tells the engine that a value expires at this time of the store. This process then evicts the
    * value soon after that time. `cause` says whether this transaction writes the value, or another process may have
-   * written it.
+   * written it. The writer may also set a reminder for other processes, which reads nothing.
    */
   readonly scheduleEviction: (expiring: ExpiringCollection, millis: number, cause: EvictionCause) => void
   /** Identifies the engine, one per opened store. Collections use it as a key for what they remember per store. */

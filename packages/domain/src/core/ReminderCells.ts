@@ -1,0 +1,39 @@
+/**
+ * Defines where a store keeps its reminders. A *reminder* asks any process to look for expired cells in a *subject*: a
+ * collection, an election or a barrier. It is the cell `(null, "due", time, ...subject)`, whose value does not matter.
+ */
+import type { Range } from "./commits/Commit.ts"
+import type { Key } from "./keys/Key.ts"
+import { encodePart } from "./keys/KeyCodec.ts"
+import { shared } from "./SystemKeys.ts"
+
+/** A reminder is at least this late, in milliseconds. So a process that has the handle usually comes first. */
+export const graceMillis = 60_000
+
+/** A later time counts as this far away, in milliseconds. So the reminder of a dropped collection does not stay for years. */
+const maxAheadMillis = 30 * 86_400_000
+
+const subjectStart = shared.reminders.length + encodePart(0).length
+
+export const keyOf = (millis: number, subject: Key): Key => shared.reminders + encodePart(millis) + subject
+
+/** Returns the key with which all cells of a reminder's subject begin. */
+export const subjectOf = (key: Key): Key => key.slice(subjectStart)
+
+/** The reminders whose time has come, the oldest first. */
+export const dueAt = (nowMillis: number, limit: number): Range => ({
+  start: shared.reminders,
+  end: keyOf(nowMillis + 1, ""),
+  limit
+})
+
+/**
+ * Returns the time of the reminder for an expiry time. It is rounded up, by a minute or by up to a quarter of the wait. So
+ * all writers of a collection share a few cells.
+ */
+export const timeFor = (expiryMillis: number, nowMillis: number): number => {
+  const aheadMillis = Math.min(Math.max(expiryMillis - nowMillis, 0), maxAheadMillis)
+  let unitMillis = graceMillis
+  while (8 * unitMillis <= aheadMillis) unitMillis *= 2
+  return Math.ceil((nowMillis + aheadMillis + graceMillis) / unitMillis) * unitMillis
+}

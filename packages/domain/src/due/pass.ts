@@ -1,0 +1,86 @@
+/**
+ * Removes expired items whose index cells this process can't compute. A *pass* first removes the items, and then searches
+ * the indexes for cells whose item is gone. Readers skip such cells meanwhile.
+ *
+ * A pass may take many short processes, so its position is in the cell `(name, null, "pass")`. It is slow, so it leaves
+ * items that have only just expired to the processes that have the handle.
+ */
+import type { Collection } from "../collections/base/Collection.ts"
+import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import { graceMillis } from "../core/ReminderCells.ts"
+import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
+import type { Item, TxView } from "../transaction/run/TxView.ts"
+
+/** Where a kind of collection has its cells. */
+interface Layout {
+  /** The prefix of the cells that tell the expiry times, and whether these are in the order of their times. */
+  readonly items: Key
+  readonly isOrdered: boolean
+  readonly expiryOf: (item: Item) => number
+  readonly remove: (expired: ReadonlyArray<Key>) => void
+  /** The prefix of the index cells, and the key of the item that one of them belongs to. */
+  readonly indexCells: Key
+  readonly itemOf: (indexCell: Key) => Key
+}
+
+interface Pass {
+  readonly phase: "items" | "indexCells" | "done"
+  /** The next key, without the prefix of the phase. */
+  readonly from: Key
+  readonly hasRemoved: boolean
+  /** The first expiry time of the items that stay. */
+  readonly nextMillis: number
+  readonly steps: number
+}
+
+/** JSON has no infinity. */
+const never = Number.MAX_VALUE
+
+const beginning: Pass = { phase: "items", from: "", hasRemoved: false, nextMillis: never, steps: 0 }
+
+/** Reads a page without a conflict with writers. `from` is where the next page begins, if there may be one. */
+const pageOf = (tx: TxView, prefix: Key, pass: Pass, limit: number) => {
+  const cells = tx.peek({ start: prefix + pass.from, end: prefixEnd(prefix), limit })
+  return { cells, from: cells.length < limit ? undefined : successor(cells.at(-1)!.key).slice(prefix.length) }
+}
+
+const removeItems = (tx: TxView, layout: Layout, pass: Pass, limit: number): Pass => {
+  const { cells, from } = pageOf(tx, layout.items, pass, limit)
+  const isOverdue = (item: Item) => layout.expiryOf(item) + graceMillis <= tx.nowMillis()
+  const expired = cells.filter(isOverdue).map(({ key }) => key)
+  const later = cells.filter((item) => !isOverdue(item)).map(layout.expiryOf)
+  if (expired.length > 0) layout.remove(expired)
+  const hasRemoved = pass.hasRemoved || expired.length > 0
+  const found = { ...pass, hasRemoved, nextMillis: Math.min(pass.nextMillis, ...later) }
+  if (from !== undefined && !(layout.isOrdered && later.length > 0)) return { ...found, from }
+  return { ...found, phase: hasRemoved ? "indexCells" : "done", from: "" }
+}
+
+const removeIndexCells = (tx: TxView, layout: Layout, pass: Pass, limit: number): Pass => {
+  const { cells, from } = pageOf(tx, layout.indexCells, pass, limit)
+  const items = cells.map(({ key }) => layout.itemOf(key))
+  tx.prefetch(items, [])
+  for (const [i, { key }] of cells.entries()) if (tx.get(items[i]!) === undefined) tx.delete(key)
+  return from === undefined ? { ...pass, phase: "done" } : { ...pass, from }
+}
+
+/** Does the next step of a collection's pass. Returns when more is due, or `Infinity`. */
+export const continuePass = (tx: TxView, base: Collection<unknown>, limit: number, layout: Layout): number => {
+  const key = base.meta + encodePart("pass")
+  const stored = tx.get(key)
+  let pass = stored === undefined ? beginning : (jsonOf(stored) as Pass)
+  if (pass.phase === "items") pass = removeItems(tx, layout, pass, limit)
+  if (pass.phase === "indexCells") pass = removeIndexCells(tx, layout, pass, limit)
+  const steps = pass.steps + 1
+  if (pass.phase === "items" || pass.phase === "indexCells") {
+    tx.set(key, jsonValue({ ...pass, steps }))
+    return tx.nowMillis()
+  }
+  if (stored !== undefined) tx.delete(key)
+  // A large collection rests longer, so its passes cost about a step a minute.
+  const restedMillis = tx.nowMillis() + steps * graceMillis
+  // A pass of several steps may have used up the reminder of an item that was written behind its position.
+  if (stored !== undefined && pass.hasRemoved) return restedMillis
+  return pass.nextMillis === never ? Number.POSITIVE_INFINITY : Math.max(pass.nextMillis, restedMillis)
+}

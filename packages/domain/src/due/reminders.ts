@@ -1,0 +1,149 @@
+/**
+ * Keeps in the store what is due, so that it does not depend on the process that wrote it.
+ *
+ * The invariant: a subject with a cell that expires has a reminder (`ReminderCells.ts`). A writer sets the reminder in
+ * its own commit, without a read. A process removes a reminder only after its time, in the commit that sweeps the subject
+ * and sets the next reminder. So until that time, the writer need not set another one.
+ */
+import type * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../backend/copies.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import { storeNow } from "../backend/storeTime.ts"
+import { type Hooks, presenceMarker } from "../collections/base/Collection.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import { format } from "../core/keys/KeyDecode.ts"
+import * as Cells from "../core/ReminderCells.ts"
+import { shared } from "../core/SystemKeys.ts"
+import { isOfCells } from "../sessions/afterSession.ts"
+import type { Chore } from "../transaction/engine/DueWork.ts"
+import type { Engine } from "../transaction/engine/Engine.ts"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { inSmallSteps } from "../transaction/StepLimit.ts"
+import { laterMillis, sweep } from "./sweep.ts"
+
+/** Reminders that one step handles, and the items that it removes for each. */
+const remindersPerStep = 32
+const itemsPerStep = 256
+
+/** A commit takes time. So a writer relies only on a reminder that is at least this far away, in milliseconds. */
+const marginMillis = Cells.graceMillis / 2
+
+interface Reminder {
+  readonly millis: number
+  /** A store in a later epoch may have lost the reminder. */
+  readonly epoch: number
+}
+
+const written = sharedByCopies("reminders", () => new WeakMap<object, Map<Key, Reminder>>())
+
+/** Returns the last reminder that this process has committed for each subject, until its time. */
+const writtenBy = (engine: object): Map<Key, Reminder> => {
+  let known = written.get(engine)
+  if (known === undefined) written.set(engine, (known = new Map()))
+  return known
+}
+
+/** Makes sure that some process sweeps a subject after a time. Reads nothing. Returns whether it has set a reminder. */
+export const remind = (tx: TxView, store: StoreKey<any>, subject: Key, expiryMillis: number): boolean => {
+  const engine = tx.store as Engine
+  const now = tx.nowMillis()
+  const millis = Cells.timeFor(expiryMillis, now)
+  const last = writtenBy(engine).get(subject)
+  if (last?.epoch === tx.epoch && last.millis <= millis && now + marginMillis < last.millis) return false
+  const key = Cells.keyOf(millis, subject)
+  if (tx.hasWritten(key)) return false
+  tx.set(key, presenceMarker)
+  const { epoch } = tx
+  const remember = Effect.clockWith((clock) => {
+    // If the operation has failed and its transaction has gone on, the write is undone, but this hook is not.
+    if (tx.hasWritten(key)) writtenBy(engine).set(subject, { millis, epoch })
+    engine.dueWork.schedule(handlingReminders(store), millis, clock, "ownWrite")
+    return Effect.void
+  })
+  tx.onCommit({ effect: remember })
+  return true
+}
+
+/** Sweeps a part of a reminder's subject, and moves the reminder. Returns whether more is due there. */
+const handle = (store: StoreKey<any>, key: Key): Effect.Effect<boolean, StoreError, any> => {
+  const subject = Cells.subjectOf(key)
+  const move = (nextMillis: (tx: TxView) => number | undefined) =>
+    Operation.make(store, "sweep", (tx) => {
+      if (tx.get(key) === undefined) return false
+      const next = nextMillis(tx)
+      tx.delete(key)
+      if (next === undefined) return false
+      const isMore = next <= tx.nowMillis()
+      // A subject with much to remove goes behind the others that are due.
+      if (isMore) tx.set(Cells.keyOf(tx.nowMillis(), subject), presenceMarker)
+      else remind(tx, store, subject, next)
+      return isMore
+    })
+  const postpone = (cause: Cause.Cause<StoreError>) =>
+    Effect.andThen(
+      Effect.logWarning(
+        `Weft can't remove what has expired in ${format(subject)}. It stays hidden from reads, and Weft tries again in a day`,
+        cause
+      ),
+      move((tx) => tx.nowMillis() + laterMillis)
+    )
+  const step = inSmallSteps(itemsPerStep, (limit) => move((tx) => sweep(tx, subject, limit)))
+  return Effect.catchCauseIf(step, isOfCells, postpone)
+}
+
+const handleSome = Effect.fnUntraced(function* (store: StoreKey<any>) {
+  const { engine } = yield* store
+  const now = yield* storeNow(engine.backend)
+  // A user of a server can't read the reminders. The server handles them.
+  if (engine.user === undefined) {
+    const [due = []] = (yield* engine.backend.read({ keys: [], ranges: [Cells.dueAt(now, remindersPerStep)] })).ranges
+    const isMore = yield* Effect.forEach(due, ({ key }) => handle(store, key), { concurrency: "unbounded" })
+    if (due.length === remindersPerStep || isMore.includes(true)) return Number.NEGATIVE_INFINITY
+  }
+  const known = writtenBy(engine)
+  let next = Number.POSITIVE_INFINITY
+  for (const [subject, { millis }] of known) {
+    if (millis <= now) known.delete(subject)
+    else next = Math.min(next, millis)
+  }
+  return next
+})
+
+/** The chore that handles the due reminders of all processes. It runs again at the next one that this process has set. */
+export const handlingReminders = (store: StoreKey<any>): Chore => ({
+  key: shared.reminders,
+  store,
+  step: handleSome(store)
+})
+
+const sweeping = (store: StoreKey<any>, key: Key, subject: Key): Chore => ({
+  key,
+  store,
+  step: inSmallSteps(itemsPerStep, (limit) => Operation.make(store, "sweep", (tx) => sweep(tx, subject, limit)))
+})
+
+interface EvictionOptions {
+  /** Whether the step depends on the handle's time to live. Otherwise one handle evicts for all with the same name. */
+  readonly isByTimeToLive?: boolean
+  /** Whether `sweep` is much slower than the handle, which knows the index cells of a value. */
+  readonly needsHandle?: boolean
+}
+
+/** Makes `Hooks.evict`. `step` removes some expired values, and returns the next expiry time. `sweep.ts` must know the kind. */
+export const eviction =
+  (step: () => Chore["step"], { isByTimeToLive = false, needsHandle = false }: EvictionOptions = {}): Hooks["evict"] =>
+  ({ items, name, store, timeToLiveMillis }) => {
+    const subject = encodePart(name)
+    const key = isByTimeToLive ? items + encodePart(timeToLiveMillis) : items
+    return {
+      key,
+      store,
+      step: Effect.suspend(step),
+      withoutHandle: needsHandle ? undefined : () => sweeping(store, key, subject),
+      remind: (tx, millis) => remind(tx, store, subject, millis)
+    }
+  }

@@ -1,0 +1,141 @@
+/**
+ * The table of all that expires, and how a process removes it by the name alone. That process may be of another
+ * application, so it has neither the Schemas nor the options. A user of a server can ask for the sweep of a collection that
+ * it may write, so a sweep changes only what that user could.
+ */
+import * as Schema from "effect/Schema"
+import { Collection, type Hooks } from "../collections/base/Collection.ts"
+import * as Items from "../collections/base/Items.ts"
+import { ShardedCapacity } from "../collections/base/ShardedCapacity.ts"
+import { MapIndexes } from "../collections/map/MapIndexes.ts"
+import { QueueCells } from "../collections/queue/QueueCells.ts"
+import { Retention } from "../collections/topic/Retention.ts"
+import { type Key, prefixEnd } from "../core/keys/Key.ts"
+import { encodePart, stampLength } from "../core/keys/KeyCodec.ts"
+import { decode, decodePart } from "../core/keys/KeyDecode.ts"
+import * as Coordination from "../core/locks/CoordinationCells.ts"
+import { graceMillis } from "../core/ReminderCells.ts"
+import { shared } from "../core/SystemKeys.ts"
+import { expiryOf } from "../core/values/ValueMetadata.ts"
+import { sweepJobs } from "../jobs/stored/retention.ts"
+import { KeyOf } from "../schema/Key.ts"
+import { type Description, readStored } from "../schema/SchemaRecords.ts"
+import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { continuePass } from "./pass.ts"
+
+/** What can't be swept now is tried again after this time, in milliseconds. */
+export const laterMillis = 86_400_000
+
+const never = Number.POSITIVE_INFINITY
+
+/** Removes up to about `limit` expired items. Returns when more is due. */
+type Sweep = (tx: TxView, base: Collection<unknown>, limit: number) => number | undefined
+
+/** Only the application's code finds the index cells of an entry. So this searches the indexes afterwards. */
+const sweepMap: Sweep = (tx, { index, items, meta, name }, limit) => {
+  const hooks: Hooks = {
+    beforeChange: (tx, key, before, after) => indexes.update(tx, key, before, after),
+    beforeRemovals: (tx, keys) => indexes.prefetchRemovals(tx, keys)
+  }
+  const base = new Collection<unknown>({ name, kind: "DMap" }, hooks)
+  // A removal decodes no key, so any Schema will do.
+  const indexes = new MapIndexes(base, new KeyOf(Schema.String, name))
+  if (indexes.records.list(tx).length === 0) return Items.evictSome(base, tx, limit)
+  const indexCells = meta + encodePart("by")
+  return continuePass(tx, base, limit, {
+    items: index,
+    isOrdered: true,
+    expiryOf: ({ key }) => decodePart(key, index.length).part as number,
+    remove: (expired) => Items.evictExpired(base, tx, expired.length),
+    indexCells,
+    itemOf: (key) => {
+      const afterName = decodePart(key, indexCells.length).next
+      const afterGeneration = decodePart(key, afterName).next
+      return items + key.slice(decodePart(key, afterGeneration).next)
+    }
+  })
+}
+
+/** An item in flight may come back, and has then kept its expiry time. Returns when to look for such items. */
+const nextInFlight = (tx: TxView, start: Key, limit: number): number => {
+  const times = tx.peek({ start, end: prefixEnd(start), limit }).map(({ value }) => expiryOf(value) ?? never)
+  return Math.max(Math.min(...times), tx.nowMillis() + graceMillis)
+}
+
+const sweepQueue: Sweep = (tx, base, limit) => {
+  const cells = new QueueCells(base, undefined, 1, () => 0)
+  const { keys, next } = cells.findExpired(tx, limit)
+  cells.evict(tx, keys)
+  return Math.min(next, nextInFlight(tx, cells.inFlight, limit))
+}
+
+/** `SpaceKeys.ts` of `@weft/tuplespace` describes these cells. */
+const sweepTuples: Sweep = (tx, base, limit) => {
+  const next = continuePass(tx, base, limit, {
+    items: base.items,
+    isOrdered: false,
+    expiryOf: ({ value }) => expiryOf(value) ?? never,
+    remove: (expired) => {
+      tx.prefetch(expired, [])
+      const stored = expired.filter((key) => tx.get(key) !== undefined)
+      for (const key of stored) tx.delete(key)
+      new ShardedCapacity(base.meta + encodePart("capacity")).release(tx, stored.length)
+    },
+    indexCells: base.index,
+    itemOf: (key) => base.items + key.slice(-stampLength)
+  })
+  return Math.min(next, nextInFlight(tx, base.meta + encodePart("flight"), limit))
+}
+
+const byKind = new Map<string, Sweep>([
+  ["DJobs", (tx, { name }, limit) => sweepJobs(tx, name, limit)],
+  ["DMap", sweepMap],
+  ["DPriorityQueue", sweepQueue],
+  ["DPriorityQueue (highest first)", sweepQueue],
+  ["DQueue", sweepQueue],
+  ["DRef", (tx, { items }) => Items.evictCell(tx, items)],
+  ["DSet", (tx, base, limit) => Items.evictSome(base, tx, limit)],
+  ["DTopic", (tx, base, limit) => new Retention(base).evictFront(tx, limit)],
+  ["TupleSpace", sweepTuples]
+])
+
+/** The name may belong to another kind of collection by now, so the kind is read in the same transaction. */
+const sweepCollection = (tx: TxView, name: string, limit: number): number | undefined => {
+  const { history, records } = readStored(tx, name)
+  const record = records.findLast(({ number }) => !history.dropped.includes(number))
+  if (record === undefined || history.isDropping) return undefined
+  const { kind } = JSON.parse(record.text) as Description
+  const ofKind = byKind.get(kind)
+  // A newer version of Weft may know the kind.
+  return ofKind === undefined ? tx.nowMillis() + laterMillis : ofKind(tx, new Collection({ name, kind }), limit)
+}
+
+/** Removes the last term of an election, or the generation of a barrier, once it is old and not in use. */
+const sweepUnused = <A extends { readonly atMillis: number }>(
+  tx: TxView,
+  key: Key,
+  isInUse: (stored: A) => boolean
+) => {
+  refuseDuringRestore(tx)
+  const value = tx.get(key)
+  if (value === undefined) return undefined
+  const stored = Coordination.fromValue<A>(value)
+  const endMillis = (isInUse(stored) ? tx.nowMillis() : stored.atMillis) + Coordination.keepUnusedMillis
+  if (endMillis > tx.nowMillis()) return endMillis
+  tx.delete(key)
+  return undefined
+}
+
+/** Removes some of what has expired in the subject of a reminder. Returns when more is due, if ever. */
+export const sweep = (tx: TxView, subject: Key, limit: number): number | undefined => {
+  if (subject.startsWith(shared.elections))
+    return sweepUnused<Coordination.TermValue>(tx, subject, ({ record }) => tx.get(record) !== undefined)
+  if (subject.startsWith(shared.barriers)) {
+    const end = Coordination.generationKey(subject)
+    return sweepUnused(tx, end, () => tx.range({ start: subject, end, limit: 1 }).length > 0)
+  }
+  const [name] = decode(subject)
+  const next = typeof name === "string" ? sweepCollection(tx, name, limit) : tx.nowMillis() + laterMillis
+  return next === never ? undefined : next
+}

@@ -1,0 +1,275 @@
+/**
+ * Finds the sessions of dead processes, and ends them. A process has one watch for each store. It runs while the process
+ * has a session, or may need what another session holds. Behind a server, a user's process sees only the sessions of that
+ * user, and the server sees all.
+ *
+ * A lasting process reads all heartbeats every quarter of a lease (`HeartbeatObserver.ts`). A short one reads them when
+ * it closes, or finds a lock taken, and then waits only for suspects (`suspects.ts`).
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { sharedByCopies } from "../backend/copies.ts"
+import { isTestClock, monotonicMillis } from "../backend/StoreClock.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { Entry } from "../core/commits/Commit.ts"
+import type { Version } from "../core/commits/Version.ts"
+import type { Key } from "../core/keys/Key.ts"
+import * as ReminderCells from "../core/ReminderCells.ts"
+import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
+import * as Cells from "../core/sessions/SessionCells.ts"
+import { timeoutsOf } from "../core/sessions/Timeouts.ts"
+import { handlingReminders } from "../due/reminders.ts"
+import { closeMillis } from "../transaction/engine/DueWork.ts"
+import type { Engine } from "../transaction/engine/Engine.ts"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import { inBackground } from "../transaction/engine/timers.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
+import { leaseOf } from "./sessionContext.ts"
+import { Lease } from "./SessionEnd.ts"
+import { checkMillis, type Suspect, watchSuspect } from "./suspects.ts"
+import { outsideTurns } from "./Turns.ts"
+
+const { cleanup, exists, heartbeat: heartbeats } = Cells.prefixes
+
+const defaultLeaseMillis = timeoutsOf().leaseMillis
+
+/** One in so many rounds also looks for leftovers. */
+const roundsPerSearch = 16
+
+/** Most suspects that a process watches at once. */
+const maxSuspects = 64
+
+/**
+ * How long a store that closes watches a suspect. Where processes are frequent, each gives a second. If a session has
+ * been silent for minutes, they are rare, so each gives more.
+ */
+const watchMillisAtClose = ({ silentMillis }: Suspect): number =>
+  Math.min(Math.max(checkMillis, Math.floor(silentMillis / 30)), defaultLeaseMillis)
+
+interface Seen extends Suspect {
+  /** This process knows that the heartbeat has changed after this time of its monotonic clock. */
+  readonly aliveMillis: number
+}
+
+/** What a read of all sessions has found. */
+interface Look {
+  /** By the monotonic clock. */
+  readonly atMillis: number
+  readonly version: Version
+  readonly sessions: ReadonlyMap<string, Seen>
+  readonly suspects: ReadonlyArray<Suspect>
+}
+
+class SessionWatch {
+  readonly #engine: Engine
+  readonly #store: StoreKey<any>
+  /** The sessions of this process. */
+  readonly #own = new Set<string>()
+  /** Whether the process may need what other sessions hold. It ends when the store has no session. */
+  #isNeeded = false
+  /** Identifies the fiber that runs the rounds. */
+  #running: { readonly leaseMillis: number } | undefined
+  #last: Look | undefined
+  #hasSearched = false
+
+  constructor(engine: Engine, store: StoreKey<any>) {
+    this.#engine = engine
+    this.#store = store
+    engine.dueWork.lastStep = this.#provided(Effect.ignore(this.#atClose()))
+  }
+
+  /** Watches until the scope of one of this process's sessions closes. */
+  during(sid: string, leaseMillis: number): Effect.Effect<void, never, Scope.Scope> {
+    return Effect.clockWith((clock) => {
+      this.#own.add(sid)
+      this.#start(leaseMillis, clock)
+      return Effect.addFinalizer(() => Effect.sync(() => this.#own.delete(sid)))
+    })
+  }
+
+  /** Watches for as long as the store has any session. */
+  whileAnyExists(clock: Clock.Clock = this.#engine.clock): void {
+    this.#isNeeded = true
+    if (this.#running !== undefined) return
+    const lease = leaseOf(Context.get(this.#engine.context, Lease), undefined)
+    this.#start(Effect.runSync(Effect.orElseSucceed(lease, () => defaultLeaseMillis)), clock)
+  }
+
+  /**
+   * For a request that has found a lock taken by some sessions. If one of them is suspect, waits until it has ended or
+   * proves to be alive, for at most `maxMillis`. Returns whether the request should try again.
+   */
+  outwait(holders: ReadonlyArray<string>, maxMillis: number): Effect.Effect<boolean, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const clock = yield* Clock.Clock
+      // A `TestClock` would never end the wait.
+      if (isTestClock(clock) || holders.every((sid) => this.#own.has(sid))) return false
+      const { suspects } = this.#recentLook(clock) ?? (yield* this.#look())
+      const holding = suspects.filter(({ sid }) => holders.includes(sid))
+      if (holding.length === 0) return false
+      // A request sees only some of the holders. The others may be dead, too, and it should wait only once.
+      const longestMillis = Math.max(...holding.map(({ leaseMillis }) => leaseMillis))
+      yield* this.#watchAll([...new Set([...holding, ...suspects])], () => Math.min(longestMillis, maxMillis))
+      // Another process may have ended a holder, and not released its locks yet.
+      yield* Effect.forEach(holding, ({ sid }) => runCleanup(this.#store, sid))
+      yield* this.#look()
+      return true
+    })
+  }
+
+  #provided(work: Effect.Effect<void, never, any>): Effect.Effect<void> {
+    const shape = { capabilities: this.#engine.backend.capabilities, engine: this.#engine }
+    // The cast is right: the watch needs no service but the store.
+    return Effect.provideService(work, this.#store, shape) as Effect.Effect<void>
+  }
+
+  /** The shortest lease sets the pace of the rounds. */
+  #start(leaseMillis: number, clock: Clock.Clock): void {
+    if (this.#running !== undefined && this.#running.leaseMillis <= leaseMillis) return
+    this.#running = { leaseMillis }
+    const rounds = inBackground(outsideTurns(this.#provided(this.#rounds(this.#running))))
+    this.#engine.fork(Effect.provideService(rounds, Clock.Clock, clock))
+  }
+
+  #rounds(run: { readonly leaseMillis: number }): Effect.Effect<void, never, any> {
+    return Effect.gen({ self: this }, function* () {
+      const observer = new HeartbeatObserver(run.leaseMillis)
+      const [removeFor, cleanUpFor] = [oneFiberPerUser(this.#fork), oneFiberPerUser(this.#fork)]
+      const isWanted = () => this.#running === run && (this.#isNeeded || this.#own.size > 0)
+      for (let round = 0; isWanted(); round++) {
+        yield* Effect.sleep(run.leaseMillis / 4)
+        if (!isWanted() || this.#engine.isClosing) break
+        // A caller may need the watch anew during the read, for a session that the read does not see.
+        const wasNeeded = this.#isNeeded
+        this.#isNeeded = false
+        const look = yield* Effect.orElseSucceed(this.#look(), () => undefined)
+        this.#isNeeded ||= wasNeeded && look?.sessions.size !== 0
+        if (look === undefined) {
+          observer.readFailed()
+          continue
+        }
+        const seen = Array.from(look.sessions, ([sid, each]) => [sid, each.heartbeat, each.leaseMillis] as const)
+        const expired = observer.observe(look.atMillis, look.version, seen)
+        for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
+          const removeAll = Effect.forEach(ofUser, ([sid, count]) => Effect.ignore(remove(this.#store, sid, count)))
+          yield* user === undefined ? removeAll : removeFor(user, removeAll)
+        }
+        if (round % roundsPerSearch === 0 || !isWanted()) yield* Effect.ignore(this.#searchLeftovers(look, cleanUpFor))
+      }
+      if (this.#running === run) this.#running = undefined
+    })
+  }
+
+  readonly #fork = (work: Effect.Effect<void, never, any>): void => this.#engine.fork(this.#provided(work))
+
+  #recentLook(clock: Clock.Clock): Look | undefined {
+    const maxAgeMillis = (this.#running?.leaseMillis ?? 0) / 2
+    return this.#last && monotonicMillis(clock) - this.#last.atMillis < maxAgeMillis ? this.#last : undefined
+  }
+
+  #look(): Effect.Effect<Look, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const engine = this.#engine
+      const clock = yield* Clock.Clock
+      const wanted = [heartbeats, exists].map((prefix) => Cells.rangeOf(prefix, engine.user))
+      const { ranges, version } = yield* engine.backend.read({ keys: [], ranges: wanted })
+      engine.noticeEpoch(version)
+      const now = engine.nowMillis(clock)
+      const atMillis = monotonicMillis(clock)
+      const leases = new Map(withSids(ranges[1]!, exists).map(({ sid, value }) => [sid, Cells.leaseOf(value)]))
+      const all = withSids(ranges[0]!, heartbeats).map(({ sid, value }): Seen => {
+        const { atMillis: sentMillis = now, count = -1 } = Cells.decodeHeartbeat(value) ?? {}
+        const leaseMillis = leases.get(sid) ?? this.#running?.leaseMillis ?? defaultLeaseMillis
+        const before = this.#last?.sessions.get(sid) ?? { heartbeat: count, aliveMillis: Number.NEGATIVE_INFINITY }
+        const aliveMillis = before.heartbeat === count ? before.aliveMillis : this.#last!.atMillis
+        // A heartbeat lies in the future if the clock has gone back since.
+        return { sid, heartbeat: count, leaseMillis, aliveMillis, silentMillis: Math.abs(now - sentMillis) }
+      })
+      // If the store has no clock, a living process with a wrong one always looks silent. But its heartbeat changes.
+      const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: Seen) =>
+        Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.#own.has(sid)
+      const sessions = new Map(all.map((each) => [each.sid, each]))
+      return (this.#last = { atMillis, version, sessions, suspects: all.filter(isSuspect) })
+    })
+  }
+
+  /**
+   * Looks for what other processes have left undone, in one read. One may have died after it removed a session, and
+   * before it ran the cleanup. Or it has not lived until the time of its reminder.
+   */
+  #searchLeftovers({ sessions }: Look, forUser?: ForUser<any>): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const engine = this.#engine
+      const clock = yield* Clock.Clock
+      const now = engine.nowMillis(clock)
+      const actions = Cells.rangeOf(cleanup, engine.user)
+      const between = orphanRanges(actions, [...sessions.keys()])
+      const reminders = engine.user === undefined ? [ReminderCells.dueAt(now, 1)] : []
+      const { ranges } = yield* engine.backend.read({ keys: [], ranges: [...between, ...reminders] })
+      const isFound = ranges.map(({ length }) => length > 0)
+      if (isFound.slice(0, between.length).includes(true)) yield* cleanUpOrphans(this.#store, actions, forUser)
+      this.#hasSearched = true
+      if (isFound[between.length] !== true) return
+      if (engine.isClosing) yield* handlingReminders(this.#store).step
+      else engine.dueWork.schedule(handlingReminders(this.#store), now, clock, "foreignWrite")
+    })
+  }
+
+  #watchAll(suspects: ReadonlyArray<Suspect>, maxMillis: (suspect: Suspect) => number) {
+    const watch = (suspect: Suspect) => watchSuspect(this.#store, suspect, maxMillis(suspect))
+    return Effect.forEach(suspects.slice(0, maxSuspects), watch, { concurrency: "unbounded", discard: true })
+  }
+
+  /** Costs nothing if the rounds have run, and have seen no suspect. */
+  #atClose(): Effect.Effect<void, unknown, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { suspects } = yield* Effect.timeout(this.#lookOnce(), closeMillis)
+      if (suspects.length === 0) return
+      const longestMillis = Math.max(...suspects.slice(0, maxSuspects).map(watchMillisAtClose))
+      yield* Effect.timeout(this.#watchAll(suspects, watchMillisAtClose), longestMillis + closeMillis)
+    })
+  }
+
+  #lookOnce(): Effect.Effect<Look, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const look = this.#last ?? (yield* this.#look())
+      if (!this.#hasSearched) yield* this.#searchLeftovers(look)
+      return look
+    })
+  }
+}
+
+const withSids = (entries: ReadonlyArray<Entry>, prefix: Key) =>
+  entries.flatMap(({ cell: { value }, key }) => {
+    const sid = Cells.trySidOf(key, prefix)
+    return sid === undefined ? [] : [{ sid, value }]
+  })
+
+/**
+ * Runs the cleanup for each user in a separate fiber, so that a user who leaves very much behind does not delay the
+ * others. If that user's fiber is still busy, the work is dropped. A later round finds it again.
+ */
+const oneFiberPerUser = (fork: (work: Effect.Effect<void, never, any>) => void): ForUser<any> => {
+  const busy = new Set<string>()
+  return (user, work) =>
+    Effect.sync(() => {
+      if (busy.has(user)) return
+      busy.add(user)
+      fork(Effect.onExit(Effect.ignore(work), () => Effect.sync(() => busy.delete(user))))
+    })
+}
+
+const watches = sharedByCopies("sessionWatches", () => new WeakMap<Engine, SessionWatch>())
+
+export const watchOf = (engine: Engine, store: StoreKey<any>): SessionWatch => {
+  let watch = watches.get(engine)
+  if (watch === undefined) watches.set(engine, (watch = new SessionWatch(engine, store)))
+  return watch
+}
+
+/** Call it in a take that does not wait, because dead processes may hold the items. Adds nothing to the transaction. */
+export const recoverAbandoned = (tx: TxView, store: StoreKey<any>): void =>
+  watchOf(tx.store as Engine, store).whileAnyExists()

@@ -1,0 +1,73 @@
+/** Removes the expired tuples of a space. They have no index by time, so this searches the space page by page. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
+import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
+import { inSmallSteps } from "@weft/domain/extension"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { SpaceCells } from "./SpaceCells.ts"
+import { stampOf } from "./SpaceKeys.ts"
+
+/** Tuples of one page. */
+const pageSize = 256
+
+/** Time between two pages, in milliseconds, unless the space is full. */
+const intervalMillis = 1000
+
+/** How far the search has come in one store. */
+interface Progress {
+  from: Key
+  /** The first expiry time of the tuples that this round has passed. */
+  nextMillis: number
+  /** Rounds to do without a pause, because the space is full. */
+  urgentRounds: number
+}
+
+export class ExpirySearch<T extends ReadonlyArray<unknown>> {
+  readonly #cells: SpaceCells<T>
+  readonly #byEngine = new WeakMap<object, Progress>()
+
+  constructor(cells: SpaceCells<T>) {
+    this.#cells = cells
+  }
+
+  #progressIn(engine: object): Progress {
+    const known = this.#byEngine.get(engine) ?? { from: this.#cells.keys.tuples, nextMillis: Infinity, urgentRounds: 0 }
+    this.#byEngine.set(engine, known)
+    return known
+  }
+
+  /** Searches the whole space soon. */
+  readonly hurry: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
+    const { base } = this.#cells
+    const { engine } = yield* base.store
+    // The rest of the current round, and a full one.
+    this.#progressIn(engine).urgentRounds = 2
+    engine.dueWork.schedule(base.expiring!, yield* base.now, yield* Clock.Clock, "foreignWrite")
+  })
+
+  /** Searches the next page. Returns when to go on. */
+  readonly step: Effect.Effect<number, StoreError, any> = inSmallSteps(pageSize, (limit) =>
+    Effect.gen({ self: this }, function* () {
+      const { base, keys } = this.#cells
+      const progress = this.#progressIn((yield* base.store).engine)
+      const range = { start: progress.from, end: prefixEnd(keys.tuples), limit }
+      const page = yield* base.operation("expired", (tx) => tx.peek(range))
+      const now = yield* base.now
+      const stamps: Array<Key> = []
+      for (const { key, value } of page) {
+        const expiry = expiryOf(value) ?? Infinity
+        if (expiry <= now) stamps.push(stampOf(key))
+        else progress.nextMillis = Math.min(progress.nextMillis, expiry)
+      }
+      if (stamps.length > 0) yield* base.operation("reap", (tx) => this.#cells.removeExpired(tx, stamps))
+      if (page.length === limit) {
+        progress.from = successor(page.at(-1)!.key)
+        return now + (progress.urgentRounds > 0 || stamps.length === limit ? 1 : intervalMillis)
+      }
+      const { nextMillis, urgentRounds } = progress
+      Object.assign(progress, { from: keys.tuples, nextMillis: Infinity, urgentRounds: Math.max(0, urgentRounds - 1) })
+      return urgentRounds > 1 ? now + 1 : Math.max(nextMillis, now + intervalMillis)
+    })
+  )
+}

@@ -1,0 +1,216 @@
+/** Short processes on new machines do their share of the cleanup, and that costs the others nothing. */
+import { Array, Effect, Logger, Option, Schema } from "effect"
+import { describe, expect, it } from "vitest"
+import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Tx } from "@weft/domain"
+import { uses } from "./uses.ts"
+import { dayMillis, World } from "./World.ts"
+
+const scenario = (title: string, play: (world: World) => Generator<Effect.Effect<unknown, unknown>, void>) =>
+  it(title, () => {
+    const world = new World()
+    return world.sim.run(
+      Effect.provide(
+        Effect.gen(() => play(world)),
+        Logger.layer([])
+      )
+    )
+  })
+
+const [key, value] = [Schema.Int, Schema.Int]
+const lock = Lock.write("/nightly")
+const codes = DMap.make("codes", { key, value, timeToLive: "1 hour" })
+const entriesUpTo = (count: number) => Array.makeBy(count, (n) => [n, n] as const)
+const cellsWith = (world: World, text: string) => world.cells().filter((cell) => cell.includes(text))
+
+/** A process of another application, which knows none of the collections. */
+const stranger = (world: World) => world.once(() => Lock.write("/other").withLock(Effect.void))
+
+/** Also returns how long the work took, in whole seconds. */
+const timed = <A, E>({ sim }: World, work: Effect.Effect<A, E>) => {
+  const before = sim.elapsedMillis
+  return Effect.map(work, (result) => [result, Math.floor((sim.elapsedMillis - before) / 1000)] as const)
+}
+
+describe("a dead holder", () => {
+  const tryLock = (world: World, wanted: Pick<typeof lock, "withLockIfFree"> = lock) =>
+    timed(
+      world,
+      world.once(() => Effect.map(wanted.withLockIfFree(Effect.void), Option.isSome))
+    )
+
+  for (const [kind, wanted] of Object.entries({
+    lock,
+    semaphore: Coordination.semaphore("one", { permits: 1 }).take()
+  })) {
+    for (const jumpMillis of [0, -365 * dayMillis]) {
+      scenario(`of a ${kind} costs the next run one lease, after a jump of ${jumpMillis} ms`, function* (world) {
+        yield* world.once(({ die }) => wanted.withLock(die))
+        yield* world.skip(dayMillis)
+        world.jumpMillis = jumpMillis
+        expect(yield* tryLock(world, wanted)).toEqual([true, 10])
+        expect(yield* tryLock(world, wanted)).toEqual([true, 0])
+      })
+    }
+  }
+
+  scenario("is not confused with a living one, although the clock jumps", function* (world) {
+    const holder = yield* Effect.forkChild(world.once(() => lock.withLock(Effect.never)))
+    yield* Effect.sleep("1 second")
+    expect(yield* tryLock(world)).toEqual([false, 0])
+    for (let i = 0; i < 20; i++) {
+      world.jumpMillis += dayMillis
+      const [hasRun, seconds] = yield* tryLock(world)
+      expect([hasRun, seconds <= 3]).toEqual([false, true])
+    }
+    expect(holder.pollUnsafe()).toBeUndefined()
+  })
+
+  scenario("is watched for a whole lease, however many watch it at once", function* (world) {
+    yield* world.once(({ die }) => lock.withLock(die))
+    yield* world.skip(11_000)
+    for (let second = 0; second < 10; second++) {
+      expect(cellsWith(world, '"lock"')).not.toEqual([])
+      const closes = Effect.replicateEffect(stranger(world), 3, { concurrency: 3 })
+      expect((yield* timed(world, closes))[1]).toBe(1)
+    }
+    expect(cellsWith(world, '"lock"')).toEqual([])
+  })
+
+  scenario("of an item gives it back to processes that only poll", function* (world) {
+    const queue = DQueue.make("mails", { value })
+    yield* world.once(({ die }) =>
+      Effect.andThen(
+        queue.offer(1),
+        queue.process(() => die)
+      )
+    )
+    const nextNight = Effect.andThen(
+      world.skip(dayMillis),
+      world.once(() => queue.poll)
+    )
+    expect([yield* nextNight, yield* nextNight]).toEqual([Option.none(), Option.some(1)])
+  })
+})
+
+describe("what has expired", () => {
+  for (const [kind, { emptyCells, run }] of Object.entries(uses)) {
+    if (emptyCells === undefined) continue
+    scenario(`is removed by another application, although its writer was killed: ${kind}`, function* (world) {
+      yield* world.once(({ die }) => Effect.andThen(run("subject", value), die))
+      const own = () => cellsWith(world, "subject").filter((cell) => !/"(due|session)"/.test(cell))
+      const alive = own()
+      yield* Effect.andThen(world.skip(1.5 * dayMillis), stranger(world))
+      expect(own()).toEqual(alive)
+      yield* Effect.andThen(world.skip(60 * dayMillis), stranger(world))
+      expect(cellsWith(world, "subject"), cellsWith(world, "subject").join("\n")).toHaveLength(emptyCells)
+    })
+  }
+
+  scenario("is removed by processes that each write one entry", function* (world) {
+    for (let n = 0; n < 50; n++)
+      yield* Effect.delay(
+        world.once(() => codes.set(n, n, { timeToLive: 200 })),
+        40
+      )
+    expect(cellsWith(world, '("codes", true').length).toBeLessThanOrEqual(5)
+    expect(cellsWith(world, '"due"')).toHaveLength(1)
+  })
+
+  scenario("goes in bounded steps, with its index cells, and leaves the rest", function* (world) {
+    const map = DMap.indexed("map", { key, value, indexes: { same: { key, of: (n) => [n] } } })
+    yield* world.once(() => Effect.andThen(map.setMany(entriesUpTo(600), { timeToLive: "1 hour" }), map.set(300, 7)))
+    yield* Effect.andThen(world.skip(dayMillis), stranger(world))
+    expect(cellsWith(world, '("map", true')).toHaveLength(600 - 256)
+    yield* Effect.replicateEffect(stranger(world), 4)
+    expect(cellsWith(world, '"by"')).toHaveLength(1)
+    expect(yield* world.once(() => Effect.all([map.size, map.entries()]))).toEqual([1, [[300, 7]]])
+  })
+
+  scenario("leaves a total, although the remover does not know it", function* (world) {
+    const map = DMap.indexed("codes", { key, value, totals: { all: { key, of: () => [0] } } })
+    const count = world.once(() => Effect.map(map.totals.all.get(0), (total) => total.count))
+    yield* world.once(() => map.setMany(entriesUpTo(2)))
+    expect(yield* count).toBe(2)
+    yield* world.once(() => codes.set(0, 0))
+    yield* Effect.andThen(world.skip(dayMillis), stranger(world))
+    expect(cellsWith(world, '("codes", true')).toHaveLength(1)
+    expect(yield* count).toBe(1)
+  })
+
+  scenario("has a reminder, although an earlier write was rolled back", function* (world) {
+    const rolledBack = Effect.ignore(Tx.transact(Effect.andThen(codes.set(0, 0), Effect.fail("no"))))
+    yield* world.once(() => Effect.all([rolledBack, Tx.transact(rolledBack), codes.set(1, 1)]))
+    expect(cellsWith(world, '"due"')).toHaveLength(1)
+  })
+
+  scenario("is not looked for in a successor of another kind", function* (world) {
+    const queue = DQueue.make("codes", { value })
+    yield* world.once(() => Effect.all([codes.set(1, 1), Migrations.drop(codes), queue.offer(1, { delay: 1 })]))
+    yield* Effect.andThen(world.skip(dayMillis), stranger(world))
+    expect(yield* world.once(() => queue.poll)).toEqual(Option.some(1))
+  })
+
+  scenario("includes no job that the newest release keeps", function* (world) {
+    for (const keepCompleted of ["1 day", "100 days"] as const) {
+      const jobs = DJobs.make("jobs", { value, keepCompleted })
+      yield* world.once(() =>
+        Effect.andThen(
+          jobs.add(1),
+          Effect.timeoutOption(
+            jobs.worker(() => Effect.void),
+            100
+          )
+        )
+      )
+    }
+    for (const left of [2, 0]) {
+      yield* Effect.andThen(world.skip(70 * dayMillis), stranger(world))
+      expect(cellsWith(world, 'false, "completed"')).toHaveLength(left)
+    }
+  })
+
+  scenario("includes no term of a living leader, and the next term has a higher number", function* (world) {
+    const election = Coordination.election("leader")
+    const later = Effect.andThen(world.skip(60 * dayMillis), stranger(world))
+    const first = yield* world.once(() =>
+      election.lead(() => Effect.andThen(Effect.delay(later, 100), election.leader))
+    )
+    yield* later
+    expect(cellsWith(world, '"election"')).toEqual([])
+    const next = yield* world.once(() => election.lead(Effect.succeed))
+    expect(next!.number).toBeGreaterThan(Option.getOrThrow(first!).number)
+  })
+})
+
+describe("a lasting process", () => {
+  scenario("ends the background work of a collection that it drops", function* (world) {
+    const { close, engine, run } = yield* world.start()
+    const rooms = Array.makeBy(20, (n) => DTopic.make(`room ${n}`, { value }))
+    yield* run(Effect.forEach(rooms, (room) => room.publish(1)))
+    const before = engine.dueWork.size
+    yield* run(Effect.forEach(rooms, (room) => Migrations.drop(room)))
+    expect(engine.dueWork.size).toBe(before - 20)
+    yield* close
+  })
+
+  scenario("makes no call until something is due, and then removes it on time", function* (world) {
+    const { close, run } = yield* world.start()
+    yield* run(DRef.make("token", { value, initial: 0, timeToLive: "1 day" }).set(1))
+    yield* Effect.sleep("1 second")
+    const { calls } = world
+    yield* Effect.sleep(dayMillis - 2_000)
+    expect(world.calls).toBe(calls)
+    yield* Effect.sleep(1_020)
+    expect(cellsWith(world, '("token", true')).toEqual([])
+    yield* close
+  })
+
+  scenario("sets one reminder for many writes", function* (world) {
+    const { close, run } = yield* world.start()
+    let count = 0
+    world.server.sync!.watch(({ changes }) => void (count += changes.filter((each) => each.key.includes("due")).length))
+    yield* run(Effect.forEach(entriesUpTo(50), ([n]) => Effect.delay(codes.set(n, n), "1 minute")))
+    expect(count).toBe(1)
+    yield* close
+  })
+})

@@ -1,0 +1,187 @@
+/**
+ * A year in which nobody looks. In each *round*, processes use new names of every kind, drop some old ones, and share a
+ * lock, a queue, a job queue and a workflow. Some are killed at a random call. The time between two rounds is skipped.
+ */
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import { Effect, Layer, Logger, Option, Schema } from "effect"
+import { Workflow } from "effect/workflow"
+import { expect, it } from "vitest"
+import { DJobs, DQueue, Lock, Migrations, type Store } from "@weft/domain"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { droppedCells, uses } from "./uses.ts"
+import { dayMillis, type Process, World } from "./World.ts"
+
+const rounds = isFullScale ? 730 : 24
+const roundMillis = (365 * dayMillis) / rounds
+const namesPerRound = 6
+const kinds = Object.keys(uses)
+
+/** After so many rounds, all work is done, and nothing of a name is alive. Elections last longest. */
+const roundsToFinish = 6
+const roundsToExpire = 4 + Math.ceil((60 * dayMillis) / roundMillis)
+
+/** The cells of sessions, of the shared collections, and of the last workflows. The history of reports has a fixed size. */
+const maxOtherCells = 120
+const maxReportCells = 200
+
+/** What the heap may grow by for each name. That includes the store itself, and this test's record. */
+const maxBytesPerName = 4_000
+
+const queue = DQueue.make("mails", { value: Schema.Int })
+const jobs = DJobs.make("invoices", { value: Schema.Int, keepCompleted: "1 day" })
+const nightly = Lock.write("/nightly")
+const Order = Workflow.make("Order", { payload: { round: Schema.Int }, idempotencyKey: ({ round }) => `${round}` })
+
+setFlagsFromString("--expose-gc")
+const collectGarbage: () => void = runInNewContext("gc")
+
+interface Name {
+  readonly kind: string
+  readonly round: number
+  /** Whatever keeps the handle also keeps this Schema. */
+  readonly schema: WeakRef<object>
+  fate: "expires" | "to drop" | "dropped"
+}
+
+class Year {
+  readonly world: World
+  readonly names = new Map<string, Name>()
+  /** The round of each piece of work that was accepted, and is not done. */
+  readonly open = new Map<string, number>()
+  readonly lasting: Array<Process> = []
+  readonly prng: Prng
+  round = 0
+  kills = 0
+
+  constructor(seed: number) {
+    this.world = new World(seed)
+    this.prng = new Prng(seed)
+  }
+
+  /** Runs work in some process, which may be killed. The first lasting process lives all year. */
+  somewhere<A>(work: (maybeDie: Effect.Effect<void>) => Effect.Effect<A, unknown, Store>) {
+    return Effect.gen({ self: this }, function* () {
+      const { lasting, prng, world } = this
+      const index = lasting.length === 0 ? undefined : prng.below(lasting.length)
+      const process = index === undefined ? yield* world.start() : lasting[index]!
+      if (index !== 0 && prng.chance(0.1)) process.killAfter(prng.below(16))
+      const result = yield* process.run(work(index !== 0 && this.round % 4 === 1 ? process.die : Effect.void))
+      if (index === undefined || process.isDead()) yield* process.close
+      if (process.isDead()) this.kills++
+      if (index !== undefined && process.isDead()) lasting[index] = yield* world.start()
+      return result
+    })
+  }
+
+  readonly useNewName = Effect.gen({ self: this }, function* () {
+    const kind = kinds[this.names.size % kinds.length]!
+    const name = `${kind}#${this.names.size}#`
+    const { emptyCells, run } = uses[kind]!
+    const schema = Schema.Int.annotate({ title: name })
+    const isDone = yield* this.somewhere(() => Effect.as(run(name, schema), true))
+    // A job that a killed process has added stays alive.
+    const staysAlive = emptyCells === undefined || (kind === "jobs" && isDone === undefined)
+    const fate = staysAlive || (emptyCells !== 0 && this.prng.chance(0.4)) ? "to drop" : "expires"
+    this.names.set(name, { kind, round: this.round, schema: new WeakRef(schema.ast), fate })
+  })
+
+  readonly dropOldNames = Effect.gen({ self: this }, function* () {
+    for (const [name, each] of this.names) {
+      while (each.fate === "to drop") if (yield* this.somewhere(() => Migrations.drop(name))) each.fate = "dropped"
+    }
+  })
+
+  readonly doSharedWork = Effect.gen({ self: this }, function* () {
+    const { open, round } = this
+    const ran = yield* this.somewhere((maybeDie) => nightly.withLockIfFree(maybeDie))
+    expect(ran, `the nightly job of round ${round}`).not.toEqual(Option.none())
+    const accept = (what: string) => Effect.map(() => open.set(`${what} ${round}`, round))
+    const finish = (what: string, maybeDie: Effect.Effect<void>) => (n: number) =>
+      Effect.map(Effect.delay(maybeDie, 50), () => void open.delete(`${what} ${n}`))
+    const briefly = Effect.timeoutOption("1 second")
+    yield* this.somewhere(() => Effect.all([accept("mail")(queue.offer(round)), accept("job")(jobs.add(round))]))
+    yield* this.somewhere((maybeDie) => briefly(Effect.forever(queue.process(finish("mail", maybeDie)))))
+    yield* this.somewhere((maybeDie) => briefly(jobs.worker(finish("job", maybeDie), { grace: 0 })))
+    yield* this.somewhere((maybeDie) => {
+      const orders = Order.toLayer((order) => finish("order", maybeDie)(order.round))
+      return accept("order")(Order.execute({ round }, { discard: true })).pipe(
+        Effect.andThen(Effect.sleep("1 second")),
+        Effect.provide(Layer.provideMerge(orders, WeftWorkflow.layer({ keep: "2 days", grace: 0 })))
+      )
+    })
+  })
+
+  /** Returns the sizes of the store and of the heap. */
+  check() {
+    const { lasting, names, round, world } = this
+    const cells = world.cells()
+    const ownerOf = (cell: string) => /\w+#\d+#/.exec(cell)?.[0] ?? (cell.includes('"report"') ? "reports" : "other")
+    const byName = Map.groupBy(cells, ownerOf)
+    collectGarbage()
+    const inHeap: Array<string> = []
+    for (const [name, { fate, kind, round: since, schema }] of names) {
+      if (round - since < roundsToExpire) continue
+      // A session keeps one cell for each job queue in which it has worked.
+      const left = (byName.get(name) ?? []).filter(
+        (cell) => !(lasting.length > 0 && kind === "jobs" && cell.includes('"session"'))
+      )
+      const max = fate === "dropped" ? droppedCells : uses[kind]!.emptyCells!
+      expect(left.length, `${name} (${fate}) leaves ${left.join("\n")}`).toBeLessThanOrEqual(max)
+      if (schema.deref() !== undefined) inHeap.push(name)
+    }
+    expect(inHeap, "old handles in the heap").toEqual([])
+    expect(byName.get("other")!.length, byName.get("other")!.join("\n")).toBeLessThan(maxOtherCells)
+    expect(byName.get("reports")?.length ?? 0).toBeLessThan(maxReportCells)
+    // Topics live longest, for a week.
+    const livingNames = namesPerRound * Math.ceil((7 * dayMillis) / roundMillis)
+    for (const { engine } of lasting) expect(engine.dueWork.size).toBeLessThanOrEqual(livingNames + 3)
+    return {
+      round,
+      names: names.size,
+      kills: this.kills,
+      cells: cells.length,
+      heapBytes: process.memoryUsage().heapUsed
+    }
+  }
+
+  play(lastingProcesses: number) {
+    return Effect.gen({ self: this }, function* () {
+      const sizes = []
+      this.lasting.push(...(yield* Effect.replicateEffect(this.world.start(), lastingProcesses)))
+      for (this.round = 1; this.round <= rounds; this.round++) {
+        yield* this.doSharedWork
+        yield* this.dropOldNames
+        yield* Effect.replicateEffect(this.useNewName, namesPerRound)
+        yield* Effect.sleep("15 seconds")
+        expect(
+          [...this.open].filter(([, since]) => this.round - since > roundsToFinish),
+          "blocked work"
+        ).toEqual([])
+        if (this.round % Math.floor(rounds / (isFullScale ? 10 : 2)) === 0) sizes.push(this.check())
+        yield* this.world.skip(roundMillis)
+        yield* Effect.sleep("1 second")
+      }
+      return sizes
+    }).pipe(Effect.ensuring(Effect.suspend(() => Effect.forEach(this.lasting, ({ close }) => close))))
+  }
+}
+
+it.for([
+  ["lasting processes", 3],
+  ["only short processes on new machines", 0]
+] as const)(
+  "a year with %s blocks no work, and leaves only what is alive",
+  { timeout: 1_800_000 },
+  async ([, count]) => {
+    const year = new Year(chooseSeed())
+    const sizes = await year.world.sim.run(Effect.provide(year.play(count), Logger.layer([])))
+    console.table(sizes)
+    expect(year.kills).toBeGreaterThan(rounds / 4)
+    if (!isFullScale) return
+    const [middle, last] = [sizes[4]!, sizes.at(-1)!]
+    expect((last.heapBytes - middle.heapBytes) / (last.names - middle.names)).toBeLessThan(maxBytesPerName)
+  }
+)
