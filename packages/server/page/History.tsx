@@ -15,8 +15,8 @@ const spans: Record<Span, { readonly title: string; readonly step: string }> = {
 
 export const spanOf = (params: Params): Span => Span.literals.find((span) => span === params.span) ?? "hour"
 
-export const useStats = (kind: WorkKind, params: Params, name?: string): Stats | undefined => {
-  const question = { span: spanOf(params), kind, name }
+export const useStats = (kind: WorkKind, params: Params, name?: string, job?: string): Stats | undefined => {
+  const question = { span: spanOf(params), kind, name, job }
   return usePoll(question, (admin) => admin["Admin.stats"](question)).value
 }
 

@@ -124,6 +124,7 @@ const Details = ({ job, queue }: { readonly job: JobDetail; readonly queue: Queu
             {job.isCancelling ? "cancelling" : job.isSchedule ? "schedule" : job.state}
           </Badge>
         ),
+        Name: job.name,
         Worker: job.worker,
         Attempts: `${job.attempts}${job.maxAttempts === undefined ? "" : ` of ${job.maxAttempts}`}`,
         Priority: job.priority !== 0 && job.priority,

@@ -18,6 +18,7 @@ export const JobPages = ({ here, next }: { readonly here: Params; readonly next:
 
 const fields = [
   ["value", "Value, or field=value"],
+  ["name", "Name"],
   ["error", "Error"],
   ["group", "Group"]
 ] as const
@@ -27,7 +28,7 @@ const SearchForm = ({ here }: { readonly here: Params }) => {
   const inputs = () => [...form.current!.querySelectorAll("input")]
   useEffect(
     () => inputs().forEach((input, i) => (input.value = here[fields[i]![0]] ?? "")),
-    [here.value, here.error, here.group]
+    [here.value, here.name, here.error, here.group]
   )
   const submit = (event: Event) => {
     event.preventDefault()
@@ -67,10 +68,11 @@ const timeColumn = (list: JobList): Column<Job> => {
 }
 
 const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Column<Job>> => {
-  const has = (field: "failure" | "group" | "worker") => jobs.some((job) => job[field] !== undefined)
+  const has = (field: "failure" | "group" | "name" | "worker") => jobs.some((job) => job[field] !== undefined)
   const error = (job: Job) => <span class="bad">{job.failure}</span>
   return [
     { title: "job", class: "id", cell: ({ id }) => <bdi>{id}</bdi> },
+    ...(has("name") ? [{ title: "name", class: "extra", cell: (job: Job) => job.name }] : []),
     {
       title: "value",
       class: has("failure") ? "wide extra" : "wide",

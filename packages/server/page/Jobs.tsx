@@ -1,7 +1,8 @@
 /** The view "Jobs" of the web page: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
+import { otherNames } from "@weft/domain/core/reports/Stats"
 import { JobList, type Queue, type Status } from "../src/protocol/AdminAnswers.ts"
-import type { Stats } from "../src/protocol/ReportAnswers.ts"
+import type { NameStats, Stats } from "../src/protocol/ReportAnswers.ts"
 import { usePoll } from "./client.ts"
 import { count, duration, summary, time } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"
@@ -115,12 +116,30 @@ const PauseButton = ({ queue: { heldUntilMillis = 0, isPaused, name: queue } }: 
   )
 }
 
+/** The runs of each name in a queue. A click on a name narrows the plot and the lists to it. */
+const JobNames = ({ here, rows }: { readonly here: Params; readonly rows: ReadonlyArray<NameStats> }) => {
+  const { calls, errors, p50, p99 } = figureColumns((row: NameStats) => row)
+  const cell = ({ name }: NameStats) =>
+    name === otherNames ? name : <a href={link("jobs", { ...here, name, cursor: undefined })}>{name}</a>
+  return (
+    <Card>
+      <Table
+        rows={rows}
+        columns={[{ title: "name", cell }, { ...calls, title: "runs" }, { ...errors, title: "failed" }, p50, p99]}
+        keyOf={({ name }) => name}
+        empty=""
+      />
+    </Card>
+  )
+}
+
 const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: Params }) => {
   const { counts, mayWrite, name } = queue
   // Chosen once, so that the list does not change under the reader's eyes.
   const [first] = useState<JobList>(counts.dead > 0 ? "dead" : queue.failing > 0 ? "failing" : "waiting")
   const state = [...JobList.literals, "schedules" as const].find((each) => each === params.state) ?? first
   const here = { ...params, state, job: undefined }
+  const stats = useStats("queue", params, name, params.name)
   const tab = (title: string) => ({
     title,
     to: link("jobs", { ...here, state: title, cursor: undefined }),
@@ -136,7 +155,7 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
       <Heading title={name} note={<Controls queue={queue} />}>
         {mayWrite && <PauseButton queue={queue} />}
       </Heading>
-      <RunsPlot view="jobs" params={here} stats={useStats("queue", params, name)} />
+      <RunsPlot view="jobs" params={here} stats={stats} />
       <Card>
         <Tabs tabs={[...tabs, tab("schedules")]} />
         {state === "schedules" ? (
@@ -145,6 +164,7 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
           <FoundJobs queue={queue} list={state} here={here} />
         )}
       </Card>
+      {stats?.jobs !== undefined && stats.jobs.length > 0 && <JobNames here={here} rows={stats.jobs} />}
       {params.job !== undefined && (
         <JobPanel key={params.job} queue={queue} id={params.job} back={link("jobs", here)} />
       )}

@@ -22,7 +22,6 @@
  * jobs. With `maxActive` or `rateLimit`, and in `process`, a take reads the first jobs and conflicts with other takes.
  */
 import type * as Duration from "effect/Duration"
-import type * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { millisOption } from "../transaction/run/durations.ts"
@@ -36,7 +35,7 @@ import { JobLimits } from "./stored/JobLimits.ts"
 import { RowCodec } from "./inbox/RowCodec.ts"
 import { JobsImpl } from "./JobsImpl.ts"
 import type { DJobs } from "./types/JobTypes.ts"
-import { Backoffs, defaultRetry } from "./worker/Backoffs.ts"
+import { Backoffs, defaultRetry, type Retry } from "./worker/Backoffs.ts"
 import { finiteMillis } from "./stored/newJob.ts"
 import type { OutputKind } from "./stored/OutputCells.ts"
 import { makeOutputs } from "./stored/Outputs.ts"
@@ -80,11 +79,13 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C 
    * The backoff after failed attempts. The schedule's input is the error, and when the schedule ends, the job is dead.
    * Default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
    *
+   * A function chooses the schedule for each job: `(value, { id, name }) => schedule`.
+   *
    * The state of a schedule can't be stored. So each process keeps it in memory, and runs one step for each failure. If
    * a job has failed in other processes before, this process first runs the steps that it has missed (up to 10,000).
    * These get the last error, and their logs are dropped.
    */
-  readonly retry?: Schedule.Schedule<unknown> | undefined
+  readonly retry?: Retry<S["Type"]> | undefined
   /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
   /**

@@ -81,7 +81,7 @@ import { unlessUndefined } from "../backend/selections.ts"
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
 export interface Settings<A, B> {
-  readonly backoffs: Backoffs
+  readonly backoffs: Backoffs<A>
   readonly rows: RowCodec<A>
   /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
   readonly error: Outputs<any> | undefined
@@ -190,7 +190,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         )
       },
       end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause)),
-      onEnd: (tx, job, exit) => countRunOfClient(base, tx, job.started, exit)
+      onEnd: (tx, job, exit) => countRunOfClient(base, tx, job, exit)
     })
     this.forClients = {
       take: (id) =>
@@ -452,7 +452,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       const now = yield* this.#base.now
       const { failures = 0, firstFailed = now } = job.record
       const isLast = isLastAttempt(job.record)
-      const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
+      const which = { id: job.id, name: job.record.name, value: job.value, run: job.key }
+      const failed = { ...which, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
       const reason = reasonOf(job.id, cause, this.#settings.error, yield* Sessions.Owner, now)
       let [isFailure, isDead] = [false, false]

@@ -10,7 +10,7 @@ type Times = { readonly failures: number; readonly firstFailed: number; readonly
 
 /** In a process that has not seen the job. */
 const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, times: Times) =>
-  new Backoffs(schedule).after({ id: "job", run: "run", error, ...times })
+  new Backoffs(schedule).after({ id: "job", value: 0, run: "run", error, ...times })
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 
@@ -35,7 +35,7 @@ it("a process runs one step for each failure, and catches up on those of others 
     )
   )
   const after = (count: number, run = `run ${count}`, firstFailed = 0) =>
-    backoffs.after({ id: "job", run, error: "no", ...failures(count), firstFailed })
+    backoffs.after({ id: "job", value: 0, run, error: "no", ...failures(count), firstFailed })
   return Effect.gen(function* () {
     expect([yield* after(1), yield* after(2), yield* after(2), yield* after(5)]).toEqual([1, 2, 2, 16])
     expect([steps, logged.flat()]).toEqual([5, [1, 2, 5]])

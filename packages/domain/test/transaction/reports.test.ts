@@ -305,6 +305,7 @@ describe("the history", () => {
       kind: "transaction",
       calls: 2,
       conflicts: 0,
+      job: "",
       roundTrips: 0,
       times: [],
       lost: [],

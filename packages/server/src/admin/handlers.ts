@@ -27,7 +27,7 @@ import { openAll, splitByNeed } from "./manyCollections.ts"
 import { editEntry, entryOf } from "./maps.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
-import { statsOf, hotKeysOf } from "./reports.ts"
+import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
 import { check, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, type Viewer } from "./Viewer.ts"
 import { executionDetail, pageOf, shortened } from "./workflows.ts"
@@ -109,11 +109,13 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
 
 /** Transactions belong to no collection, so no right shows them. */
 const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onlyAdministrators: Read<void>) => ({
-  "Admin.stats": Effect.fnUntraced(function* ({ kind, name, span }: Payload<"Admin.stats">) {
+  "Admin.stats": Effect.fnUntraced(function* ({ job, kind, name, span }: Payload<"Admin.stats">) {
     if (kind !== "queue") yield* onlyAdministrators
     const who = yield* viewer
     const isWanted = (each: string) => each === (name ?? each) && mayRead(who, each)
-    return statsOf(yield* asServer(history(span)), kind, isWanted)
+    const found = yield* asServer(history(span))
+    const isOneQueue = kind === "queue" && name !== undefined && isWanted(name)
+    return isOneQueue ? statsOfQueue(found, name, job) : statsOf(found, kind, isWanted)
   }),
   "Admin.hotKeys": ({ span }: Payload<"Admin.hotKeys">) =>
     Effect.andThen(onlyAdministrators, asServer(Effect.zipWith(history(span), InspectCollections.kinds, hotKeysOf)))

@@ -38,8 +38,10 @@ export interface SomeJobs {
 
 export const isSearch = ({ search = {} }: SomeJobs): boolean => Object.keys(search).length > 0
 
-export const filterOf = ({ toJson }: EntryOf<"DJobs">, { list, search: { error, group, value } = {} }: SomeJobs) => {
+export const filterOf = ({ toJson }: EntryOf<"DJobs">, { list, search = {} }: SomeJobs) => {
+  const { error, group, name, value } = search
   const given = {
+    ...(name !== undefined && { name }),
     ...(group !== undefined && { group }),
     ...(error !== undefined && { error }),
     ...(value !== undefined && { where: valueTest(toJson, value) })

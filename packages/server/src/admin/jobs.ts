@@ -36,6 +36,7 @@ const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Answ
     onNone: () => "(only a newer version of the application can read it)",
     onSome: toJson
   }),
+  name: job.name,
   group: job.group?.key,
   isSchedule: job.repeats,
   worker: job.state === "active" && job.session !== undefined ? nameOf(job.session) : undefined

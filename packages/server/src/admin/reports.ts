@@ -81,6 +81,18 @@ export const statsOf = (
   }
 }
 
+/** Returns the runs of a queue, or those of its jobs with one name. `jobs` has a row for each name. */
+export const statsOfQueue = (history: History, queue: string, job: string | undefined): Answers.Stats => {
+  const steps = history.steps.map((all) =>
+    all.filter((stats) => stats.name === queue && stats.job === (job ?? stats.job))
+  )
+  const byJob = steps.map((all) => all.map((stats) => ({ ...stats, name: stats.job })))
+  return {
+    ...statsOf({ ...history, steps }, "queue", () => true),
+    jobs: statsOf({ ...history, steps: byJob }, "queue", (name) => name !== "").rows
+  }
+}
+
 /**
  * Of transactions without a name, only those with a conflict are counted. Each has lost its first attempt, so only the
  * later attempts tell how likely a loss is.

@@ -82,6 +82,7 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
     Effect.map(h.forClients.use(...args), Option.isSome)
   const taken = Schema.Struct({
     id: Schema.String,
+    name: Schema.UndefinedOr(Schema.String),
     value,
     attempts: Schema.Int,
     scheduledMillis: Schema.UndefinedOr(Schema.Number),
@@ -264,7 +265,7 @@ const workersOf = <A, B>(
       const handled = () =>
         handler(item, {
           queue: name,
-          ...Struct.pick(item, ["id", "attempts", "scheduledMillis"]),
+          ...Struct.pick(item, ["id", "name", "attempts", "scheduledMillis"]),
           lease: { job: item.id, session: session.id, id },
           complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
           check: orLost(send("check", { id })),

@@ -132,6 +132,7 @@ export const Job = Struct({
   id: Text,
   state: JobState,
   /** A list shows only its beginning. */
+  name: optional(Text),
   value: Json,
   attempts: Num,
   failure: optional(Text),
@@ -163,6 +164,7 @@ export type JobList = typeof JobList.Type
 /** Narrows a list. `value` is a part of any field, or `field=text`. `error` is a part of the last error. */
 /** A search also selects the jobs to remove. So a condition can't be `null`, or the empty string, which every job contains. */
 export const JobSearch = Struct({
+  name: Schema.optionalKey(Schema.NonEmptyString),
   value: Schema.optionalKey(Schema.NonEmptyString),
   error: Schema.optionalKey(Schema.NonEmptyString),
   group: Schema.optionalKey(Text)

@@ -94,7 +94,12 @@ export class AdminRpcs extends RpcGroup.make(
   /** What all processes have reported, of one `name` or of all. A user gets only the queues that it may read. */
   call(
     "Admin.stats",
-    { span: Reports.Span, kind: Reports.WorkKind, name: Schema.optional(Schema.String) },
+    {
+      span: Reports.Span,
+      kind: Reports.WorkKind,
+      name: Schema.optional(Schema.String),
+      job: Schema.optional(Schema.String)
+    },
     Reports.Stats
   ),
   /** For administrators: the keys on which most attempts of all processes have lost. */

@@ -40,7 +40,9 @@ export const Stats = Struct({
   p50: List(NullOr(Num)),
   p99: List(NullOr(Num)),
   /** At most `maxRows`. Those with most errors come first, and then those with most calls. */
-  rows: List(NameStats)
+  rows: List(NameStats),
+  /** Only for one queue: the same for each name that its jobs have. */
+  jobs: optional(List(NameStats))
 })
 export type Stats = typeof Stats.Type
 

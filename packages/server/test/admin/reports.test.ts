@@ -218,7 +218,7 @@ it.live("a server reports the calls that it refuses, and takes the reports of us
 
 it("a user reports only under its own name, and only of its own queues and keys", () => {
   const access = new Access("ada", { write: ["mails"], read: ["stock"] })
-  const plain = { kind: "transaction", name: "buy", calls: 1, errors: 0, conflicts: 1, roundTrips: 0 } as const
+  const plain = { kind: "transaction", name: "buy", job: "", calls: 1, errors: 0, conflicts: 1, roundTrips: 0 } as const
   const mayReport = (more: Partial<Stats.Stats>, user: string | undefined) => {
     const stats = [{ ...plain, times: [], lost: [], detail: "", ...more }]
     const value = Stats.toValue({ atMillis: 0, stats }, Stats.maxBytes)

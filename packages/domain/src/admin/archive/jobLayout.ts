@@ -34,6 +34,7 @@ const flag = Schema.optionalKey(Schema.Literal(true))
 
 /** The fields of a `JobRecord` in the order of the lines. A job that is active has no run in the file. */
 const record = {
+  name: Schema.optionalKey(Schema.String),
   serial: optionalCount,
   lastSerial: optionalCount,
   priority: Schema.Finite,

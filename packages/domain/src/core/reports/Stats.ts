@@ -20,6 +20,8 @@ export type Kind = (typeof kinds)[number]
 export interface Stats {
   readonly kind: Kind
   readonly name: string
+  /** Only in a queue: the name of the jobs. Empty if they have none. */
+  readonly job: string
   readonly calls: number
   readonly errors: number
   /** Attempts that have lost. */
@@ -38,6 +40,9 @@ export const maxCharacters = 256
 /** Keys that are stored for each name. */
 const maxLostKeys = 5
 
+/** Names of jobs that are stored for each queue. Otherwise one queue could crowd out everything else. */
+const maxJobNames = 50
+
 /** Most bytes of a report, and of a step of the history. That is enough for 100 to 400 names. */
 export const maxBytes = 44 * 1024
 
@@ -55,6 +60,7 @@ const addLost = (a: Stats["lost"], b: Stats["lost"]): Stats["lost"] => {
 export const add = (a: Stats, b: Stats): Stats => ({
   kind: a.kind,
   name: a.name,
+  job: a.job,
   calls: a.calls + b.calls,
   errors: a.errors + b.errors,
   conflicts: a.conflicts + b.conflicts,
@@ -64,11 +70,11 @@ export const add = (a: Stats, b: Stats): Stats => ({
   detail: b.detail === "" ? a.detail : b.detail
 })
 
-/** Adds the stats that have the same kind and name. */
+/** Adds the stats that have the same kind, name and job. */
 export const sumByName = (all: Iterable<Stats>): Array<Stats> => {
   const sums = new Map<string, Stats>()
   for (const stats of all) {
-    const id = `${stats.kind} ${stats.name}`
+    const id = JSON.stringify([stats.kind, stats.name, stats.job])
     const before = sums.get(id)
     sums.set(id, before === undefined ? stats : add(before, stats))
   }
@@ -81,9 +87,10 @@ export interface Report {
   readonly stats: ReadonlyArray<Stats>
 }
 
-const rowOf = ({ calls, conflicts, detail, errors, kind, lost, name, roundTrips, times }: Stats) => [
+const rowOf = ({ calls, conflicts, detail, errors, job, kind, lost, name, roundTrips, times }: Stats) => [
   kind,
   name.slice(0, maxCharacters),
+  job.slice(0, maxCharacters),
   calls,
   errors,
   conflicts,
@@ -99,14 +106,26 @@ const byInterest = (a: Stats, b: Stats): number =>
   Number(b.kind === "queue") - Number(a.kind === "queue") ||
   b.calls - a.calls
 
+/** Sums up the jobs of each queue beyond its first `maxJobNames` names. */
+const withFewJobs = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
+  const counts = new Map<string, number>()
+  const renamed = sorted.map((stats) => {
+    if (stats.job === "" || stats.job === otherNames) return stats
+    const count = (counts.get(stats.name) ?? 0) + 1
+    counts.set(stats.name, count)
+    return count > maxJobNames ? { ...stats, job: otherNames } : stats
+  })
+  return sumByName(renamed)
+}
+
 /**
  * Encodes a report in at most `bytes`, if that has room for one row of each kind. The names of least interest are summed
  * up as `otherNames`, so the totals stay right.
  */
 export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {
-  const sorted = sumByName(stats).sort(byInterest)
+  const sorted = withFewJobs(sumByName(stats).sort(byInterest))
   for (let kept = sorted.length; ; kept = Math.floor(kept * 0.9)) {
-    const others = sorted.slice(kept).map((each) => ({ ...each, name: otherNames, lost: [], detail: "" }))
+    const others = sorted.slice(kept).map((each) => ({ ...each, name: otherNames, job: "", lost: [], detail: "" }))
     const value = jsonValue([atMillis, ...sumByName([...sorted.slice(0, kept), ...others]).map(rowOf)])
     if (value.size <= bytes || kept === 0) return value
   }
@@ -120,15 +139,15 @@ const isLoss = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]
 
 const statsOf = (row: unknown): Stats | undefined => {
   if (!Array.isArray(row)) return undefined
-  const [kind, name, calls, errors, conflicts, roundTrips, times, lost, detail] = row
+  const [kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail] = row
   const isValid =
     kinds.includes(kind) &&
-    [name, detail].every(isText) &&
+    [name, job, detail].every(isText) &&
     [times, lost].every(Array.isArray) &&
     [calls, errors, conflicts, roundTrips, ...times].every(isCount) &&
     (times[0] ?? 0) + times.length - 1 <= Histogram.bucketCount &&
     lost.every(isLoss)
-  return isValid ? { kind, name, calls, errors, conflicts, roundTrips, times, lost, detail } : undefined
+  return isValid ? { kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail } : undefined
 }
 
 /** Decodes a report, without the rows that this version can't read. Returns `undefined` for any other value. */

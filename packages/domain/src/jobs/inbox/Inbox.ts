@@ -26,6 +26,7 @@ import { StepLimit } from "../../transaction/StepLimit.ts"
 import { addEncoded, prefetchAdds } from "../operations/addJobs.ts"
 import type { JobIds } from "../operations/JobQueue.ts"
 import { JobStates } from "../stored/JobStates.ts"
+import { tagOf } from "../stored/newJob.ts"
 import { parseRow, type RelayedJob, type RowCodec } from "./RowCodec.ts"
 import { deleteRow, rowOf } from "./rows.ts"
 import { schemasInUse } from "./schemas.ts"
@@ -220,7 +221,9 @@ export class Inbox {
     const present = changed.filter(({ key }) => tx.get(key) !== undefined)
     const jobs = jobsOf(present)
     prefetchAdds(this.#queue, tx, jobs)
-    this.#valuesOf(tx, jobs).forEach((value, i) => addEncoded(this.#queue, tx, value, jobs[i]!))
+    this.#valuesOf(tx, jobs).forEach((value, i) =>
+      addEncoded(this.#queue, tx, value, jobs[i]!, tagOf(jobs[i]!.decoded?.value))
+    )
     let firstError: string | undefined
     for (const { cell, job, key } of present) {
       if (Result.isSuccess(job)) {

@@ -44,6 +44,7 @@ const makeRowSchema = () => {
   const options = {
     // The row has the id as a string.
     id: Schema.optional(Schema.Union([Schema.String, Schema.Number])),
+    name: Schema.optional(Schema.String),
     priority: number,
     group: Schema.optional(
       Schema.Union([Schema.String, Schema.Struct({ key: Schema.String, concurrency: number, rateLimit })])
@@ -123,6 +124,7 @@ const optionsToJson = (options: AddOptions) => {
   const rate = group?.rateLimit
   return {
     id,
+    name: options.name,
     priority,
     group: group && { ...group, rateLimit: rate && { max: rate.max, per: rate.perMillis } },
     timeout: millis("timeout"),

@@ -6,7 +6,7 @@ import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { checkOptions } from "../operations/addJobs.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
-import { invalidJobInput } from "../stored/newJob.ts"
+import { invalidJobInput, tagOf } from "../stored/newJob.ts"
 import type { AddOptions, SqlCall } from "../types/AddTypes.ts"
 import { encodeOptions, type RowCodec } from "./RowCodec.ts"
 import { fingerprintOfRecord } from "./schemas.ts"
@@ -31,7 +31,9 @@ export const toSql = Effect.fnUntraced(function* <A>(
     // An unchanged value of a newer version keeps its bytes, and so its Schema.
     const number = schemaNumberOf(encoded.bytes)
     const newer = number === base.values.registerSchema(tx) ? undefined : base.registration.schemaWithTag(tx, number)
-    return encodeOptions(options, trace, newer === undefined ? codec.fingerprint : fingerprintOfRecord(newer), encoded)
+    // The relay does not decode the value, so the row must have the name.
+    const named = { ...options, name: options.name ?? tagOf(value) }
+    return encodeOptions(named, trace, newer === undefined ? codec.fingerprint : fingerprintOfRecord(newer), encoded)
   })
   // The first value registers the Schema. The statement may outlive a transaction around this call, so that commits now.
   const json = [yield* codec.encodeValue(base.name, value), yield* outsideTransactions(encode)] as const

@@ -12,7 +12,7 @@ import * as JobSchemas from "../types/JobSchemas.ts"
 import type { Given, JobStates } from "../stored/JobStates.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import type { JobRef } from "../types/JobTypes.ts"
-import { groupOf, invalidJobInput, newJob, oneOf, uniqueSeed } from "../stored/newJob.ts"
+import { groupOf, invalidJobInput, newJob, oneOf, tagOf, uniqueSeed } from "../stored/newJob.ts"
 import { firstSerial } from "../stored/outcomes.ts"
 import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
 
@@ -91,9 +91,10 @@ export const checkOptions = <A>(queue: JobQueue<A>, tx: TxView, options: AddOpti
   return record
 }
 
-export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: AddOptions): Added => {
+/** `tag` is the default of the job's name. */
+export const addEncoded = (queue: JobIds, tx: TxView, value: Value, options: AddOptions, tag?: string): Added => {
   const { cells } = queue
-  const { id, record } = newJob(tx, options)
+  const { id, record } = newJob(tx, options, tag)
   const onDuplicate = onDuplicateOf(options)
   const children = childrenOf(queue, options)
   // A generated id can't belong to another job. So it is not read, and a plain `add` has no conflicts.
@@ -160,7 +161,7 @@ const catchUpFor = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOp
 
 export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options?: AddOptions): Added => {
   if (options !== undefined) catchUpFor(queue, tx, [options])
-  return addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options ?? {})
+  return addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options ?? {}, tagOf(value))
 }
 
 export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<NewJob<A>>): ReadonlyArray<Added> => {
@@ -170,5 +171,5 @@ export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<N
   // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values are
   // encoded before the first write.
   const values = base.values.convertAll(jobs, ({ value }) => base.values.encode(tx, value, cells.jobs))
-  return jobs.map((job, i) => addEncoded(queue, tx, values[i]!, job))
+  return jobs.map((job, i) => addEncoded(queue, tx, values[i]!, job, tagOf(job.value)))
 }

@@ -19,6 +19,7 @@ const Period = Schema.Struct({ from: Schema.optional(Schema.Finite), before: Sch
 /** A `Filter` without its predicate, or a flow. Times are in milliseconds since 1970. */
 export const Criteria = Schema.Struct({
   state: Schema.optional(Schema.Array(State)),
+  name: Schema.optional(Schema.String),
   group: Schema.optional(Schema.String),
   error: Schema.optional(Schema.Union([Schema.String, Schema.Boolean])),
   added: Schema.optional(Period),

@@ -37,8 +37,17 @@ const plan = <A>(queue: JobQueue<A>, tx: TxView, set: string, schedules: Readonl
 
 /** Neither the order of the schedules nor the number of the queue's Schema makes another set. */
 const digestOf = (planned: ReadonlyArray<PlannedSchedule>): string => {
-  const lines = planned.map(({ id, record: { group, maxAttempts, priority, timeout }, schedule, value }) =>
-    JSON.stringify([id, schedule, group, maxAttempts, priority, timeout, fromBytes(withSchemaNumber(value.bytes, 0))])
+  const lines = planned.map(({ id, record: { group, maxAttempts, name, priority, timeout }, schedule, value }) =>
+    JSON.stringify([
+      id,
+      schedule,
+      group,
+      maxAttempts,
+      name,
+      priority,
+      timeout,
+      fromBytes(withSchemaNumber(value.bytes, 0))
+    ])
   )
   const text = lines.toSorted().join()
   return [murmur3(text), murmur3(`${text.length} ${text}`)].map((hash) => hash.toString(36)).join(".")

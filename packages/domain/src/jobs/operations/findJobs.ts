@@ -30,7 +30,8 @@ const isWithin = (period: Criteria["added"], millis: number | undefined): boolea
 const hasError = ({ failure }: JobRecord, error: string | boolean): boolean =>
   typeof error === "boolean" ? error === (failure !== undefined) : failure?.includes(error) === true
 
-const meets = ({ added, error, finished, group, ready }: Criteria, record: JobRecord): boolean =>
+const meets = ({ added, error, finished, group, name, ready }: Criteria, record: JobRecord): boolean =>
+  (name === undefined || record.name === name) &&
   (group === undefined || record.group?.key === group) &&
   (error === undefined || hasError(record, error)) &&
   isWithin(added, record.added) &&

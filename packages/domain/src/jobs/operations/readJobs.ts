@@ -27,6 +27,7 @@ const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: Tx
   const { added, failure, finished, priority, progress, ready, session, started } = record
   return {
     id,
+    ...(record.name !== undefined && { name: record.name }),
     // The cast is right, because callers never pass a `used` record.
     state: record.state as State,
     ...shownValue(queue, tx, stored),

@@ -15,7 +15,7 @@ import { keysAfter } from "../stored/JobKeys.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import { findAddedJob, type JobQueue, noteValueRemoval, shownValue } from "./JobQueue.ts"
 import { Overlap } from "../types/JobSchemas.ts"
-import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis } from "../stored/newJob.ts"
+import { dateMillis, invalidJobInput, newJob, oneOf, positiveMillis, tagOf } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
 import { cronOf, storedCron } from "../stored/StoredCron.ts"
 import * as StoredSchedule from "../stored/StoredSchedule.ts"
@@ -65,8 +65,8 @@ export const planSchedule = <A>(
   options: RepeatOptions = {}
 ): PlannedSchedule => {
   const { base, cells } = queue
-  const { group, maxAttempts, priority, timeout } = options
-  const { record } = newJob(tx, { id, group, maxAttempts, priority, timeout })
+  const { group, maxAttempts, name, priority, timeout } = options
+  const { record } = newJob(tx, { id, group, maxAttempts, name, priority, timeout }, tagOf(value))
   const schedule = scheduleOf(times, options)
   const next = StoredSchedule.timeAfter(schedule, tx.nowMillis())
   if (next === undefined) throw invalidJobInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)

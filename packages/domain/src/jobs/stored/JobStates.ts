@@ -73,7 +73,8 @@ const removed = { state: "removed" }
 const outsideGroup = { position: undefined, slot: undefined, isHeld: undefined, since: undefined }
 
 /** Returns the options of a job. A job keeps them when it is retried, and a schedule passes them on to its jobs. */
-const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRecord) => ({
+const optionsOf = ({ group, keepResult, maxAttempts, name, priority, timeout }: JobRecord) => ({
+  name,
   priority,
   group,
   timeout,

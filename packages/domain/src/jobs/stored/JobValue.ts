@@ -32,6 +32,8 @@ export interface JobRecord {
   readonly lastSerial?: number | undefined
   /** Set if the job's value has a cell of its own: the size of that value. */
   readonly valueBytes?: number | undefined
+  /** The kind of job. Code that knows no Schema could not find it in the value. */
+  readonly name?: string | undefined
   readonly priority: number
   readonly added: number
   /** Since when the job can start, or when it will be able to. */

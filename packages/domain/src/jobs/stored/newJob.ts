@@ -3,6 +3,7 @@ import * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
+import { hasProperty } from "effect/Predicate"
 import { invalidInput, limitExceeded } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
@@ -49,6 +50,9 @@ const maxJobIdCharacters = 1_000
  * matters on stores with short keys.
  */
 const reservedKeyBytes = 1_024
+
+/** Most characters of the name of a job. */
+const maxJobNameCharacters = 100
 
 /** Most characters of the key of a group. It is a part of the keys of entries, too. */
 const maxGroupCharacters = 200
@@ -116,6 +120,25 @@ export const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
   return rateLimit === undefined ? { key, concurrency } : { key, concurrency, rateLimit: rateOf(rateLimit) }
 }
 
+/** Returns the default name of a job: the `_tag` of its value. A long tag is cut, because the value is valid. */
+export const tagOf = (value: unknown): string | undefined =>
+  hasProperty(value, "_tag") && typeof value._tag === "string" && value._tag !== ""
+    ? value._tag.slice(0, maxJobNameCharacters).toWellFormed()
+    : undefined
+
+const checkedName = (name: string): string => {
+  if (typeof name !== "string" || name === "")
+    throw invalidJobInput(`The name of a job must be a string that is not empty, not ${JSON.stringify(name)}`)
+  if (name.length <= maxJobNameCharacters) return name
+  throw jobLimitExceeded(
+    "The name of a job has",
+    "characters",
+    "maxJobNameCharacters",
+    maxJobNameCharacters,
+    name.length
+  )
+}
+
 const checkIdLength = (id: string, keyBytes: number): void => {
   if (id.length > maxJobIdCharacters)
     throw jobLimitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
@@ -139,11 +162,12 @@ export interface NewJobOptions extends AddOptions {
 
 /**
  * Makes the id and the record of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option. The
- * characters of the id are checked later, when the id is encoded.
+ * characters of the id are checked later, when the id is encoded. `tag` is the default of the name.
  */
 export const newJob = (
   tx: TxView,
-  options: NewJobOptions = {}
+  options: NewJobOptions,
+  tag?: string
 ): { readonly id: string; readonly record: JobRecord } => {
   const {
     at,
@@ -181,6 +205,7 @@ export const newJob = (
     id: id ?? added.prefix + (added.count++).toString(36) + (idSuffix({ priority, ready }) ?? ""),
     record: {
       state: start > now ? "delayed" : "waiting",
+      name: options.name === undefined ? tag : checkedName(options.name),
       priority,
       added: since,
       ready,

@@ -40,7 +40,16 @@ import { type NoPromise, withoutPromise } from "../../transaction/run/promises.t
 /** What a handler in a thread has of its `Run`. It has no store, so each call is a transaction of its own. */
 export type ThreadRun<R = never, C = unknown> = Pick<
   Run<unknown, R, C>,
-  "attempts" | "check" | "checkpoint" | "id" | "postpone" | "progress" | "queue" | "saveCheckpoint" | "scheduledMillis"
+  | "attempts"
+  | "check"
+  | "checkpoint"
+  | "id"
+  | "name"
+  | "postpone"
+  | "progress"
+  | "queue"
+  | "saveCheckpoint"
+  | "scheduledMillis"
 >
 
 /** How long an interrupted thread has for its finalizers, unless `Worker.CloseTimeout` is provided. */
@@ -94,8 +103,8 @@ const runIn = Effect.fnUntraced(function* <R>(
   run: ThreadRun<R, any>,
   checkpoints: Json
 ) {
-  const { attempts, id, queue, scheduledMillis } = run
-  yield* thread.send({ _tag: "Run", queue, id, attempts, scheduledMillis, value })
+  const { attempts, id, name, queue, scheduledMillis } = run
+  yield* thread.send({ _tag: "Run", queue, id, name, attempts, scheduledMillis, value })
   for (;;) {
     const message = yield* Queue.take(thread.inbox)
     if (message._tag === "Succeeded" || message._tag === "Failed") return message
@@ -201,7 +210,7 @@ type Reply = Extract<ToThread, { _tag: "Reply" }>
 const methodsOf = <C>(
   call: (request: Call) => Effect.Effect<unknown, JobLost | StoreError>,
   checkpoints: Json
-): Omit<ThreadRun<never, C>, "attempts" | "id" | "queue" | "scheduledMillis"> => ({
+): Omit<ThreadRun<never, C>, "attempts" | "id" | "name" | "queue" | "scheduledMillis"> => ({
   progress: (progress) =>
     Schema.is(Schema.Json)(progress)
       ? Effect.asVoid(call({ _tag: "Progress", progress }))
@@ -256,6 +265,7 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
         const handled = run(yield* decode(codecs.value, value), {
           queue: name,
           id,
+          name: job.name,
           attempts,
           scheduledMillis,
           ...methodsOf<C>(call, codecs.checkpoint)

@@ -9,6 +9,7 @@ export type ToThread =
       readonly _tag: "Run"
       readonly queue: string
       readonly id: string
+      readonly name: string | undefined
       readonly attempts: number
       readonly scheduledMillis: number | undefined
       readonly value: unknown

@@ -26,6 +26,11 @@ export type Added = typeof JobSchemas.Added.Type
 
 /** The options of a job, whether `add` or a schedule adds it. */
 export interface JobOptions {
+  /**
+   * The kind of job, in 1 to 100 characters. Plots, problems and filters go by it, so put no id into it. Default: the
+   * `_tag` of the value, if it has one.
+   */
+  readonly name?: string | undefined
   /** Jobs with a lower number start first. Default: 0. */
   readonly priority?: number | undefined
   /**
@@ -61,7 +66,7 @@ export interface JobOptions {
 
 export interface AddOptions extends JobOptions {
   /**
-   * Name of the job, at most 1,000 characters. While a job with this id waits, `onDuplicate` decides. While it runs, the
+   * Identifies the job, in at most 1,000 characters. While a job with this id waits, `onDuplicate` decides. While it runs, the
    * newest value that is added runs afterwards, because the handler may have read older data. A job that is done is
    * replaced by a new one. Default: a new id.
    */

@@ -16,6 +16,8 @@ interface Period {
 export interface Filter<in A> {
   /** Default: every state to which the method applies. */
   readonly state?: State | ReadonlyArray<State> | undefined
+  /** The job's name, which by default is the `_tag` of its value. */
+  readonly name?: string | undefined
   /** The key of the job's group. */
   readonly group?: string | undefined
   /** A part of the job's last error (`Job.failure`), or `true` for any error, or `false` for none. */

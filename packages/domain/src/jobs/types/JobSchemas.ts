@@ -37,6 +37,7 @@ const maybe = Schema.UndefinedOr
 export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(value: V, result: R) =>
   Schema.Struct({
     id: Schema.String,
+    name: Schema.optionalKey(Schema.String),
     state: State,
     value: Schema.Option(value),
     unreadable: Schema.optional(Schema.String),

@@ -52,6 +52,8 @@ export interface Child<out B = unknown> {
 /** A job as others see it. Times are in milliseconds since 1970. */
 export interface Job<out A, out B = unknown> {
   readonly id: string
+  /** The `name` that the job was added with, or else the `_tag` of its value. */
+  readonly name?: string
   readonly state: State
   /** What the handler gets. `None` only together with `unreadable`. */
   readonly value: Option.Option<A>
@@ -148,6 +150,8 @@ export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut"
  *   can also fail as those of `DJobs` do.
  */
 export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
+  /** As `Job.name`. */
+  readonly name: string | undefined
   /** How often a handler has started, including this run. */
   readonly attempts: number
   /** If a schedule has added the job: the time for which it did, in milliseconds since 1970. It is the same in each attempt. */

@@ -40,6 +40,7 @@ export interface Succeeded<A, B> {
 
 export const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
   id,
+  name: record.name,
   attempts: attemptsOf(record),
   waitedMillis: record.started! - (record.since ?? record.ready),
   trace: record.trace

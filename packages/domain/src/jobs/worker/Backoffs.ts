@@ -30,9 +30,16 @@ const maxSteps = 10_000
  */
 const maxRememberedJobs = 10_000
 
+/** The option `retry` of a queue. */
+export type Retry<A> =
+  | Schedule.Schedule<unknown>
+  | ((value: A, job: { readonly id: string; readonly name: string | undefined }) => Schedule.Schedule<unknown>)
+
 /** One failure of a job. Times are in milliseconds since 1970. */
-interface Failed {
+interface Failed<A> {
   readonly id: string
+  readonly name?: string | undefined
+  readonly value: A
   /** Identifies the run among all runs of its job. */
   readonly run: string
   readonly error: unknown
@@ -43,7 +50,7 @@ interface Failed {
 }
 
 /** The state of a job's schedule after its latest step. */
-interface Stepped extends Omit<Failed, "id" | "error"> {
+interface Stepped extends Pick<Failed<unknown>, "failures" | "firstFailed" | "now" | "run"> {
   readonly step: (now: number, error: unknown) => Effect.Effect<readonly [unknown, Duration.Duration], unknown>
   /** The backoff that the step has given, in milliseconds. `undefined` if the schedule has ended. */
   readonly backoff: number | undefined
@@ -56,10 +63,10 @@ interface Stepped extends Omit<Failed, "id" | "error"> {
  * that assume that each attempt failed as soon as its backoff was over. What these steps log is dropped, because
  * another process has logged it already.
  */
-const advance = (schedule: Schedule.Schedule<unknown>, failed: Failed, last?: Stepped): Effect.Effect<Stepped> =>
+const advance = <A>(retry: Retry<A>, failed: Failed<A>, last?: Stepped): Effect.Effect<Stepped> =>
   Effect.gen(function* () {
-    const { error, failures, firstFailed, now, run } = failed
-    const step = last?.step ?? (yield* Schedule.toStep(schedule))
+    const { error, failures, firstFailed, id, name, now, run, value } = failed
+    const step = last?.step ?? (yield* Schedule.toStep(Schedule.isSchedule(retry) ? retry : retry(value, { id, name })))
     const stepped = { run, failures, firstFailed, now, step }
     let failedMillis = last === undefined ? firstFailed : last.now + last.backoff!
     for (let left = Math.min(failures - (last?.failures ?? 0), maxSteps); ; left--) {
@@ -70,22 +77,27 @@ const advance = (schedule: Schedule.Schedule<unknown>, failed: Failed, last?: St
       )
       if (next._tag === "Failure") {
         if (!Cause.hasDies(next.cause)) return { ...stepped, backoff: undefined }
-        yield* Effect.logError("The retry schedule of a job queue has failed. The default one applies", next.cause)
-        return yield* advance(defaultRetry, failed)
+        return yield* byDefault(failed, next.cause)
       }
       const backoff = Duration.toMillis(next.value[1])
       if (left === 1) return { ...stepped, backoff }
       failedMillis += backoff
     }
-  })
+  }).pipe(Effect.catchDefect((defect) => byDefault(failed, Cause.die(defect))))
+
+const byDefault = <A>(failed: Failed<A>, cause: Cause.Cause<unknown>): Effect.Effect<Stepped> =>
+  Effect.andThen(
+    Effect.logError("The retry schedule of a job queue has failed. The default one applies", cause),
+    advance(defaultRetry, failed)
+  )
 
 /** The backoffs of one queue. */
-export class Backoffs {
-  readonly #schedule: Schedule.Schedule<unknown>
+export class Backoffs<A> {
+  readonly #retry: Retry<A>
   readonly #byJob = new Map<string, Stepped>()
 
-  constructor(schedule: Schedule.Schedule<unknown>) {
-    this.#schedule = schedule
+  constructor(retry: Retry<A>) {
+    this.#retry = retry
   }
 
   /**
@@ -95,14 +107,14 @@ export class Backoffs {
    * The transaction that records the failure may run again. So a second call for the same run returns the same backoff,
    * and runs no step.
    */
-  after(failed: Failed): Effect.Effect<number | undefined> {
+  after(failed: Failed<A>): Effect.Effect<number | undefined> {
     return Effect.suspend(() => {
       const { failures, firstFailed, id, run } = failed
       const last = this.#byJob.get(id)
       if (last?.run === run && last.failures === failures) return Effect.succeed(last.backoff)
       this.#byJob.delete(id)
       const continues = last?.firstFailed === firstFailed && last.failures < failures && last.backoff !== undefined
-      return Effect.map(advance(this.#schedule, failed, continues ? last : undefined), (stepped) => {
+      return Effect.map(advance(this.#retry, failed, continues ? last : undefined), (stepped) => {
         this.#byJob.set(id, stepped)
         if (this.#byJob.size > maxRememberedJobs) this.#byJob.delete(this.#byJob.keys().next().value!)
         return stepped.backoff

@@ -5,14 +5,15 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
 import type { OnEnd } from "./observeRun.ts"
 
 type Queue = Pick<Collection<unknown>, "name" | "store">
 
 export const countRun =
   ({ name, store }: Queue): OnEnd =>
-  (context, millis, cause) => {
-    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.tally("queue", name)
+  (context, job, millis, cause) => {
+    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.job(name, job)
     tally?.call(cause)
     tally?.time(millis)
   }
@@ -21,11 +22,13 @@ export const countRun =
 export const countRunOfClient = (
   queue: Queue,
   tx: TxView,
-  started: number,
+  { record, started }: ActiveJob<unknown>,
   exit: Exit.Exit<unknown, unknown>
 ): void => {
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
   if (cause !== undefined && Cause.hasInterruptsOnly(cause)) return
   const millis = tx.nowMillis() - started
-  tx.onCommit({ effect: Effect.map(Effect.context<never>(), (context) => countRun(queue)(context, millis, cause)) })
+  tx.onCommit({
+    effect: Effect.map(Effect.context<never>(), (context) => countRun(queue)(context, record.name, millis, cause))
+  })
 }

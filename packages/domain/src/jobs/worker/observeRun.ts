@@ -72,14 +72,20 @@ const spanOf = (trace: string): Tracer.ExternalSpan => {
 
 export interface ObservedRun {
   readonly id: string
+  readonly name: string | undefined
   readonly attempts: number
   readonly waitedMillis: number
   /** The span that added the job. */
   readonly trace: string | undefined
 }
 
-/** Called when a handler has ended, unless it was interrupted. `cause` is why it has failed. */
-export type OnEnd = (context: Context.Context<never>, millis: number, cause: Cause.Cause<unknown> | undefined) => void
+/** Called when a handler has ended, unless it was interrupted. `job` is its name, and `cause` why it has failed. */
+export type OnEnd = (
+  context: Context.Context<never>,
+  job: string | undefined,
+  millis: number,
+  cause: Cause.Cause<unknown> | undefined
+) => void
 
 export class RunObserver {
   readonly #queue: string
@@ -110,7 +116,7 @@ export class RunObserver {
         this.#metrics.runMillis.updateUnsafe(millis, fiber.context)
         if (Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)) return undefined
         const cause = Exit.isSuccess(exit) || isPostponed() ? undefined : exit.cause
-        this.#onEnd?.(fiber.context, millis, cause)
+        this.#onEnd?.(fiber.context, run.name, millis, cause)
         return cause && this.failed(run, cause)
       })
       return isTraced(fiber) ? this.#withSpan(run, observed) : observed
@@ -123,7 +129,7 @@ export class RunObserver {
    * span, the attempt could stretch a trace over days. As a child of the worker's span, it would be in a trace that
    * never ends.
    */
-  #withSpan<A, E, R>({ attempts, id, trace }: ObservedRun, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+  #withSpan<A, E, R>({ attempts, id, name, trace }: ObservedRun, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.withSpan(self, `process ${this.#queue}`, {
       kind: "consumer",
       root: true,
@@ -133,6 +139,7 @@ export class RunObserver {
         "messaging.operation.type": "process",
         "messaging.destination.name": this.#queue,
         "messaging.message.id": id,
+        ...(name !== undefined && { "weft.job.name": name }),
         "weft.job.attempt": attempts
       }
     })
@@ -157,9 +164,10 @@ export class RunObserver {
   }
 
   /** Logs and counts a failure. */
-  failed({ attempts, id }: Pick<ObservedRun, "attempts" | "id">, cause: Cause.Cause<unknown>): Effect.Effect<void> {
+  failed({ attempts, id, name }: ObservedRun, cause: Cause.Cause<unknown>): Effect.Effect<void> {
     const why = shorten(messageOf(cause), maxLoggedCharacters)
-    const message = `${this.label}: attempt ${attempts} of job ${JSON.stringify(id)} has failed. ${why}`
+    const job = name === undefined ? JSON.stringify(id) : `${JSON.stringify(id)} (${name})`
+    const message = `${this.label}: attempt ${attempts} of job ${job} has failed. ${why}`
     // A logger may throw while it formats the cause. The message is then logged without the cause.
     const logged = Effect.catchCause(Effect.logWarning(message, cause), () => Effect.logWarning(message))
     return Effect.andThen(

@@ -52,6 +52,7 @@ export const runOf = <A, B>(
   return {
     queue: cells.name,
     id: job.id,
+    name: job.record.name,
     attempts: attemptsOf(job.record),
     scheduledMillis: job.record.scheduled,
     complete: (...[result]: ReadonlyArray<unknown>) =>

@@ -46,6 +46,8 @@ export class Reporter {
   private readonly reportMillis: number
   private readonly transactions = new Map<string, Tally>()
   private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
+  /** The tallies of jobs that have a name, by queue and name. */
+  private readonly jobs = new Map<string, Tally>()
   /** Those that have counted something since `sinceMillis`. */
   private active: Array<Tally> = []
   private sinceMillis = 0
@@ -66,6 +68,16 @@ export class Reporter {
   /** Returns the tally of a named transaction. */
   transaction(name: string): Tally {
     return this.transactions.get(name) ?? this.tally("transaction", name)
+  }
+
+  /** Returns the tally of the jobs of a queue that have this name. Beyond `maxNames`, they count as jobs without one. */
+  job(queue: string, name: string | undefined): Tally {
+    if (name === undefined) return this.tally("queue", queue)
+    const id = `${queue.length} ${queue}${name}`
+    let tally = this.jobs.get(id)
+    if (tally === undefined && this.jobs.size < maxNames)
+      this.jobs.set(id, (tally = new Tally("queue", queue, this.onActive, name)))
+    return tally ?? this.tally("queue", queue)
   }
 
   tally(kind: Stats.Kind, given: string): Tally {
@@ -128,7 +140,7 @@ export class Reporter {
       tally.call()
       tally.detail = skewInWords(skewMillis)
     }
-    for (const byName of this.others.values())
+    for (const byName of [this.jobs, ...this.others.values()])
       for (const [name, { isActive }] of byName) isActive || byName.delete(name)
     return { atMillis: Math.floor(this.sinceMillis), stats: this.active.splice(0).map((tally) => tally.take()) }
   }

@@ -27,6 +27,7 @@ const kindOf = (cause: Cause.Cause<unknown>): string => {
 export class Tally {
   readonly kind: Kind
   readonly name: string
+  readonly job: string
   /** Whether it has counted something since the last report. */
   isActive = false
   detail = ""
@@ -39,9 +40,10 @@ export class Tally {
   private buckets: Array<number> | undefined = undefined
   private lost: Map<Key, number> | undefined = undefined
 
-  constructor(kind: Kind, name: string, onActive: (tally: Tally) => void) {
+  constructor(kind: Kind, name: string, onActive: (tally: Tally) => void, job = "") {
     this.kind = kind
     this.name = name
+    this.job = job
     this.onActive = onActive
   }
 
@@ -92,6 +94,6 @@ export class Tally {
     this.detail = ""
     this.isActive = false
     const times = Histogram.fromCounts(buckets)
-    return { kind, name, calls, errors, conflicts, roundTrips, times, lost: [...lost], detail }
+    return { kind, name, job: this.job, calls, errors, conflicts, roundTrips, times, lost: [...lost], detail }
   }
 }

@@ -37,6 +37,7 @@ const conditions = {
     Flag.withDescription("Only jobs in this state. Repeat it for several"),
     Flag.atLeast(0)
   ),
+  name: part("name", "Only jobs with this name"),
   value: part("value", "Only jobs whose value contains this text, or has exactly this field: order.id=17"),
   group: text("group", "Only jobs of this group"),
   error: part("error", "Only jobs whose last error contains this text"),
@@ -51,12 +52,13 @@ type Conditions = Command.Command.Config.Infer<typeof conditions>
 /** Returns the filter of the flags, without the conditions that were not given. */
 const filterOf = (
   { toJson }: EntryOf<"DJobs">,
-  { added, error, failed, finished, group, ready, states, value }: Conditions
+  { added, error, failed, finished, group, name, ready, states, value }: Conditions
 ): DJobs.Filter<unknown> => {
   const given = (times: Conditions["added"]) =>
     (times.from ?? times.before) === undefined ? undefined : Record.filter(times, Predicate.isNotUndefined)
   const filter = {
     state: states.length === 0 ? undefined : states,
+    name,
     group,
     error: error ?? (failed || undefined),
     added: given(added),
@@ -85,6 +87,7 @@ export const list = Command.make(
     const shown = (value: Parameters<typeof cut>[0]) => (json ? value : cut(value))
     const rowOf = (job: DJobs.Job<unknown>): Row => ({
       id: job.id,
+      name: job.name,
       state: conditions.states.length === 1 ? undefined : job.state,
       group: job.group?.key,
       attempts: job.attempts,

@@ -47,13 +47,14 @@ const add = Command.make(
     ),
     id: optional(
       Flag.String("id"),
-      "The name of the job. If one of this name waits, --on-duplicate decides. If one runs, this one runs after it"
+      "The id of the job. If one with this id waits, --on-duplicate decides. If one runs, this one runs after it"
     ),
     onDuplicate: withDefault(
       Flag.Literals("on-duplicate", JobSchemas.OnDuplicate.literals),
       "keep",
       "Whether a job that waits keeps its value, gets this one, or also this delay"
     ),
+    jobName: optional(Flag.String("name"), "The kind of job. Default: the _tag of its value"),
     maxAttempts: optional(Flag.Int("max-attempts"), "The job is dead after this many failures"),
     keepResult: duration("keep-result", "How long `weft job result` answers after the job has completed"),
     priority: withDefault(Flag.Int("priority"), 0, "Jobs with a lower number start first"),
@@ -70,6 +71,7 @@ const add = Command.make(
     const { children, json, name, onDuplicate, priority, values } = given
     const options = {
       id: Option.getOrUndefined(given.id),
+      name: Option.getOrUndefined(given.jobName),
       onDuplicate,
       priority,
       delay: Option.getOrUndefined(given.delay),

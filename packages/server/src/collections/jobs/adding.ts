@@ -24,6 +24,7 @@ const maybeString = Schema.optional(Schema.String)
 type Each<O> = Record<keyof O, unknown>
 
 const jobOptions = {
+  name: maybeString,
   priority: maybeNumber,
   group: Schema.optional(
     Schema.Struct({ key: Schema.String, concurrency: maybeNumber, rateLimit: Schema.optional(SentRate) })
@@ -125,8 +126,10 @@ const groupPayload = (given: JobOptions["group"]) => {
   return Effect.map(rate, (rateLimit) => group && { ...group, rateLimit })
 }
 
-const jobPayload = Effect.fnUntraced(function* ({ group, maxAttempts, priority, startWithin, timeout }: JobOptions) {
+const jobPayload = Effect.fnUntraced(function* (options: JobOptions) {
+  const { group, maxAttempts, name, priority, startWithin, timeout } = options
   return {
+    name,
     priority,
     group: yield* groupPayload(group),
     timeout: yield* millis("The timeout of a job", timeout),
