@@ -27,6 +27,7 @@ import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { millisOption } from "../transaction/run/durations.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
 import type { Store } from "../transaction/Store.ts"
+import type { Transaction } from "../transaction/Transaction.ts"
 import { codecOf, Collection } from "../collections/base/Collection.ts"
 import { withDescription } from "../collections/base/Description.ts"
 import { JobStates } from "./stored/JobStates.ts"
@@ -36,6 +37,7 @@ import { RowCodec } from "./inbox/RowCodec.ts"
 import { JobsImpl } from "./JobsImpl.ts"
 import type { DJobs } from "./types/JobTypes.ts"
 import { Backoffs, defaultRetry, type Retry } from "./worker/Backoffs.ts"
+import { type DeathHandler, OnDead } from "./worker/OnDead.ts"
 import { finiteMillis } from "./stored/newJob.ts"
 import type { OutputKind } from "./stored/OutputCells.ts"
 import { makeOutputs } from "./stored/Outputs.ts"
@@ -86,6 +88,14 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C 
    * These get the last error, and their logs are dropped.
    */
   readonly retry?: Retry<S["Type"]> | undefined
+  /**
+   * Runs after a job has become dead, whatever the reason: `(value, { id, name, attempts, failure }) => effect`. It is a
+   * transaction, so its writes take effect once for each death. For work outside the store, let it add a job.
+   *
+   * A worker or `process` runs it, and for their clients a server does. If it fails or takes 10 seconds, it runs again
+   * after a backoff of a second to an hour, until it succeeds. Each death costs a commit, and a copy of the job's value.
+   */
+  readonly onDead?: DeathHandler<S["Type"], NoInfer<Id> | Transaction> | undefined
   /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
   /**
@@ -162,7 +172,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
     { name, kind: "DJobs", key: ids, value, store, migrations, parts },
     { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items) }
   )
-  const cells = new JobStates(name)
+  const cells = new JobStates(name, options.onDead !== undefined)
   if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
   if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)
   const rate = rateLimit && { max: rateLimit.max, perMillis: millisOption(`The rateLimit of ${label}`, rateLimit.per) }
@@ -177,6 +187,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     backoffs: new Backoffs(retry),
+    onDead: options.onDead && new OnDead(base, cells.deaths, options.onDead),
     rows: new RowCodec(options.value, migrations),
     ...outputs,
     keepMillis: {

@@ -73,6 +73,7 @@ import type { RowCodec } from "./inbox/RowCodec.ts"
 import { deleteRowsAt, positionsOf } from "./inbox/rows.ts"
 import { toSql } from "./inbox/toSql.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
+import type { OnDead } from "./worker/OnDead.ts"
 import { withoutPromise } from "../transaction/run/promises.ts"
 import { isStoreFailure } from "../backend/errors.ts"
 import { storeIn } from "../transaction/engine/StoreKey.ts"
@@ -82,6 +83,7 @@ const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
 export interface Settings<A, B> {
   readonly backoffs: Backoffs<A>
+  readonly onDead: OnDead<A> | undefined
   readonly rows: RowCodec<A>
   /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
   readonly error: Outputs<any> | undefined
@@ -146,7 +148,6 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly #handlers: LeasedHandlers<ActiveJob<A>>
   /** The queue's name in messages, such as `Job queue "mails"`. */
   readonly #label: string
-  readonly #relay: Relay
   readonly #maintenance: Maintenance
   readonly #controls: QueueControls<any>
   readonly #observer: RunObserver
@@ -172,8 +173,8 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
-    this.#relay = new Relay(this.catchUp.inbox)
-    this.#maintenance = new Maintenance(base, cells, this.#relay, settings.keepMillis, settings.keepCounts)
+    const relay = new Relay(this.catchUp.inbox)
+    this.#maintenance = new Maintenance(base, cells, relay, settings.onDead, settings.keepMillis, settings.keepCounts)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
     this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
@@ -195,10 +196,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     this.forClients = {
       take: (id) =>
         Effect.map(
-          Effect.andThen(
-            this.#maintenance.runAtTimes,
-            this.#relay.during(() => leases.take(id))
-          ),
+          this.#maintenance.during(() => leases.take(id)),
           Option.map((job) => ({
             ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
             scheduledMillis: job.record.scheduled,
@@ -492,7 +490,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         this.#endRun,
         ({ refusal }) => refusal
       )
-    return Effect.andThen(this.#maintenance.runAtTimes, this.#relay.during(run))
+    return this.#maintenance.during(run)
   }
 
   #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: JobTypes.Run<B, any, any>) => Effect.Effect<C, E, R2>) {

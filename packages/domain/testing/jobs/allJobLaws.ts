@@ -4,6 +4,7 @@ import { batchLaws } from "./batchLaws.ts"
 import { cancelLaws } from "./cancelLaws.ts"
 import { checkpointLaws } from "./checkpointLaws.ts"
 import { deadlineLaws } from "./deadlineLaws.ts"
+import { deathLaws } from "./deathLaws.ts"
 import { eventLaws } from "./eventLaws.ts"
 import { failureLaws } from "./failureLaws.ts"
 import { filterLaws } from "./filterLaws.ts"
@@ -15,6 +16,7 @@ import { idLaws } from "./idLaws.ts"
 import { identityLaws } from "./identityLaws.ts"
 import { jobLaws } from "./jobLaws.ts"
 import { jobRunLaws } from "./jobRunLaws.ts"
+import { nameLaws } from "./nameLaws.ts"
 import { pauseLaws } from "./pauseLaws.ts"
 import { reportLaws } from "./reportLaws.ts"
 import { runEndLaws } from "./runEndLaws.ts"
@@ -25,6 +27,7 @@ export const allJobLaws: ReadonlyArray<Law> = [
   ...cancelLaws,
   ...checkpointLaws,
   ...deadlineLaws,
+  ...deathLaws,
   ...eventLaws,
   ...failureLaws,
   ...filterLaws,
@@ -36,6 +39,7 @@ export const allJobLaws: ReadonlyArray<Law> = [
   ...identityLaws,
   ...jobLaws,
   ...jobRunLaws,
+  ...nameLaws,
   ...pauseLaws,
   ...reportLaws,
   ...runEndLaws,

@@ -14,6 +14,7 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import { rowOf } from "../../jobs/inbox/rows.ts"
 import { controlsKey } from "../../jobs/stored/controls.ts"
 import { Controls } from "../../jobs/types/ControlTypes.ts"
+import { Death, Deaths } from "../../jobs/stored/Deaths.ts"
 import { StoredFailure } from "../../jobs/stored/FailureLog.ts"
 import { childKey, StoredChild } from "../../jobs/stored/flows.ts"
 import * as Gates from "../../jobs/stored/gates.ts"
@@ -134,6 +135,10 @@ const lineOf = (id = Schema.String, valueBytes = Schema.Int) =>
     Schema.Struct({ controls: Schema.Struct({ ...Controls.fields, writtenMillis: optionalMillis }) }),
     // The controls of a group, and its latest starts.
     Schema.Struct({ ofGroup: Schema.String, gate: Gates.Gate }),
+    // That the queue has an `onDead`, and the deaths for which that has still to run.
+    Schema.Struct({ hasOnDead: Schema.Literal(true) }),
+    Schema.Struct({ valueOfDeath: Schema.String, value }),
+    Schema.Struct({ death: Death }),
     // A row of the inbox. Its JSON is a string, because JavaScript would round large numbers.
     Schema.Struct({
       inbox: Schema.String.check(Schema.makeFilter(isJsonObject, { expected: "the JSON of an object" }))
@@ -150,9 +155,12 @@ const writeRow = (tx: TxView, queue: string, json: string, index: number): void 
 }
 
 /** Returns the line of a cell. */
-const lineAt = (cells: JobCells, controls: Key, { key, value: stored }: Item): Line => {
+const lineAt = (cells: JobCells, deaths: Deaths, controls: Key, { key, value: stored }: Item): Line => {
   if (key.startsWith(InboxCells.all.start)) return { inbox: InboxCells.textOf(stored) }
   if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
+  if (key === deaths.wanted) return { hasOnDead: true }
+  if (key.startsWith(deaths.list)) return { death: jsonOf(stored) }
+  if (key.startsWith(deaths.values)) return { valueOfDeath: decode(key.slice(deaths.values.length))[0], value: stored }
   if (key.startsWith(cells.groups.gates)) {
     const [ofGroup] = decode(key.slice(cells.groups.gates.length))
     return { ofGroup, gate: withoutUndefined({ ...(jsonOf(stored) as Gates.Gate), lapse: undefined }) }
@@ -178,7 +186,7 @@ const lineAt = (cells: JobCells, controls: Key, { key, value: stored }: Item): L
 }
 
 /** Returns the function that finds the cell of a line. */
-const cellsOfLines = (cells: JobCells) => {
+const cellsOfLines = (cells: JobCells, deaths: Deaths) => {
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(cells.name)}`)
   return (line: Line) => {
     const {
@@ -193,6 +201,9 @@ const cellsOfLines = (cells: JobCells) => {
       valueOfJob,
       id = valueOfJob
     } = line
+    if (line["hasOnDead"] === true) return deaths.wanted
+    if (line["death"] !== undefined) return deaths.keyOf(line["death"])
+    if (line["valueOfDeath"] !== undefined) return ids.encode(deaths.values, line["valueOfDeath"])
     if (scheduleSet !== undefined) return ids.encode(cells.scheduleSets, scheduleSet)
     if (parentQueue !== undefined) return ids.encode(cells.parentQueues, parentQueue)
     if (ofGroup !== undefined) return cells.groups.gateKey(groupOf(ofGroup).key)
@@ -207,7 +218,8 @@ const cellsOfLines = (cells: JobCells) => {
 
 export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
-  const cellOf = cellsOfLines(cells)
+  const deaths = new Deaths(base.name)
+  const cellOf = cellsOfLines(cells, deaths)
   const controls = controlsKey(base.name)
   const schema = lineOf()
   return {
@@ -220,11 +232,14 @@ export const jobLayout = (base: Collection<any>): Layout => {
       keysWithin(cells.parentQueues),
       keysWithin(cells.scheduleSets),
       keysWithin(cells.failures.prefix),
+      onlyKey(deaths.wanted),
+      keysWithin(deaths.values),
+      keysWithin(deaths.list),
       InboxCells.rangeOf(base.name)
     ],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: (item) => lineAt(cells, controls, item),
+    read: (item) => lineAt(cells, deaths, controls, item),
     cellOf,
     prefetch: (tx, lines) =>
       JobCells.prefetchJobs(
@@ -241,7 +256,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       const { gate, ofGroup } = line
       if (gate !== undefined)
         return Gates.write(tx, cells, ofGroup, { ...gate, lapse: Gates.read(tx, cells, ofGroup).lapse })
-      const json = line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"]
+      const json = line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"] ?? line["death"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.

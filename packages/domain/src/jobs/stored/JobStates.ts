@@ -10,6 +10,7 @@ import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { crashesInARow } from "./checkpoints.ts"
 import { missedDeadline, missesDeadline } from "./deadlines.ts"
+import { Deaths } from "./Deaths.ts"
 import { dueJobs } from "./dueJobs.ts"
 import type { Reason } from "./failureOf.ts"
 import * as Flows from "./flows.ts"
@@ -102,6 +103,13 @@ export interface Completion {
 export type Given = StoredJob & { readonly value: Value }
 
 export class JobStates extends JobCells {
+  readonly deaths: Deaths
+
+  constructor(name: string, hasOnDead = false) {
+    super(name)
+    this.deaths = new Deaths(name, hasOnDead)
+  }
+
   // Every change -----------------------------------------------------------------------------------------------------
 
   /**
@@ -115,9 +123,19 @@ export class JobStates extends JobCells {
     const mayWait = job.record.state === "delayed" || job.record.group !== undefined
     const { failure, isPending } = Flows.link(tx, this, job.id, children, mayWait)
     const record = { ...job.record, serial, children: children.jobs.length }
-    if (failure === undefined) this.#enter(tx, undefined, { ...job, record }, isPending)
-    else
-      this.replace(tx, undefined, { ...job, record: { ...record, state: "dead", failure, finished: tx.nowMillis() } })
+    // A parent can die before any worker has started.
+    this.deaths.announce(tx)
+    if (failure === undefined) return this.#enter(tx, undefined, { ...job, record }, isPending)
+    const dead: JobRecord = { ...record, state: "dead", failure, finished: tx.nowMillis() }
+    this.#recordDeath(tx, job, dead)
+    this.replace(tx, undefined, { ...job, record: dead })
+  }
+
+  #recordDeath(tx: TxView, job: StoredJob, dead: JobRecord): void {
+    if (!this.deaths.areWanted(tx)) return
+    const value = this.getValue(tx, job)
+    // Only an incomplete import leaves a job without a value.
+    if (value !== undefined) this.deaths.record(tx, job.id, dead, value)
   }
 
   /**
@@ -229,6 +247,7 @@ export class JobStates extends JobCells {
    */
   #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
     const { cancel, hasNext } = job.record
+    if (record.state === "dead") this.#recordDeath(tx, job, record)
     const { parents, settled } = Flows.settle(tx, this, job, cancel === "removed" ? removed : record, isKept)
     Groups.leave(tx, this, job, (leaving) => {
       if (!isKept || hasNext === true) return this.#discard(tx, leaving)

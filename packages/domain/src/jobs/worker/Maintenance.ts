@@ -21,6 +21,7 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import type { Relay } from "../inbox/Relay.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
+import { type OnDead, removeUnwanted } from "./OnDead.ts"
 import { controlsKey } from "../stored/controls.ts"
 import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import * as Gates from "../stored/gates.ts"
@@ -74,6 +75,7 @@ export class Maintenance {
   readonly #base: Collection<any>
   readonly #cells: JobStates
   readonly #relay: Relay
+  readonly #onDead: OnDead<any> | undefined
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
   readonly #kept: ReadonlyArray<readonly [TimedState, number]>
   readonly #keepCounts: KeepCounts
@@ -85,12 +87,14 @@ export class Maintenance {
     base: Collection<any>,
     cells: JobStates,
     relay: Relay,
+    onDead: OnDead<any> | undefined,
     keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number },
     keepCounts: KeepCounts
   ) {
     this.#base = base
     this.#cells = cells
     this.#relay = relay
+    this.#onDead = onDead
     this.#keepCounts = keepCounts
     this.#kept = [
       ["completed", keepMillis.completed],
@@ -207,13 +211,15 @@ export class Maintenance {
         ...timed.map(([state]) => cells.lists[state])
       ]
       const ranges = [...lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 })), ...this.#relay.lookRanges]
-      const reply = yield* engine.backend.read({ keys: [cells.scheduler, controlsKey(cells.name)], ranges })
+      const keys = [cells.scheduler, controlsKey(cells.name), cells.deaths.wanted]
+      const reply = yield* engine.backend.read({ keys, ranges })
       const [waiting, idle, lapse, ...heads] = reply.ranges.map(([first]) => first?.key)
       const times = timed.map(([state, keepMillis], i) =>
         heads[i] === undefined ? Number.POSITIVE_INFINITY : cells.timeAt(state, heads[i]) + keepMillis
       )
       return {
         scheduler: reply.cells[0] && (jsonOf(reply.cells[0].value) as WorkerName),
+        recordsDeaths: reply.cells[2] !== undefined,
         isBusy: waiting !== undefined,
         hasIdle: idle !== undefined,
         firstDelayed: heads[0],
@@ -240,8 +246,8 @@ export class Maintenance {
   ): Effect.Effect<NextRound, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.#cells
-      const { delayedMillis, dueMillis, firstDelayed, hasIdle, inboxRow, isBusy, lapseMillis, scheduler, seen } =
-        yield* this.#look()
+      const look = yield* this.#look()
+      const { delayedMillis, dueMillis, firstDelayed, hasIdle, inboxRow, isBusy, lapseMillis, scheduler, seen } = look
       const nowMillis = yield* this.#base.now
       repair.notice(seen, nowMillis)
       // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
@@ -258,6 +264,7 @@ export class Maintenance {
         if (takesOver && Sessions.exists(tx, session)) {
           Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
           tx.set(cells.scheduler, jsonValue(name))
+          cells.deaths.announce(tx)
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
       }
@@ -265,6 +272,8 @@ export class Maintenance {
       // A new worker would otherwise take jobs that are less urgent than those in the inbox.
       if (isNew && inboxRow !== undefined) yield* this.#relay.step
       if (isScheduler) yield* this.#relay.notice(inboxRow)
+      if (isScheduler && look.recordsDeaths && this.#onDead === undefined)
+        yield* removeUnwanted(this.#base, cells.deaths)
       const isMoreDue = isDue && (yield* this.#doDue(prepare))
       const isMoreLapsed = isScheduler && lapseMillis <= nowMillis && (yield* this.#removeLapsed())
       const hasRepaired = isScheduler && (yield* repair.step(seen, nowMillis))
@@ -319,11 +328,18 @@ export class Maintenance {
     const resign = base.operation("resign", (tx) => {
       if (this.#isScheduler(tx, name)) tx.delete(this.#cells.scheduler)
     })
+    const duties = [this.#relay.run(expectJobs), ...(this.#onDead === undefined ? [] : [this.#onDead.run])]
     return {
       begin: round(),
-      loops: [waitAndRun, isScheduler.whenOpen(Effect.raceFirst(this.#relay.run(expectJobs), standsBy.await))],
+      loops: [waitAndRun, ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await)))],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
     }
+  }
+
+  /** Runs a take that belongs to no worker, with the scheduler's work before and beside it. */
+  during<A, E>(take: (stopRelay: () => void) => Effect.Effect<A, E, any>): Effect.Effect<A, E | StoreError, any> {
+    const relayed = this.#relay.during(take)
+    return Effect.andThen(this.runAtTimes, this.#onDead?.during(relayed) ?? relayed)
   }
 
   /**
@@ -337,6 +353,7 @@ export class Maintenance {
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
         const steps = [this.#relay.step, this.#doDue(), this.#removeExcess(), this.#removeLapsed()]
+        if (this.#onDead !== undefined) steps.push(this.#onDead.step)
         return Effect.map(despiteOutages(this.#base.store, Effect.all(steps), isOutage), (isMore) => {
           if (isMore.includes(true)) this.#ranMillis.delete(engine)
         })

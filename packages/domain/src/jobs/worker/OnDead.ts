@@ -1,0 +1,138 @@
+/**
+ * Runs the option `onDead` of a queue for each recorded death (`stored/Deaths.ts`). One transaction runs it and removes the
+ * death. So it takes effect once, and needs no lease.
+ */
+import type * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Semaphore from "effect/Semaphore"
+import { isOutage } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import { outsideLocks } from "../../transaction/run/eventually.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { despiteOutages } from "../../transaction/run/patiently.ts"
+import { withoutPromise } from "../../transaction/run/promises.ts"
+import { retry } from "../../transaction/run/TxView.ts"
+import { transactWith } from "../../transaction/Tx.ts"
+import type { Death, Deaths } from "../stored/Deaths.ts"
+
+/** The option `onDead`. */
+export type DeathHandler<A, R> = (value: A, job: Death["job"]) => Effect.Effect<unknown, unknown, R>
+
+/** Most deaths of one step. */
+const maxDeaths = 16
+
+/** A handler that hangs would hold up all later deaths. So it has failed after this many milliseconds. */
+const timeoutMillis = 10_000
+
+/** The backoff doubles from one second to one hour. */
+const backoffMillis = (failures: number): number => Math.min(3_600_000, 1_000 * 2 ** failures)
+
+/** How long a death waits for a worker with an `onDead`, while only others run. That outlasts a deploy and a rollback. */
+const unwantedMillis = 7 * 24 * 3_600_000
+
+/** Most deaths that one commit removes without a run. */
+const maxUnwanted = 1_000
+
+/**
+ * For a scheduler without an `onDead`: removes some deaths that have waited too long, and stops the recording. They would
+ * otherwise pile up after the application has given up the option.
+ */
+export const removeUnwanted = (base: Collection<any>, deaths: Deaths): Effect.Effect<void, StoreError, any> => {
+  const remove = base.operation("keep", (tx) => {
+    const [first] = deaths.first(tx, 1)
+    if (first === undefined || Math.max(first.diedMillis, first.dueMillis) + unwantedMillis > tx.nowMillis()) return 0
+    const found = deaths.first(tx, maxUnwanted)
+    for (const death of found) deaths.remove(tx, death)
+    if (found.length < maxUnwanted) tx.delete(deaths.wanted)
+    return found.length
+  })
+  const warning = (count: number) =>
+    `Job queue ${JSON.stringify(base.name)} had an \`onDead\`, which has not run for a week. It will not run for ${count} dead jobs. If you still need it, give it to all workers`
+  return Effect.flatMap(remove, (count) => (count === 0 ? Effect.void : Effect.logWarning(warning(count))))
+}
+
+export class OnDead<A> {
+  readonly #base: Collection<A>
+  readonly #deaths: Deaths
+  readonly #handler: DeathHandler<A, any>
+  /** For each engine. Concurrent calls of `process` would otherwise all run the handler, and all but one in vain. */
+  readonly #turns = new WeakMap<object, Semaphore.Semaphore>()
+
+  constructor(base: Collection<A>, deaths: Deaths, handler: DeathHandler<A, any>) {
+    this.#base = base
+    this.#deaths = deaths
+    this.#handler = handler
+  }
+
+  /** Handles some deaths that are due. Returns whether more may be. */
+  get step(): Effect.Effect<boolean, StoreError, any> {
+    const due = this.#base.operation("deaths", (tx) => {
+      this.#deaths.announce(tx)
+      return this.#deaths.first(tx, maxDeaths).filter(({ dueMillis }) => dueMillis <= tx.nowMillis())
+    })
+    const handleAll = Effect.flatMap(due, (all) => Effect.forEach(all, (death) => this.#handle(death)))
+    return Effect.flatMap(this.#base.store, ({ engine }) => {
+      if (!this.#turns.has(engine)) this.#turns.set(engine, Semaphore.makeUnsafe(1))
+      const inTurn = this.#turns.get(engine)!.withPermit(outsideLocks(outsideTransactions(handleAll)))
+      return Effect.map(inTurn, ({ length }) => length === maxDeaths)
+    })
+  }
+
+  /** Handles each death when it is due. */
+  get run(): Effect.Effect<never, StoreError, any> {
+    const wait = this.#base.operation("deaths", (tx) => {
+      if (tx.get(this.#deaths.wanted) === undefined) return
+      const [first] = this.#deaths.first(tx, 1)
+      if (first !== undefined && first.dueMillis <= tx.nowMillis()) return
+      if (first !== undefined) tx.wakeAt(first.dueMillis)
+      throw retry
+    })
+    return Effect.forever(Effect.andThen(wait, this.step))
+  }
+
+  /**
+   * Handles deaths beside a call of `process`, whose queue may have no worker. If the call fails, its job may be dead, and
+   * its program about to end. So a last step follows.
+   */
+  during<B, E, R>(self: Effect.Effect<B, E, R>): Effect.Effect<B, E, any> {
+    const run = Effect.interruptible(outsideTransactions(despiteOutages(this.#base.store, this.run, isOutage)))
+    const withLastStep = Effect.tapCause(self, () => Effect.ignore(this.step))
+    return Effect.acquireUseRelease(Effect.forkChild(run), () => withLastStep, Fiber.interrupt)
+  }
+
+  #handle(death: Death): Effect.Effect<unknown, StoreError, any> {
+    const [base, deaths] = [this.#base, this.#deaths]
+    const take = base.operation("deaths", (tx) => {
+      const key = deaths.valueKey(death.tag)
+      tx.prefetch([key, deaths.keyOf(death)], [])
+      // Another process may have been faster.
+      if (tx.get(deaths.keyOf(death)) === undefined) return undefined
+      const value = base.values.decode(tx, tx.get(key)!, key)
+      deaths.remove(tx, death)
+      return { value }
+    })
+    // No caller expects an error of the handler. As a defect, it is a problem in the reports.
+    const body = Effect.flatMap(take, (found) =>
+      found === undefined
+        ? Effect.void
+        : Effect.orDie(withoutPromise("handler", this.#handler(found.value, { ...death.job })))
+    )
+    const options = { store: base.store, label: `${base.name}.onDead`, timeout: timeoutMillis }
+    return Effect.catchCause(transactWith(Effect.asVoid(body), options), (cause) => this.#backOff(death, cause))
+  }
+
+  #backOff(death: Death, cause: Cause.Cause<unknown>): Effect.Effect<void, StoreError, any> {
+    const deaths = this.#deaths
+    const millis = backoffMillis(death.failures)
+    const delay = this.#base.operation("deaths", (tx) => {
+      if (tx.get(deaths.keyOf(death)) === undefined) return false
+      tx.delete(deaths.keyOf(death))
+      deaths.put(tx, { ...death, failures: death.failures + 1, dueMillis: tx.nowMillis() + millis })
+      return true
+    })
+    const message = `Job queue ${JSON.stringify(this.#base.name)}: \`onDead\` has failed for job ${JSON.stringify(death.job.id)}, and has written nothing. It runs again in ${millis / 1_000} s`
+    return Effect.flatMap(delay, (isDelayed) => (isDelayed ? Effect.logWarning(message, cause) : Effect.void))
+  }
+}
