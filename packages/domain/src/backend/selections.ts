@@ -23,6 +23,18 @@ export const unlessUndefined = <O extends object, A, E, R>(
 /** The fields of a range that select keys. */
 export const boundFields = ["prefix", "from", "after", "until", "through"] as const
 
+/** Runs a call of `removeRange`, if it has bounds and nothing else. A misspelt bound or a limit would be ignored. */
+export const ifBounded = <A, R>(
+  given: Partial<Record<(typeof boundFields)[number], unknown>>,
+  call: Effect.Effect<A, StoreError, R>
+): Effect.Effect<A, StoreError, R> => {
+  const fields = Object.keys(given ?? {})
+  if (fields.length > 0 && fields.every((field) => boundFields.some((each) => each === field)))
+    return unlessUndefined("removeRange", given, boundFields, call)
+  const message = `\`removeRange\` takes one or more of ${boundFields.join(", ")}, and got {${fields.join(", ")}}. Nothing was done. \`clear\` removes everything`
+  return Effect.fail(invalidInput(message))
+}
+
 /** Makes a method whose argument may be left out, but may not be `undefined`. */
 export const withOptionalSelection =
   <S, A, E, R>(method: string, call: (selection: S | undefined) => Effect.Effect<A, E, R>) =>

@@ -124,6 +124,14 @@ export interface DSet<in out A, out R = Store> {
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
+   * Removes the elements within bounds, and returns how many. Outside a transaction it works in steps.
+   *
+   * - Errors: as `DMap.removeRange`.
+   * - Conflicts: writers in the range, or in the part that a step removes.
+   * - Cost: reads and deletes every element of the range.
+   */
+  readonly removeRange: (bounds: Bounds<A>) => Effect.Effect<number, StoreError, R>
+  /**
    * Deletes up to `limit` (256) expired elements and returns how many. You need not call it.
    *
    * - Conflicts: writers of the expired elements.

@@ -20,7 +20,6 @@ import * as Schema from "effect/Schema"
 import { Store } from "../transaction/Store.ts"
 import * as DMap from "../collections/map/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { removeRange } from "./internal/removeRange.ts"
 
 export interface Options {
   /** Name of the map that has the entries. Default `effect/key-values`. */
@@ -76,7 +75,7 @@ const make = (store: Store.Shape, { name = "effect/key-values" }: Options): KeyV
     set: (key, value) => run("set", entries.set(key, value), key),
     remove: (key) => run("remove", Effect.asVoid(entries.removeMany([key])), key),
     clear: run("clear", entries.clear),
-    clearPrefix: (prefix) => run("clearPrefix", removeRange(entries, { prefix }), prefix),
+    clearPrefix: (prefix) => run("clearPrefix", Effect.asVoid(entries.removeRange({ prefix })), prefix),
     size: run("size", entries.size),
     keys: run("keys", entries.keys()),
     has: (key) => run("has", entries.has(key), key),

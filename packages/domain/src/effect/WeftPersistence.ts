@@ -18,7 +18,6 @@ import { Store } from "../transaction/Store.ts"
 import * as DMap from "../collections/map/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as Tx from "../transaction/Tx.ts"
-import { removeRange } from "./internal/removeRange.ts"
 import { shortKey } from "./internal/shortKey.ts"
 
 export interface Options {
@@ -71,7 +70,7 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
             run(Tx.transact(Effect.forEach(entries, (entry) => set(storeId, entry), { discard: true }))),
           remove: (key) =>
             run(Effect.asVoid(Effect.flatMap(shortKey(key), (short) => results.removeMany([[storeId, short]])))),
-          clear: run(removeRange(results, { prefix: [storeId] }))
+          clear: run(Effect.asVoid(results.removeRange({ prefix: [storeId] })))
         }
       }
       return { make: (storeId) => Effect.succeed(make(storeId)) }

@@ -4,7 +4,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { DMap, MapIndex, MapTotal, SetOptions } from "@weft/domain/DMap"
-import { boundFields, failIfMissing, unlessUndefined } from "@weft/domain/internal/client"
+import { boundFields, failIfMissing, ifBounded, removeByKeys, unlessUndefined } from "@weft/domain/internal/client"
 import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -130,6 +130,8 @@ type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
 const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }: KnownFields): DMap<K, V, Remote> => {
   const getVersioned = (key: K) => send("getVersioned", { key })
   const entries = (range?: Range<K>) => send("entries", { range })
+  const keys = (range?: Range<K>) => send("keys", { range })
+  const removeMany = (given: Iterable<K>) => send("removeMany", { keys: Array.from(given) })
   /** Returns the value that `f` has replaced. */
   const swap = (key: K, f: (old: Option.Option<V>) => Option.Option<V>, options?: SetOptions) => {
     const valueOf = Option.map(({ value }: { readonly value: V }) => value)
@@ -160,14 +162,15 @@ const mapHandle = <K, V>({ listen, name, send }: Stub<MapTable<K, V>>, { known }
       ),
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value, known }, options),
     remove: (key) => send("remove", { key }),
-    removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
+    removeMany,
+    removeRange: (bounds) => ifBounded(bounds, removeByKeys({ keys, removeMany }, bounds)),
     update: (key, f, options) => failIfMissing(name, key, swap(key, Option.map(f), options)),
     modify: (key, f, options) => swap(key, Option.map(f), options),
     modifyAt: (key, f, options) => Effect.asVoid(swap(key, f, options)),
     entries,
     results: (range) => send("results", { range }),
     page: ({ cursor, untilCursor, ...range }) => send("page", { range, cursor, untilCursor }),
-    keys: (range) => send("keys", { range }),
+    keys,
     values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
     first: (range) => send("first", { range }),
     takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),

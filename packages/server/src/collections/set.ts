@@ -2,9 +2,9 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import type { SetOptions } from "@weft/domain/DMap"
+import type { Range, SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
-import { boundFields, unlessUndefined } from "@weft/domain/internal/client"
+import { boundFields, ifBounded, removeByKeys, unlessUndefined } from "@weft/domain/internal/client"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -41,6 +41,10 @@ const setHandle = <A>({ listen, name, send }: Stub<SetTable<A>>): DSet<A, Remote
   addMany: (values, options) => send("addMany", { values: Array.from(values) }, options),
   remove: (value) => send("remove", { value }),
   removeMany: (values) => send("removeMany", { values: Array.from(values) }),
+  removeRange: (bounds) => {
+    const keys = (range: Range<A>) => send("values", { range })
+    return ifBounded(bounds, removeByKeys({ keys, removeMany: (values) => send("removeMany", { values }) }, bounds))
+  },
   values: (range) => send("values", { range }),
   first: (range) => send("first", { range }),
   takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),

@@ -15,10 +15,11 @@ import { newerReads } from "../../schema/newerValues.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
+import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { nextPageLength } from "../../transaction/scan.ts"
-import { isTooLarge } from "../../backend/errors.ts"
+import { isTooLarge, limitExceeded } from "../../backend/errors.ts"
 import { inSmallSteps, StepLimit } from "../../transaction/StepLimit.ts"
 
 /** Removes an item, if it is stored. Returns whether the item was there and had not expired. */
@@ -139,6 +140,60 @@ const expiredItems = (base: Collection<any>, tx: TxView, limit: number | undefin
 /** Most items that one step of `clear` removes. A file store writes this many in a few milliseconds. */
 export const clearItems = 1024
 
+const countLive = (tx: TxView, items: ReadonlyArray<Item>): number =>
+  items.filter(({ value }) => !isExpiredNow(tx, value)).length
+
+/** Removes the items of a range in short transactions, in key order. Returns how many of them had not expired. */
+const removeInSteps = (
+  base: Collection<any>,
+  label: string,
+  rangeOf: () => Range,
+  remove: (tx: TxView, item: Item) => void
+): Effect.Effect<number, StoreError, any> => {
+  const steps = new StepLimit(clearItems)
+  const removeFirst = (from: Key | undefined) =>
+    steps.run((limit) =>
+      base.operation(label, (tx) => {
+        const { end, start } = rangeOf()
+        const items = tx.range({ start: from ?? start, end, limit })
+        const count = countLive(tx, items)
+        base.beforeRemovals?.(
+          tx,
+          items.map(({ key }) => key)
+        )
+        for (const item of items) remove(tx, item)
+        return { count, next: items.length < limit ? undefined : successor(items[items.length - 1]!.key) }
+      })
+    )
+  const removeRest = (from: Key | undefined, before: number): Effect.Effect<number, StoreError, any> =>
+    Effect.flatMap(removeFirst(from), ({ count, next }) =>
+      next === undefined
+        ? Effect.succeed(before + count)
+        : Effect.andThen(Effect.yieldNow, removeRest(next, before + count))
+    )
+  return removeRest(undefined, 0)
+}
+
+/** `removeRange` of maps and sets. `rangeOf` may throw `StoreError`. */
+export const removeRange = (base: Collection<any>, rangeOf: () => Range): Effect.Effect<number, StoreError, any> => {
+  const inOneStep = base.operation("removeRange", (tx) => {
+    const max = limitsOf(tx).deleteRangeKeys
+    const items = tx.range({ ...rangeOf(), limit: max + 1 })
+    if (items.length > max) {
+      const message = `The range of ${JSON.stringify(base.name)} has more than ${max} items (deleteRangeKeys). Nothing was removed. Call \`removeRange\` outside a transaction`
+      throw limitExceeded(message, { limit: "deleteRangeKeys", max, actual: items.length })
+    }
+    const count = countLive(tx, items)
+    removeAll(base, tx, items)
+    return count
+  })
+  return Effect.withFiber((fiber) =>
+    attemptOf(fiber) === undefined
+      ? removeInSteps(base, "removeRange", rangeOf, (tx, { key, value }) => base.remove(tx, key, value))
+      : inOneStep
+  )
+}
+
 /** How `clearInSteps` removes the content of a collection. */
 interface ClearOptions {
   /** Returns the number of its items. */
@@ -163,23 +218,7 @@ export const clearInSteps = (
     clearAll(tx)
   })
   const isLarge = base.operation("clear", (tx) => size(tx) > clearItems)
-  const steps = new StepLimit(clearItems)
-  const clearFirst = ({ end, start }: Range) =>
-    steps.run((limit) =>
-      base.operation("clear", (tx) => {
-        const items = tx.range({ start, end, limit })
-        base.beforeRemovals?.(
-          tx,
-          items.map(({ key }) => key)
-        )
-        for (const item of items) remove(tx, item)
-        return items.length < limit ? undefined : successor(items[items.length - 1]!.key)
-      })
-    )
-  const clearRange = (range: Range): Effect.Effect<void, StoreError, any> =>
-    Effect.flatMap(clearFirst(range), (start) =>
-      start === undefined ? Effect.void : Effect.andThen(Effect.yieldNow, clearRange({ ...range, start }))
-    )
+  const clearRange = (range: Range) => removeInSteps(base, "clear", () => range, remove)
   const clearSteps = Effect.forEach(ranges, clearRange, { discard: true })
   return Effect.withFiber((fiber) =>
     attemptOf(fiber) === undefined

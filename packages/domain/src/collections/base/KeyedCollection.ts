@@ -1,4 +1,5 @@
 /** The base class of `DMap` and `DSet`, with the methods that both have. Their items are ordered by key. */
+import { ifBounded } from "../../backend/selections.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import * as Changes from "./Changes.ts"
@@ -53,6 +54,12 @@ export class KeyedCollection<K, V> {
       return count
     })
   }
+
+  readonly removeRange = (bounds: Bounds<K>) =>
+    ifBounded(
+      bounds,
+      Items.removeRange(this.base, () => rangeOf(this.base.items, this.key, bounds))
+    )
 
   get size() {
     return this.base.checkedOperation("size", (tx) => Items.size(this.base, tx))

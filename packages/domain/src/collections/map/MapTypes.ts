@@ -453,6 +453,19 @@ export interface DMap<in out K, in out V, out R = Store> {
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
+   * Removes the entries within bounds, such as `{ prefix: "user:7:" }`, and returns how many. It decodes no value.
+   *
+   * Inside a transaction this is one step. Outside, and over RPC, it removes up to 1,024 entries at a time, in key order.
+   * Others may see the range partly removed. Entries that they add behind the current position remain, and so does the
+   * rest if you interrupt the call.
+   *
+   * - Errors: `InvalidInput` without a bound, or with one that is `undefined`. `LimitExceeded` inside a transaction, if the
+   *   range has more than `deleteRangeKeys` entries.
+   * - Conflicts: writers in the range, or in the part that a step removes.
+   * - Cost: reads and deletes every entry of the range.
+   */
+  readonly removeRange: (bounds: Bounds<K>) => Effect.Effect<number, StoreError, R>
+  /**
    * Deletes up to `limit` (256) expired items and returns how many. You need not call it: the store deletes them soon
    * after their expiry time.
    *

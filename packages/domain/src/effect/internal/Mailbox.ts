@@ -20,7 +20,7 @@ import type { Transaction } from "../../transaction/Transaction.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import * as Requests from "../../core/effect/requests.ts"
 import { readMany } from "./readMany.ts"
-import { removeRange } from "./removeRange.ts"
+import { removeByKeys } from "../../collections/base/removeByKeys.ts"
 
 type StoredRequest = Requests.StoredRequest
 
@@ -110,7 +110,7 @@ export const make = (name: string) => {
       Effect.gen(function* () {
         yield* requests.removeMany(all.map(([id]) => id))
         yield* inbox.removeMany(all.map(([id, request]) => inboxKeyOf(id, request)))
-        for (const [id, request] of all) if (request.chunks > 0) yield* removeRange(chunks, { prefix: [id] })
+        for (const [id, request] of all) if (request.chunks > 0) yield* removeByKeys(chunks, { prefix: [id] })
       })
   }
 }

@@ -16,7 +16,7 @@ import * as Tx from "../../transaction/Tx.ts"
 import * as Requests from "../../core/effect/requests.ts"
 import { DeliveredMessages, entityKey } from "./DeliveredMessages.ts"
 import * as Mailbox from "./Mailbox.ts"
-import { removeRange } from "./removeRange.ts"
+import { removeByKeys } from "../../collections/base/removeByKeys.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
 import { shortKey } from "./shortKey.ts"
 
@@ -201,7 +201,7 @@ export class Messages {
       Effect.gen({ self: this }, function* () {
         const last = request.exit ?? Option.getOrUndefined(yield* this.#chunk(id, request.chunks - 1))
         if (expected !== undefined && last?.id !== String(expected)) return undefined
-        yield* removeRange(this.mailbox.chunks, { prefix: [id] })
+        yield* removeByKeys(this.mailbox.chunks, { prefix: [id] })
         return Requests.restarted(request, expected !== undefined)
       })
     )
