@@ -26,6 +26,7 @@ import { interruptionLaws } from "./collections/interruptionLaws.ts"
 import { branchLaws } from "./collections/branchLaws.ts"
 import { bulkLaws } from "./collections/bulkLaws.ts"
 import { copyLaws } from "./collections/copyLaws.ts"
+import { counterLaws } from "./collections/counterLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
 import { allJobLaws } from "./jobs/allJobLaws.ts"
@@ -116,6 +117,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...archiveLaws,
       ...exactExportLaws,
       ...atomicityLaws,
+      ...counterLaws,
       ...optionLaws,
       ...liveTimeLaws,
       ...timeLaws,

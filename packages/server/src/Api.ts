@@ -15,7 +15,7 @@
 import type * as Schema from "effect/Schema"
 import type * as Coordination from "@weft/domain/Coordination"
 import type { DBytes } from "@weft/domain/DBytes"
-import type { DCounter } from "@weft/domain/DCounter"
+import type { ByKey, DCounter } from "@weft/domain/DCounter"
 import type { DJobs } from "@weft/domain/DJobs"
 import type { DList } from "@weft/domain/DList"
 import type { DMap, MapIndex, MapTotal } from "@weft/domain/DMap"
@@ -33,6 +33,7 @@ import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { bytesKind } from "./collections/bytes.ts"
 import { handlesOf } from "./collections/stubs.ts"
 import { counterKind } from "./collections/counter.ts"
+import { countersKind } from "./collections/counters.ts"
 import { jobsKind } from "./collections/jobs.ts"
 import type { CollectionKind, CollectionSchemas, Declaration, Declarations, Member } from "./collections/Kind.ts"
 import { type Check, type Client, memberOf } from "./collections/kinds.ts"
@@ -161,6 +162,12 @@ export const struct = <const O extends InStore & { readonly fields: Readonly<Rec
 /** Declares a `DCounter`. */
 export const counter = (name: string, options: InStore = {}): Declaration<DCounter<any>, InStore> =>
   collection(counterKind, name, options, {})
+
+/** Declares the counters of `DCounter.byKey`. */
+export const countersByKey = <const O extends InStore & { readonly key: Schema.Constraint }>(
+  name: string,
+  options: O
+): Declaration<ByKey<TypeAt<O, "key">, any>, O> => collection(countersKind, name, options, { key: options.key })
 
 /** Declares a `DBytes`. */
 export const bytes = (name: string, options: InStore = {}): Declaration<DBytes<any>, InStore> =>

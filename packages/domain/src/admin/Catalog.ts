@@ -39,6 +39,7 @@ import { type Checks, type RestoredSchema, restoreSchema } from "../schema/resto
 export type Handle =
   | { readonly kind: "DBytes"; readonly handle: DBytes.DBytes<Store> }
   | { readonly kind: "DCounter"; readonly handle: DCounter.DCounter<Store> }
+  | { readonly kind: "DCounterByKey"; readonly handle: DCounter.ByKey<Part, Store> }
   | { readonly kind: "DDoc"; readonly handle: DDoc.DDoc<unknown, Store> }
   | { readonly kind: "DJobs"; readonly handle: DJobs.DJobs<unknown, unknown, Store> }
   | { readonly kind: "DList"; readonly handle: DList.DList<unknown, Store> }
@@ -216,6 +217,8 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
       return { kind, handle: DBytes.make(name) }
     case "DCounter":
       return { kind, handle: DCounter.make(name) }
+    case "DCounterByKey":
+      return { kind, handle: DCounter.byKey(name, { key: parts }) }
     case "DDoc":
       return { kind, handle: DDoc.make(name, { value, initial: {} }) }
     case "DJobs":

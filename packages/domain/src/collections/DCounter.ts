@@ -1,11 +1,13 @@
 /**
- * `DCounter`: a whole number in a store that many transactions can add to without conflicts.
+ * `DCounter`: a whole number in a store that many transactions can add to without conflicts. `byKey` makes one for each key.
  *
  * Conflicts: `add`, `increment` and `decrement` read nothing, so they never conflict with each other. They do conflict
  * with transactions that read the counter. Cost: one cell. A result outside the safe integers fails with
  * `InvalidInput`.
  */
+import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import * as Changes from "./base/Changes.ts"
 import { Collection } from "./base/Collection.ts"
@@ -13,9 +15,14 @@ import { fromCounter } from "../core/values/Value.ts"
 import { withDescription } from "./base/Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
-import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { checkFeatures } from "./base/features.ts"
+import { type Check, KeyOf } from "../schema/Key.ts"
+import { CounterCells } from "./counters/CounterCells.ts"
+import { checkInteger, CountersImpl } from "./counters/CountersImpl.ts"
+import type { ByKey } from "./counters/CounterTypes.ts"
+
+export type { ByKey } from "./counters/CounterTypes.ts"
 
 /**
  * A whole number in a store. Each method is a transaction, or joins the one that it runs in.
@@ -166,6 +173,42 @@ export const make = <Id = Store>(
   return withDescription(new Impl(base), { kind: "DCounter", base, store })
 }
 
+/**
+ * Makes counters called `name`, one for each key. Nothing is read or written until their first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DCounter, Store } from "@weft/domain"
+ *
+ * const failedLogins = DCounter.byKey("failed logins", { key: Schema.String, timeToLive: "15 minutes" })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* failedLogins.add("ada", 1)
+ *   console.log(yield* failedLogins.addAndGet("ada", 1)) // => 2
+ *   console.log(yield* failedLogins.get("bob")) // => 0
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
+export const byKey = <KS extends Schema.Constraint, Id = Store>(
+  name: string,
+  options: {
+    readonly key: KS & Check<KS>
+    /** How long a counter lives after its first addition. That addition can override it. Default: forever. */
+    readonly timeToLive?: Duration.Input | undefined
+    readonly store?: StoreKey<Id> | undefined
+  }
+): ByKey<KS["Type"], Id> => {
+  checkFeatures("DCounter.byKey", options, ["timeToLive"])
+  const { store, timeToLive } = options
+  const key = new KeyOf<KS["Type"]>(options.key, `counters ${JSON.stringify(name)}`)
+  const cells = new CounterCells({ name, key, store, timeToLive })
+  const description = { kind: "DCounterByKey", base: cells.base, store, key: options.key, counterCells: cells } as const
+  return withDescription(new CountersImpl(cells, key), description)
+}
+
 class Impl implements DCounter<any> {
   readonly name: string
   readonly #base: Collection<number>
@@ -175,13 +218,6 @@ class Impl implements DCounter<any> {
     this.#base = base
   }
 
-  #checkInteger(value: number): number {
-    if (Number.isSafeInteger(value)) return value
-    throw invalidInput(
-      `counter ${JSON.stringify(this.name)} holds whole numbers of at most 2^53 - 1, not ${value}. Nothing was written`
-    )
-  }
-
   get get() {
     return this.#base.checkedOperation("get", (tx) => tx.counter(this.#base.items))
   }
@@ -189,7 +225,7 @@ class Impl implements DCounter<any> {
   readonly add = (delta: number) =>
     this.#base.operation("add", (tx) => {
       this.#base.values.registerSchema(tx)
-      tx.add(this.#base.items, this.#checkInteger(delta))
+      tx.add(this.#base.items, checkInteger(this.name, delta))
     })
 
   get increment() {
@@ -203,7 +239,7 @@ class Impl implements DCounter<any> {
   readonly addAndGet = (delta: number) =>
     this.#base.operation("addAndGet", (tx) => {
       this.#base.values.registerSchema(tx)
-      const sum = this.#checkInteger(tx.counter(this.#base.items) + this.#checkInteger(delta))
+      const sum = checkInteger(this.name, tx.counter(this.#base.items) + checkInteger(this.name, delta))
       tx.set(this.#base.items, fromCounter(sum))
       return sum
     })
@@ -211,7 +247,7 @@ class Impl implements DCounter<any> {
   readonly set = (value: number) =>
     this.#base.operation("set", (tx) => {
       this.#base.values.registerSchema(tx)
-      tx.set(this.#base.items, fromCounter(this.#checkInteger(value)))
+      tx.set(this.#base.items, fromCounter(checkInteger(this.name, value)))
     })
 
   get reset() {

@@ -69,10 +69,10 @@ const inOthers = (kind: string, [section, ...rest]: ReadonlyArray<string>): stri
   const [first, second] = rest
   if (["DCounter", "DRef", "DBytes"].includes(kind)) return "its value"
   if (kind === "DTopic") return second !== undefined && section !== "true" ? `subscriber ${second}` : "messages"
-  if (!["DMap", "DSet", "DStruct", "DDoc"].includes(kind))
+  if (!["DMap", "DSet", "DStruct", "DDoc", "DCounterByKey"].includes(kind))
     return kind === "TupleSpace" ? "tuples" : inSequence(section, first)
   if (section === "true") return first === undefined ? "a range of keys" : rest.join(", ")
-  if (section === "false") return "expiry times"
+  if (section === "false" || first === "period") return "expiry times"
   if (second !== undefined && ["by", "todo", "flaw", "build"].includes(first!)) return `index ${second}`
   if (second !== undefined && first!.startsWith("total")) return `total ${second}`
   return first === "indexes" ? "its indexes" : "its size"
@@ -92,7 +92,7 @@ export const keyInWords = (formatted: string, kinds: ReadonlyMap<string, string>
 }
 
 const counter =
-  "If it holds a sum or a count, keep that in a `DCounter` or in a total of the map, because additions don't conflict."
+  "If it holds a sum or a count, keep that in a `DCounter`, in `DCounter.byKey` or in a total of the map, because additions don't conflict."
 
 const server =
   "Make the transactions that change it functions of one server (`ServerFunction`). There they take turns in memory, and share their commits."
@@ -119,6 +119,8 @@ export const curesOf = (formatted: string, kinds: ReadonlyMap<string, string>): 
   const kind = kinds.get(name) ?? ""
   if (kind === "DJobs") return curesInJobs(rest)
   if (kind === "DCounter") return [`\`add\` never conflicts, but \`get\` and \`addAndGet\` do. ${outside}`, server]
+  if (kind === "DCounterByKey")
+    return [`\`get\`, \`entries\` and \`addAndGet\` conflict with additions inside a transaction. ${outside}`, server]
   if (kind === "DRef" || kind === "DStruct" || kind === "DDoc") return [counter, server]
   if (kind.includes("Queue"))
     return ["Takers compete for the first item. Use `process`, or take many items at a time.", server]

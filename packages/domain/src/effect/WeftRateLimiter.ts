@@ -29,7 +29,7 @@ import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
 
 export interface Options {
-  /** Prefix of the maps that have the states. Default `effect/rate-limits`. */
+  /** Prefix of the collections that have the states. Default `effect/rate-limits`. */
   readonly name?: string | undefined
 }
 

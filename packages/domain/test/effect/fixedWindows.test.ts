@@ -73,6 +73,8 @@ it("a process notices that another one has replaced the window that it knows", (
     expect(yield* Effect.all([take, take, takeSeven, take, take])).toEqual([1, 2, 9, 10, 11])
     yield* Effect.sleep("61 seconds")
     expect(yield* Effect.all([takeSeven, take])).toEqual([7, 8])
+    const takeHalf = yield* limiterOf((yield* open()).store, 10, 0.5)
+    expect(yield* Effect.all([takeHalf, take, takeHalf, take])).toEqual([8.5, 9.5, 10, 11])
   }).pipe(Effect.scoped, (program) => new Sim().run(program)))
 
 it("a token does not wait for a fiber that rewrites the window all the time", () =>

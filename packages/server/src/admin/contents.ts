@@ -81,6 +81,8 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
       return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }]
     case "DCounter":
       return single(Effect.map(wholeValue(entry), fields)).map((part) => ({ ...part, count: entry.handle.get }))
+    case "DCounterByKey":
+      return [countersPart(entry)]
     case "DDoc":
     case "DRef":
     case "DStruct":
@@ -107,6 +109,19 @@ const setPart = (entry: EntryOf<"DSet">): Section => ({
     return pageOf(found.map((each) => ({ id: JSON.stringify(each), cells: { element: cut(each) }, fields: {} })))
   }),
   remove: (id) => Effect.flatMap(keyOf(entry, id), entry.handle.remove)
+})
+
+const countersPart = (entry: EntryOf<"DCounterByKey">): Section => ({
+  name: "counters",
+  rows: Effect.fnUntraced(function* ({ cursor }) {
+    const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
+    const rows = (yield* entry.handle.entries({ after, limit: limit + 1 })).map(([stored, value]) => {
+      const key = toJsonBy(entry.key)(stored)
+      return { id: JSON.stringify(key), cells: { key: cut(key) }, fields: { value } }
+    })
+    return pageOf(rows)
+  }),
+  remove: (id) => Effect.as(Effect.flatMap(keyOf(entry, id), entry.handle.reset), true)
 })
 
 const newestMessages = (entry: EntryOf<"DTopic">, cursor: string | undefined): Read<Rows> =>

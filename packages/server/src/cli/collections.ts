@@ -47,7 +47,7 @@ const readerOf = (entry: Catalog.Entry | Catalog.Unreadable): string | undefined
   if (entry.kind === "unreadable") return entry.storedKind === "TupleSpace" ? "tuple read" : undefined
   if (entry.kind === "DQueue" || entry.kind === "DPriorityQueue") return "queue list"
   if (entry.kind === "DJobs" || entry.kind === "DTopic") return entry.kind === "DJobs" ? "job list" : "topic watch"
-  return ["DList", "DMap", "DSet"].includes(entry.kind) ? "range" : "get"
+  return ["DCounterByKey", "DList", "DMap", "DSet"].includes(entry.kind) ? "range" : "get"
 }
 
 /** Opens a collection of one of the given kinds. If there is none, the error names those that there are. */

@@ -15,10 +15,14 @@ import { inStore, NothingThere, refuse, target } from "./common.ts"
 import { limit, printPage, toggle } from "./flags.ts"
 import { printValue, type Row } from "./output.ts"
 
-const valueAt = Effect.fnUntraced(function* (entry: EntryOf<"DList" | "DMap" | "DSet">, text: string) {
+const valueAt = Effect.fnUntraced(function* (
+  entry: EntryOf<"DCounterByKey" | "DList" | "DMap" | "DSet">,
+  text: string
+) {
   if (entry.kind === "DList")
     return Option.map(yield* entry.handle.get(yield* fromText("index", Schema.Int, text)), entry.toJson)
   const key = yield* fromText("key", entry.key, text)
+  if (entry.kind === "DCounterByKey") return Option.some(yield* entry.handle.get(key))
   if (entry.kind === "DMap") return Option.map(yield* entry.handle.get(key), entry.toJson)
   return (yield* entry.handle.has(key)) ? Option.some(toJson(entry.key, key)) : Option.none()
 })
@@ -41,8 +45,19 @@ export const get = Command.make(
     )
   },
   Effect.fnUntraced(function* ({ json, key, name }) {
-    const entry = yield* open(name, "DMap", "DSet", "DList", "DCounter", "DRef", "DStruct", "DDoc", "DBytes")
-    if (entry.kind === "DMap" || entry.kind === "DSet" || entry.kind === "DList") {
+    const entry = yield* open(
+      name,
+      "DMap",
+      "DSet",
+      "DList",
+      "DCounter",
+      "DCounterByKey",
+      "DRef",
+      "DStruct",
+      "DDoc",
+      "DBytes"
+    )
+    if (entry.kind === "DMap" || entry.kind === "DSet" || entry.kind === "DList" || entry.kind === "DCounterByKey") {
       if (Option.isNone(key))
         return yield* refuse(`${name} is a ${entry.kind}. Name a key, or print all with \`weft range ${name}\`.`)
       const value = yield* valueAt(entry, key.value)
@@ -83,7 +98,7 @@ const keysOf = (schema: Schema.Codec<unknown, unknown> | undefined, { after, fro
     Option.isNone(text) ? Effect.undefined : fromText("key", schema, text.value)
   )
 
-const rowsByKey = Effect.fnUntraced(function* (entry: EntryOf<"DMap" | "DSet">, given: Bounds) {
+const rowsByKey = Effect.fnUntraced(function* (entry: EntryOf<"DCounterByKey" | "DMap" | "DSet">, given: Bounds) {
   const { limit, reverse } = given
   const [from, after, until] = yield* keysOf(entry.key, given)
   const prefix = Option.isNone(given.prefix) ? undefined : yield* prefixOf(entry.key!, given.prefix.value)
@@ -111,8 +126,8 @@ export const range = Command.make(
   "range",
   { ...target, name, bounds },
   Effect.fnUntraced(function* ({ bounds, json, name }) {
-    const entry = yield* open(name, "DMap", "DSet", "DList")
+    const entry = yield* open(name, "DMap", "DSet", "DList", "DCounterByKey")
     const rows = entry.kind === "DList" ? yield* rowsByIndex(entry, bounds) : yield* rowsByKey(entry, bounds)
     yield* printPage(json, rows, bounds.limit)
   }, inStore)
-).pipe(Command.withDescription("Prints a map or a set in the order of its keys, or a list"))
+).pipe(Command.withDescription("Prints a map, a set or counters in the order of their keys, or a list"))

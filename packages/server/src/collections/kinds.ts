@@ -13,6 +13,7 @@ import type { ServerDefect } from "../protocol/protocolError.ts"
 import type { Wire } from "../protocol/Wire.ts"
 import { bytesKind } from "./bytes.ts"
 import { counterKind } from "./counter.ts"
+import { countersKind } from "./counters.ts"
 import { docKind } from "./doc.ts"
 import { jobsKind } from "./jobs.ts"
 import type { Call, Declaration, Feed, Kind, Member, Types } from "./Kind.ts"
@@ -35,6 +36,7 @@ export const kinds = [
   setKind,
   refKind,
   counterKind,
+  countersKind,
   structKind,
   listKind,
   jobsKind,

@@ -66,6 +66,8 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["modifyAt", "c", Option.map(next)],
       ["remove", "a"],
       ["removeMany", ["a"]],
+      ["removeRange", { prefix: "a" }],
+      ["removeRange", { after: "a", through: "b" }],
       ["entries", range],
       ["keys", { prefix: "a" }],
       ["first", range],
@@ -85,6 +87,7 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["add", "b", life],
       ["addMany", ["b"], life],
       ["remove", "a"],
+      ["removeRange", { from: "a" }],
       ["values", range],
       ["takeFirst", range]
     ]
@@ -134,6 +137,18 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["add", 1],
       ["addAndGet", 1],
       ["set", 2]
+    ]
+  },
+  "DCounter.byKey": {
+    make: () => DCounter.byKey("it", { key: Schema.String }),
+    prepare: [["clear"], ["add", "a", 1]],
+    content: ["entries"],
+    calls: [
+      ["get", "a"],
+      ["add", "a", 1, life],
+      ["addAndGet", "b", 1, life],
+      ["reset", "a"],
+      ["entries", range]
     ]
   },
   DList: {
@@ -198,7 +213,11 @@ const kinds: Readonly<Record<string, Kind>> = {
     prepare: [["removeAll", "cancelled"]],
     content: ["counts"],
     calls: [
-      ["add", 1, { id: "a", priority: 1, maxAttempts: 2, timeout: 1_000, keepResult: 1_000, uniqueFor: 1_000 }],
+      [
+        "add",
+        1,
+        { id: "a", name: "n", priority: 1, maxAttempts: 2, timeout: 1_000, keepResult: 1_000, uniqueFor: 1_000 }
+      ],
       ["add", 1, { id: "b", delay: 1_000, group: { key: "g", concurrency: 1, rateLimit: { max: 1, per: 1_000 } } }],
 
       ["add", 1, { id: "c", at: 1_000, onDuplicate: "replace" }],

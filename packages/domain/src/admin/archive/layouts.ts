@@ -6,12 +6,14 @@ import * as Schema from "effect/Schema"
 import type { Key, Part } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
+import { jsonOf } from "../../core/values/JsonValue.ts"
 import { deliveriesOf, failureOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
 import { fromCounter, toCounter, Value } from "../../core/values/Value.ts"
 import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { type Collection, presenceMarker } from "../../collections/base/Collection.ts"
 import { blockBytes, listEndKey } from "../../collections/base/Items.ts"
 import type { Description } from "../../collections/base/Description.ts"
+import type { CounterCells, Period } from "../../collections/counters/CounterCells.ts"
 import { markerOf } from "../../collections/base/Parts.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import type { QueueCells } from "../../collections/queue/QueueCells.ts"
@@ -102,6 +104,28 @@ const counterLayout = (base: Collection<any>): Layout => {
     schemaOf: () => schema,
     read: ({ value }) => ({ value: toCounter(value) ?? 0 }),
     write: (tx, { value }) => tx.set(base.items, fromCounter(value))
+  }
+}
+
+/** A counter that expires has a second line. These come last, or the eviction could run before the count is there. */
+const countersLayout = (cells: CounterCells): Layout => {
+  const { base, periods } = cells
+  const countOf = keysOf(base)
+  const count = Schema.Struct({ key: PartJson, value: Schema.Int })
+  const period = Schema.Struct({ key: PartJson, expiresMillis: Schema.Finite })
+  return {
+    ranges: [keysWithin(base.items), keysWithin(periods)],
+    schemaOf: (line) => ("value" in line ? count : period),
+    keyOf: ({ key }) => key,
+    read: ({ key, value }) =>
+      key.startsWith(periods)
+        ? { key: decodePart(key, periods.length).part, expiresMillis: (jsonOf(value) as Period).endMillis }
+        : { key: decodePart(key, base.items.length).part, value: toCounter(value) ?? 0 },
+    cellOf: ({ key }) => cells.counterAt(countOf(key)).period,
+    write: (tx, { expiresMillis, key, value }) => {
+      if (value !== undefined) tx.set(countOf(key), fromCounter(value))
+      else cells.setPeriod(tx, cells.counterAt(countOf(key)), { endMillis: expiresMillis })
+    }
   }
 }
 
@@ -220,12 +244,14 @@ const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
 }
 
 /** The layout of a collection. */
-export const layoutOf = ({ base, kind, queueCells }: Description): Layout => {
+export const layoutOf = ({ base, counterCells, kind, queueCells }: Description): Layout => {
   switch (kind) {
     case "DBytes":
       return bytesLayout(base)
     case "DCounter":
       return counterLayout(base)
+    case "DCounterByKey":
+      return countersLayout(counterCells!)
     case "DDoc":
     case "DStruct":
       return partsLayout(base, kind)

@@ -6,6 +6,7 @@ import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Collection } from "./Collection.ts"
+import type { CounterCells } from "../counters/CounterCells.ts"
 import type { IndexUpkeep } from "../map/indexUpkeep.ts"
 import type { QueueCells } from "../queue/QueueCells.ts"
 import { descriptionsOf } from "../../backend/copies.ts"
@@ -15,6 +16,7 @@ export interface Description {
   readonly kind:
     | "DBytes"
     | "DCounter"
+    | "DCounterByKey"
     | "DDoc"
     | "DJobs"
     | "DList"
@@ -28,7 +30,7 @@ export interface Description {
   /** Where the collection is stored, and how its values are encoded. */
   readonly base: Collection<any>
   readonly store: StoreKey<any> | undefined
-  /** `DMap`: Schema of the keys. `DSet`: Schema of the elements. */
+  /** `DMap` and `DCounter.byKey`: Schema of the keys. `DSet`: Schema of the elements. */
   readonly key?: Schema.Constraint | undefined
   /** Schema of the values. */
   readonly value?: Schema.Constraint | undefined
@@ -42,6 +44,8 @@ export interface Description {
   readonly indexUpkeep?: IndexUpkeep | undefined
   /** `DQueue` and `DPriorityQueue`: where the items are. */
   readonly queueCells?: QueueCells | undefined
+  /** `DCounter.byKey`: where the counts are. */
+  readonly counterCells?: CounterCells | undefined
   /** `DJobs`: Schema of the results that are kept. */
   readonly result?: Schema.Constraint | undefined
   /** `DJobs`: Schema of the errors that keep their type. */
@@ -56,7 +60,7 @@ export type ServicesOf<C> = C extends unknown
   : never
 
 /** Every kind of collection has an effect under one of these names. `ServicesOf` reads the services from its type. */
-type TypicalOperation = "size" | "get" | "counts" | "subscriptions" | "interests"
+type TypicalOperation = "size" | "get" | "counts" | "subscriptions" | "interests" | "clear"
 
 const descriptions = /* @__PURE__ */ descriptionsOf<Description>("collection")
 

@@ -73,20 +73,27 @@ export const prepareRewrite = (base: Collection<any>, tx: TxView, items: Readonl
 }
 
 /** The items of a range that have not expired, up to its limit. */
-export const liveItems = (base: Collection<any>, tx: TxView, range: Range): ReadonlyArray<Item> => {
-  const { limit, reverse } = range
-  if (limit === undefined) {
-    const items = tx.range(range)
-    return items.some(({ value }) => base.isExpired(tx, value))
+export const liveItems = (base: Collection<any>, tx: TxView, range: Range): ReadonlyArray<Item> =>
+  filteredItems(tx, range, (items) =>
+    items.some(({ value }) => base.isExpired(tx, value))
       ? items.filter(({ value }) => !base.isExpired(tx, value))
       : items
-  }
+  )
+
+/** The items of a range that `filter` leaves of each page, up to the limit of the range. */
+export const filteredItems = (
+  tx: TxView,
+  range: Range,
+  filter: (page: ReadonlyArray<Item>) => ReadonlyArray<Item>
+): ReadonlyArray<Item> => {
+  const { limit, reverse } = range
+  if (limit === undefined) return filter(tx.range(range))
   const out: Array<Item> = []
   let { end, start } = range
   let count = limit
   while (start < end && out.length < limit) {
     const items = tx.range({ start, end, limit: count, reverse })
-    for (const item of items) if (out.length < limit && !base.isExpired(tx, item.value)) out.push(item)
+    for (const item of filter(items)) if (out.length < limit) out.push(item)
     if (items.length < count || out.length === limit) break
     const last = items[items.length - 1]!.key
     if (reverse === true) end = last

@@ -35,11 +35,15 @@ export interface WindowRequest {
 /** A window that outlasts a new one by more than this was opened under an earlier limit. In milliseconds. */
 const maxExcessMillis = 60_000
 
-/** Whether a window still counts. */
-export const isOpen = (window: Window | undefined, now: number, { limit, refillMillis }: WindowRequest): boolean =>
+/** Whether a window still counts. Its tokens matter only without a limit. */
+export const isOpen = (
+  window: { readonly endMillis: number; readonly tokens?: number } | undefined,
+  now: number,
+  { limit, refillMillis }: WindowRequest
+): boolean =>
   window !== undefined &&
   window.endMillis > now &&
-  window.endMillis <= now + refillMillis * (limit ?? window.tokens) + maxExcessMillis
+  window.endMillis <= now + refillMillis * (limit ?? window.tokens ?? 0) + maxExcessMillis
 
 /** Answers with the tokens taken in this window, including these, and how long it still lasts. */
 export const takeFromWindow = (

@@ -1,0 +1,109 @@
+/**
+ * The cells of counters by key. `DCounter.byKey` and the fixed windows of rate limits use them.
+ *
+ * | key | content |
+ * |---|---|
+ * | `(name, true, key)` | the count |
+ * | `(name, null, "period", key)` | its `Period`, if it expires |
+ * | `(name, false, expiry, key)` | the expiry index |
+ *
+ * An addition must know whether the count has expired, but would conflict with all others if it read the count. So the
+ * expiry time has a cell of its own, which changes only once in a period. A process remembers that cell, and its commit
+ * checks it. An addition thus costs one round trip.
+ */
+import type { Cell } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { Value } from "../../core/values/Value.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../transaction/StepLimit.ts"
+import { Collection, type CollectionOptions, presenceMarker } from "../base/Collection.ts"
+
+/** The life of a counter that expires. */
+export interface Period {
+  readonly endMillis: number
+}
+
+/** The keys of one counter, and what this process has last seen of its period in one store. */
+export interface Counter<P extends Period = Period> {
+  readonly count: Key
+  readonly period: Key
+  known: { readonly period: P; readonly cell: Cell } | undefined
+}
+
+/** The most counters that a process remembers of one collection. Beyond that, it forgets all of them. */
+export const maxKnownCounters = 10_000
+
+/** Most counters that one commit of the evictor removes. */
+const maxEvicted = 1_000
+
+export class CounterCells<P extends Period = Period> {
+  readonly base: Collection<number>
+  readonly periods: Key
+
+  constructor(options: Pick<CollectionOptions<number>, "key" | "name" | "store" | "timeToLive">) {
+    const evict = inSmallSteps(maxEvicted, (limit) => this.base.operation("evict", (tx) => this.evict(tx, limit)))
+    const beforeRemovals = (tx: TxView, counts: ReadonlyArray<Key>) => this.prefetchPeriods(tx, counts)
+    this.base = new Collection({ ...options, kind: "DCounterByKey" }, { evict: () => evict, beforeRemovals })
+    this.periods = this.base.meta + encodePart("period")
+  }
+
+  counterAt(count: Key): Counter<P> {
+    return { count, period: this.periods + count.slice(this.base.items.length), known: undefined }
+  }
+
+  prefetchPeriods(tx: TxView, counts: ReadonlyArray<Key>): void {
+    const periods = counts.map((count) => this.counterAt(count).period)
+    tx.prefetch(periods, [])
+  }
+
+  /** Reads the period of a counter, which may be over, and remembers it. */
+  periodOf(tx: TxView, counter: Counter<P>): P | undefined {
+    const value = tx.get(counter.period)
+    if (value === counter.known?.cell.value) return counter.known?.period
+    // The cast is right, because only `setPeriod` writes these cells.
+    const period = value && (jsonOf(value) as P)
+    const cell = tx.acknowledgedCell(counter.period)
+    counter.known = period !== undefined && cell !== undefined && cell.value === value ? { period, cell } : undefined
+    return period
+  }
+
+  /** Sets the period of a counter, and returns its value. */
+  setPeriod(tx: TxView, counter: Counter<P>, period: P): Value {
+    const before = this.periodOf(tx, counter)
+    const value = jsonValue(period)
+    tx.set(counter.period, value)
+    counter.known = undefined
+    if (before?.endMillis === period.endMillis) return value
+    if (before !== undefined) tx.delete(this.#expiryKey(counter, before))
+    tx.set(this.#expiryKey(counter, period), presenceMarker)
+    tx.scheduleEviction(this.base.expiring!, Math.ceil(period.endMillis), "ownWrite")
+    return value
+  }
+
+  remove(tx: TxView, counter: Counter<P>): void {
+    const period = this.periodOf(tx, counter)
+    tx.delete(counter.count)
+    if (period === undefined) return
+    tx.delete(counter.period)
+    tx.delete(this.#expiryKey(counter, period))
+    counter.known = undefined
+  }
+
+  /** Removes up to `limit` counters that have expired. Returns the next expiry time. */
+  evict(tx: TxView, limit: number): number | undefined {
+    const { index, items } = this.base
+    for (const { key } of tx.range({ start: index, end: prefixEnd(index + encodePart(tx.nowMillis())), limit })) {
+      const { count, period } = this.counterAt(items + key.slice(decodePart(key, index.length).next))
+      for (const each of [key, count, period]) tx.delete(each)
+    }
+    const [next] = tx.range({ start: index, end: prefixEnd(index), limit: 1 })
+    return next && Number(decodePart(next.key, index.length).part)
+  }
+
+  #expiryKey({ count }: Counter<P>, { endMillis }: P): Key {
+    return this.base.expiryKey(Math.ceil(endMillis), count)
+  }
+}

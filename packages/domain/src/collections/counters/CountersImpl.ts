@@ -1,0 +1,164 @@
+/** Implements `DCounter.byKey`. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { format } from "../../core/keys/KeyDecode.ts"
+import { toCounter } from "../../core/values/Value.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import { type Range, rangeOf } from "../../schema/KeyRange.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { versioned } from "../../transaction/run/withVersion.ts"
+import type { Collection, SetOptions } from "../base/Collection.ts"
+import * as Items from "../base/Items.ts"
+import { type Counter, type CounterCells, maxKnownCounters } from "./CounterCells.ts"
+import type { ByKey } from "./CounterTypes.ts"
+
+/** Throws `StoreError` (`InvalidInput`) unless a counter can hold the number. */
+export const checkInteger = (name: string, value: number): number => {
+  if (Number.isSafeInteger(value)) return value
+  throw invalidInput(
+    `counter ${JSON.stringify(name)} holds whole numbers of at most 2^53 - 1, not ${value}. Nothing was written`
+  )
+}
+
+export class CountersImpl<K> implements ByKey<K, any> {
+  readonly name: string
+  readonly #base: Collection<number>
+  readonly #cells: CounterCells
+  readonly #key: KeyOf<K>
+  /** For each engine, the counters that it has used. */
+  readonly #known = new WeakMap<object, Map<Key, Counter>>()
+
+  constructor(cells: CounterCells, key: KeyOf<K>) {
+    this.name = cells.base.name
+    this.#base = cells.base
+    this.#cells = cells
+    this.#key = key
+  }
+
+  #counterOf({ store }: TxView, key: K): Counter {
+    const count = this.#key.encode(this.#base.items, key)
+    let known = this.#known.get(store)
+    if (known === undefined || known.size > maxKnownCounters) this.#known.set(store, (known = new Map()))
+    let counter = known.get(count)
+    if (counter === undefined) known.set(count, (counter = this.#cells.counterAt(count)))
+    return counter
+  }
+
+  /** A counter expires without a commit. So for one that expires later, this asks to wake the transaction then. */
+  #isLive(tx: TxView, counter: Counter): boolean {
+    const period = this.#cells.periodOf(tx, counter)
+    if (period === undefined) return true
+    if (period.endMillis <= tx.nowMillis()) return false
+    tx.wakeAt(period.endMillis)
+    return true
+  }
+
+  /** `isAlone` says that the operation is a transaction of its own. */
+  #add(tx: TxView, counter: Counter, delta: number, options: SetOptions | undefined, isAlone: boolean): void {
+    const cells = this.#cells
+    checkInteger(this.name, delta)
+    this.#base.values.registerSchema(tx)
+    const endMillis = this.#base.expiry(tx, options?.timeToLive)
+    const { known } = counter
+    // Another process has probably begun a period that is missing or over, and the commit would conflict.
+    const isLikely = known === undefined ? endMillis === undefined : known.period.endMillis > tx.nowMillis()
+    if (isAlone && isLikely) tx.assume(counter.period, known?.cell)
+    const period = cells.periodOf(tx, counter)
+    const isOver = period !== undefined && period.endMillis <= tx.nowMillis()
+    if (isOver) cells.remove(tx, counter)
+    if (endMillis !== undefined && (period === undefined || isOver)) cells.setPeriod(tx, counter, { endMillis })
+    tx.add(counter.count, delta)
+  }
+
+  readonly get = (key: K) =>
+    this.#base.checkedOperation("get", (tx) => {
+      const counter = this.#counterOf(tx, key)
+      tx.prefetch([counter.count, counter.period], [])
+      return this.#isLive(tx, counter) ? tx.counter(counter.count) : 0
+    })
+
+  readonly add = (key: K, delta: number, options?: SetOptions) =>
+    Effect.withFiber((fiber) => {
+      const isAlone = attemptOf(fiber) === undefined
+      return this.#base.operation("add", (tx) => this.#add(tx, this.#counterOf(tx, key), delta, options, isAlone))
+    })
+
+  readonly addAndGet = (key: K, delta: number, options?: SetOptions) =>
+    Effect.withFiber((fiber) => {
+      if (attemptOf(fiber) === undefined && delta !== 0) return this.#addAndGetAlone(key, delta, options)
+      return this.#base.operation("addAndGet", (tx) => {
+        const counter = this.#counterOf(tx, key)
+        tx.prefetch([counter.count, counter.period], [])
+        this.#add(tx, counter, delta, options, false)
+        return tx.counter(counter.count)
+      })
+    })
+
+  #addAndGetAlone(key: K, delta: number, options: SetOptions | undefined): Effect.Effect<number, StoreError, any> {
+    const add = (tx: TxView) => {
+      const counter = this.#counterOf(tx, key)
+      this.#add(tx, counter, delta, options, true)
+      return { count: counter.count, isAnew: tx.determines(counter.count) }
+    }
+    const { opening, store } = this.#base
+    return Effect.flatMap(versioned(store, "addAndGet", add, { opening }), ({ sums, value, version }) => {
+      if (value.isAnew) return Effect.succeed(delta)
+      return sums?.length === 1 ? Effect.succeed(sums[0]!) : this.#countAfter(version, value.count)
+    })
+  }
+
+  /**
+   * The response to a commit that was sent twice lacks the sum. The present count may include later additions, so two
+   * callers could get the same number. The change feed has the right one.
+   */
+  #countAfter(version: Version, count: Key): Effect.Effect<number, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { engine }: StoreShape = yield* this.#base.store
+      const ranges = [{ start: count, end: successor(count) }]
+      const changes = engine.patient.changes({ from: version - 1, ranges, values: true })
+      const first = Option.getOrUndefined(
+        yield* Stream.runHead(Stream.filter(changes, ({ _tag }) => _tag !== "Progress"))
+      )
+      const after = first?._tag === "Commit" && first.version === version ? first.changes[0]?.after : undefined
+      if (after !== undefined) return toCounter(after.value)!
+      const message = `The addition to ${format(count)} was committed, but its response was lost, and the store has forgotten the sum. Don't add again. \`get\` returns the present number`
+      return yield* Effect.die(new Error(message))
+    })
+  }
+
+  readonly reset = (key: K) => this.#base.operation("reset", (tx) => this.#cells.remove(tx, this.#counterOf(tx, key)))
+
+  readonly entries = (range?: Range<K>) =>
+    this.#base.checkedOperation("entries", (tx) => {
+      const { items } = this.#base
+      const live = (page: ReadonlyArray<Item>) => {
+        this.#cells.prefetchPeriods(
+          tx,
+          page.map(({ key }) => key)
+        )
+        return page.filter(({ key }) => this.#isLive(tx, this.#cells.counterAt(key)))
+      }
+      const found = Items.filteredItems(tx, rangeOf(items, this.#key, range), live)
+      return found.map(({ key, value }) => [this.#key.decode(key, items.length), toCounter(value)!] as const)
+    })
+
+  get clear() {
+    const { index, items } = this.#base
+    const counts = { start: items, end: prefixEnd(items) }
+    return Items.clearInSteps(this.#base, {
+      size: (tx) => tx.peek({ ...counts, limit: Items.clearItems + 1 }).length,
+      ranges: [counts],
+      remove: (tx, { key }) => this.#cells.remove(tx, this.#cells.counterAt(key)),
+      clearAll: (tx) => {
+        for (const start of [items, index, this.#cells.periods]) tx.deleteRange(start, prefixEnd(start))
+      }
+    })
+  }
+}
