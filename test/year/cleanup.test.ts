@@ -1,5 +1,5 @@
 /** Short processes on new machines do their share of the cleanup, and that costs the others nothing. */
-import { Array, Effect, Logger, Option, Schema } from "effect"
+import { Array, Effect, identity, Logger, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Tx } from "@weft/domain"
 import { uses } from "./uses.ts"
@@ -96,7 +96,7 @@ describe("what has expired", () => {
   for (const [kind, { emptyCells, run }] of Object.entries(uses)) {
     if (emptyCells === undefined) continue
     scenario(`is removed by another application, although its writer was killed: ${kind}`, function* (world) {
-      yield* world.once(({ die }) => Effect.andThen(run("subject", value), die))
+      yield* world.once(({ die }) => Effect.andThen(run("subject", identity), die))
       const own = () => cellsWith(world, "subject").filter((cell) => !/"(due|session)"/.test(cell))
       const alive = own()
       yield* Effect.andThen(world.skip(1.5 * dayMillis), stranger(world))

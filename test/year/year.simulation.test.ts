@@ -9,6 +9,7 @@ import { Workflow } from "effect/workflow"
 import { expect, it } from "vitest"
 import { DJobs, DQueue, Lock, Migrations, type Store } from "@weft/domain"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import { Description } from "@weft/domain/internal"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { droppedCells, uses } from "./uses.ts"
@@ -41,8 +42,8 @@ const collectGarbage: () => void = runInNewContext("gc")
 interface Name {
   readonly kind: string
   readonly round: number
-  /** Whatever keeps the handle also keeps this Schema. */
-  readonly schema: WeakRef<object>
+  /** The part of the handle that background work would keep. */
+  readonly base: WeakRef<object> | undefined
   fate: "expires" | "to drop" | "dropped"
 }
 
@@ -80,12 +81,16 @@ class Year {
     const kind = kinds[this.names.size % kinds.length]!
     const name = `${kind}#${this.names.size}#`
     const { emptyCells, run } = uses[kind]!
-    const schema = Schema.Int.annotate({ title: name })
-    const isDone = yield* this.somewhere(() => Effect.as(run(name, schema), true))
+    let base: Name["base"]
+    const track = <A extends object>(handle: A): A => {
+      base = new WeakRef(Description.of(handle)?.base ?? handle)
+      return handle
+    }
+    const isDone = yield* this.somewhere(() => Effect.as(run(name, track), true))
     // A job that a killed process has added stays alive.
     const staysAlive = emptyCells === undefined || (kind === "jobs" && isDone === undefined)
     const fate = staysAlive || (emptyCells !== 0 && this.prng.chance(0.4)) ? "to drop" : "expires"
-    this.names.set(name, { kind, round: this.round, schema: new WeakRef(schema.ast), fate })
+    this.names.set(name, { kind, round: this.round, base, fate })
   })
 
   readonly dropOldNames = Effect.gen({ self: this }, function* () {
@@ -122,7 +127,7 @@ class Year {
     const byName = Map.groupBy(cells, ownerOf)
     collectGarbage()
     const inHeap: Array<string> = []
-    for (const [name, { fate, kind, round: since, schema }] of names) {
+    for (const [name, { base, fate, kind, round: since }] of names) {
       if (round - since < roundsToExpire) continue
       // A session keeps one cell for each job queue in which it has worked.
       const left = (byName.get(name) ?? []).filter(
@@ -130,7 +135,7 @@ class Year {
       )
       const max = fate === "dropped" ? droppedCells : uses[kind]!.emptyCells!
       expect(left.length, `${name} (${fate}) leaves ${left.join("\n")}`).toBeLessThanOrEqual(max)
-      if (schema.deref() !== undefined) inHeap.push(name)
+      if (base?.deref() !== undefined) inHeap.push(name)
     }
     expect(inHeap, "old handles in the heap").toEqual([])
     expect(byName.get("other")!.length, byName.get("other")!.join("\n")).toBeLessThan(maxOtherCells)

@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import { Collection, type Hooks } from "../collections/base/Collection.ts"
 import * as Items from "../collections/base/Items.ts"
 import { ShardedCapacity } from "../collections/base/ShardedCapacity.ts"
+import { evictCounters } from "../collections/counters/evictCounters.ts"
 import { MapIndexes } from "../collections/map/MapIndexes.ts"
 import { QueueCells } from "../collections/queue/QueueCells.ts"
 import { Retention } from "../collections/topic/Retention.ts"
@@ -89,6 +90,7 @@ const sweepTuples: Sweep = (tx, base, limit) => {
 }
 
 const byKind = new Map<string, Sweep>([
+  ["DCounterByKey", evictCounters],
   ["DJobs", (tx, { name }, limit) => sweepJobs(tx, name, limit)],
   ["DMap", sweepMap],
   ["DPriorityQueue", sweepQueue],
