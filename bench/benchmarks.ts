@@ -42,6 +42,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/transfers.ts"))
   },
+  counters: {
+    title: "additions to counters by key, beside one DCounter",
+    needs: [redis, postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/counters.ts"))
+  },
   requests: {
     title: "the latency of single requests of a web service, beside ioredis and BullMQ",
     needs: [redis],

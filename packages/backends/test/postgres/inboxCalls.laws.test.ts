@@ -27,6 +27,15 @@ const calls = (test: Test): void => {
     assert.strictEqual(yield* Effect.andThen(t.addMany("numbers", 210), numbers.cancelAll({ group: "all" })), 210)
   })
 
+  test("a job has the name of its options, or the tag of its value", function* (t) {
+    const tasks = DJobs.make("tasks", { value: Schema.TaggedStruct("Mail", {}) })
+    yield* t.add("tasks", '{"_tag": "Mail"}')
+    yield* t.add("tasks", '{"_tag": "Mail"}', '{"name": "Digest"}')
+    yield* Effect.flatMap(tasks.toSql({ _tag: "Mail" }), t.run)
+    const found = (yield* tasks.list("waiting")).map(({ name }) => name)
+    assert.sameMembers(found, ["Mail", "Digest", "Mail"])
+  })
+
   test("readers that can't relay count the rows, and a relay keeps the age", function* (t) {
     yield* Effect.flatMap(numbers.toSql(0, { delay: "1 hour" }), t.run)
     yield* t.addMany("numbers", 20)

@@ -2,6 +2,7 @@
  * Tests operations on many items. `clear` must use several short transactions, so its test counts the cells (stored
  * keys) that each of them changes.
  */
+import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
@@ -13,6 +14,7 @@ import { clearItems } from "../../src/collections/base/Items.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
+import { expectRefusal } from "../jobs/support.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
 
 /** Number of items. `clear` needs three transactions for them. */
@@ -76,6 +78,26 @@ export const bulkLaws: ReadonlyArray<Law> = [
       yield* bytes.write(2 ** 40, Uint8Array.of(7))
       const part = yield* bytes.read({ from: 2 ** 40 - 1, until: 2 ** 40 + 2 })
       ensure(part.join() === "0,7,0" && (yield* bytes.size) === 2 ** 50, `read ${part.join()}`)
+    })
+  },
+  {
+    name: "removeRange removes a prefix in short steps, with its index cells and totals, and nothing beside it",
+    run: Effect.gen(function* () {
+      const byValue = { key: Schema.Int, of: (n: number) => [n] }
+      const options = { key: Schema.String, value: Schema.Int }
+      const map = DMap.indexed("law-range", { ...options, indexes: { byValue }, totals: { perValue: byValue } })
+      const keys = ["a", "b", "b;", "c", ...numbers.slice(0, clearItems + 10).map((n) => `b:${n}`)]
+      yield* map.setMany(keys.map((key) => [key, 1]))
+      const remove = Effect.map(map.removeRange({ prefix: "b:" }), (count) => assert.equal(count, clearItems + 10))
+      assert.equal((yield* countChangedCells(remove)).filter((cells) => cells > 10).length, 2)
+      assert.equal(yield* Effect.flip(Tx.transact(Effect.flip(map.removeRange({ from: "b" })))), 3)
+      assert.equal(yield* Tx.transact(map.removeRange({ after: "b;", through: "c" })), 1)
+      assert.equal(yield* map.removeRange({ from: "z", until: "a" }), 0)
+      for (const bounds of [{}, { prefix: undefined }, { from: "a", limit: 1 }])
+        yield* expectRefusal(map.removeRange(bounds), "InvalidInput", /removeRange/)
+      assert.deepEqual(yield* map.keys(), ["a", "b", "b;"])
+      const { count } = yield* map.totals.perValue.get(1)
+      assert.deepEqual([yield* map.size, (yield* map.by.byValue.get(1)).length, count], [3, 3, 3])
     })
   },
   {

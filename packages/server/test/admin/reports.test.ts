@@ -14,7 +14,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/testing/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { openAll } from "../../src/admin/manyCollections.ts"
-import { statsOf, hotKeysOf } from "../../src/admin/reports.ts"
+import { statsOf, statsOfQueue, hotKeysOf } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
 import { Access } from "../../src/auth/Access.ts"
@@ -242,3 +242,17 @@ it("a user reports only under its own name, and only of its own queues and keys"
   for (const stats of forbidden) assert.isFalse(mayReport(stats, "ada"))
   assert.isFalse(access.mayRead(newReportsOf("ada")))
 })
+
+it.effect("the runs of a queue are counted by the names of its jobs, and by at most 50 of them", () =>
+  Effect.gen(function* () {
+    const names = [...Array.makeBy(60, (i) => `user ${i}`), undefined, "Welcome", "Welcome", "Invoice"]
+    yield* mails.addMany(names.map((name) => ({ value: 0, name })))
+    const runOne = mails.process((_, { name }) => (name === "Invoice" ? Effect.fail("no") : Effect.void))
+    yield* Effect.andThen(Effect.replicateEffect(Effect.ignore(runOne), names.length), TestClock.adjust("10 seconds"))
+    const history = yield* InspectHistory.reader()("hour")
+    const { jobs = [], rows } = statsOfQueue(history, "mails", undefined)
+    const shown = [...rows, ...jobs.slice(0, 3)].map(({ calls, errors, name }) => `${name} ${calls} ${errors}`)
+    assert.deepStrictEqual([shown, jobs.length], [["mails 64 1", "Invoice 1 1", "(others) 12 0", "Welcome 2 0"], 51])
+    assert.strictEqual(Math.max(...statsOfQueue(history, "mails", "Welcome").calls), 2)
+  }).pipe(Effect.provide(onMemory()))
+)

@@ -9,7 +9,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import * as Stream from "effect/Stream"
 import * as Tracer from "effect/Tracer"
 import { expect, it } from "vitest"
-import { DJobs, Sessions } from "@weft/domain"
+import { DJobs, DQueue, Sessions } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
@@ -58,3 +58,32 @@ it("the failures of a client's handlers say why, and a client sees events and li
       )
     })
   ))
+
+it.each(["process", "worker"] as const)(
+  "for a client's %s, the server names jobs, retries them by name, and runs onDead",
+  (how) =>
+    run(
+      Effect.gen(function* () {
+        const deaths = DQueue.make("deaths", { value: Schema.String })
+        const tasks = DJobs.make("tasks", {
+          value: Schema.TaggedStruct("Mail", {}),
+          retry: (_, { name }) => Schedule.recurs(name === "Mail" ? 0 : 1),
+          onDead: (_, { attempts, failure }) => deaths.offer(`${failure} ${attempts}`)
+        })
+        const served = StoreServer.layerWith({ deaths, tasks }, { port: 0 })
+        const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+        const remote = Collections.remote({ deaths, tasks })
+        const handler = (_: unknown, { name }: { readonly name: string | undefined }) => Effect.fail(name)
+        yield* Effect.gen(function* () {
+          yield* remote.tasks.addMany([{ value: { _tag: "Mail" } }, { value: { _tag: "Mail" }, name: "Digest" }])
+          if (how === "worker") yield* Effect.forkScoped(remote.tasks.worker(handler))
+          else yield* Effect.replicateEffect(Effect.flip(remote.tasks.process(handler)), 3)
+          expect((yield* remote.deaths.takeN(2)).toSorted()).toEqual(["Digest 2", "Mail 1"])
+          expect(yield* remote.tasks.list({ name: "Digest" })).toMatchObject([{ name: "Digest", state: "dead" }])
+        }).pipe(
+          Effect.scoped,
+          Effect.provide(Client.layer({ deaths, tasks }, `weft://127.0.0.1:${"port" in address ? address.port : 0}`))
+        )
+      })
+    )
+)

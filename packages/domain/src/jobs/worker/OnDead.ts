@@ -13,7 +13,7 @@ import { outsideLocks } from "../../transaction/run/eventually.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
 import { withoutPromise } from "../../transaction/run/promises.ts"
-import { retry } from "../../transaction/run/TxView.ts"
+import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { transactWith } from "../../transaction/Tx.ts"
 import type { Death, Deaths } from "../stored/Deaths.ts"
 
@@ -100,6 +100,13 @@ export class OnDead<A> {
     const run = Effect.interruptible(outsideTransactions(despiteOutages(this.#base.store, this.run, isOutage)))
     const withLastStep = Effect.tapCause(self, () => Effect.ignore(this.step))
     return Effect.acquireUseRelease(Effect.forkChild(run), () => withLastStep, Fiber.interrupt)
+  }
+
+  /** The same last step for a client, whose failed run `tx` ends. The response to that call must not wait for it. */
+  stepAfter(tx: TxView): void {
+    const started = Effect.forkDetach(Effect.ignore(this.step))
+    // The cast is right, because a hook has the services of its transaction.
+    tx.onCommit({ effect: started as Effect.Effect<unknown> })
   }
 
   #handle(death: Death): Effect.Effect<unknown, StoreError, any> {

@@ -1,0 +1,34 @@
+/** What counters by key cost. In simulated time, where a round trip takes 2 ms. */
+import { Array, Duration, Effect, Schema } from "effect"
+import { expect, it } from "vitest"
+import * as DCounter from "../../src/collections/DCounter.ts"
+import { Store } from "../../src/transaction/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
+import { Sim } from "../../testing/Sim.ts"
+import { farStore } from "../transaction/verify/support/farStore.ts"
+
+it.each([undefined, "1 hour"] as const)(
+  "4 processes add to 10 counters by key with one attempt and one round trip each (time to live: %s)",
+  (timeToLive) =>
+    Effect.gen(function* () {
+      const views = DCounter.byKey("views", { key: Schema.Int, timeToLive })
+      const open = farStore()
+      const processes = yield* Effect.forEach(Array.range(1, 4), () => open({ hasCache: true }))
+      const inAll = (times: number, add: (key: number) => Effect.Effect<unknown, unknown, Store>) => {
+        const work = Effect.forEach(Array.range(1, times), (n) => add(n % 10))
+        return Effect.forEach(processes, ({ store }) => Effect.provideService(work, Store, store), { concurrency: 4 })
+      }
+      const conflicts = () => processes.reduce((sum, { stats }) => sum + stats.conflicts, 0)
+      // The first additions register the collection, and set the expiry times.
+      yield* inAll(20, (key) => views.add(key, 1))
+      const before = conflicts()
+      const inTransaction = (key: number, delta: number) => Tx.transact(views.add(key, delta))
+      for (const add of [views.add, views.addAndGet, inTransaction]) {
+        const [time] = yield* Effect.timed(inAll(100, (key) => add(key, 1)))
+        expect(Duration.toMillis(time) / 2).toBeLessThan(115)
+      }
+      expect(conflicts()).toBe(before)
+      const stored = yield* Effect.provideService(views.entries(), Store, processes[0]!.store)
+      expect(stored).toEqual(Array.makeBy(10, (key) => [key, 128]))
+    }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
+)
