@@ -18,7 +18,8 @@ it.each([undefined, "1 hour"] as const)(
         const work = Effect.forEach(Array.range(1, times), (n) => add(n % 10))
         return Effect.forEach(processes, ({ store }) => Effect.provideService(work, Store, store), { concurrency: 4 })
       }
-      const conflicts = () => processes.reduce((sum, { stats }) => sum + stats.conflicts, 0)
+      const conflicts = () =>
+        processes.reduce((sum, { stats }) => sum + stats.localConflicts + stats.foreignConflicts, 0)
       // The first additions register the collection, and set the expiry times.
       yield* inAll(20, (key) => views.add(key, 1))
       const before = conflicts()

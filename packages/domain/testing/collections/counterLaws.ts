@@ -49,7 +49,7 @@ export const counterLaws: ReadonlyArray<Law> = [
       yield* Tx.transact(addBesideAnother)
       yield* Effect.flip(Tx.transact(Effect.flip(Effect.andThen(counters.reset("a"), counters.add("c", 1)))))
       yield* expectRefusal(counters.add("a", 0.5), "InvalidInput", /whole numbers/)
-      yield* expectRefusal(counters.addAndGet("a", Number.MAX_SAFE_INTEGER), "InvalidInput", /law-counters/)
+      yield* expectRefusal(counters.addAndGet("a", Number.MAX_SAFE_INTEGER), "InvalidInput", /safe integer/)
       assert.deepEqual([attempts, Object.fromEntries(yield* counters.entries())], [1, { a: 111, b: -2 }])
       yield* counters.clear
       assert.ok(yield* hasNoCells)

@@ -15,7 +15,7 @@ import * as Tx from "../../src/transaction/Tx.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
-import { failNext } from "./support.ts"
+import { failNext, waitForState } from "./support.ts"
 
 const log = DList.make("law-deaths-log", { value: Schema.String })
 const options = { value: Schema.String, retry: Schedule.recurs(0), keepDead: 0 }
@@ -52,8 +52,9 @@ export const deathLaws: ReadonlyArray<Law> = [
       const child = yield* loseChild("orphan")
       yield* unaware.add("stillborn", { children: [children.ref(child)] })
       yield* Effect.andThen(unaware.add("large".padEnd(5_000)), failNext(unaware))
-      yield* unaware.add("crashed", { maxAttempts: 1 })
-      yield* Effect.exit(unaware.process(() => crash))
+      yield* unaware.add("crashed", { id: "c", maxAttempts: 1 })
+      const crashing = yield* Effect.forkChild(unaware.process(() => crash))
+      yield* Effect.andThen(waitForState(unaware, "c", "dead"), Fiber.interrupt(crashing))
       yield* unaware.add("slow", { timeout: 10 })
       const started = yield* Latch.make()
       const slow = yield* Effect.forkChild(unaware.process(() => Effect.andThen(started.open, Effect.never)))
