@@ -20,6 +20,8 @@ export class World {
   calls = 0
   /** How far the wall clocks of the store and of all machines have been set forward. */
   jumpMillis = 0
+  /** How long a call takes to the store. */
+  latencyMillis = 1
   #machines = 0
 
   constructor(seed?: number) {
@@ -64,7 +66,7 @@ export class World {
       const there = Effect.suspend(() => {
         if (callsLeft-- <= 0) return Effect.andThen(Deferred.succeed(killed, undefined), Effect.fail(dead))
         this.calls++
-        return Effect.sleep(1)
+        return Effect.sleep(this.latencyMillis)
       })
       const opened = FarStore.openProcess(FarStore.remote(this.server, { there }))
       const { engine, run } = yield* onMachine(Scope.provide(opened, scope))

@@ -182,6 +182,25 @@ describe("what has expired", () => {
   })
 })
 
+describe("a store that closes", () => {
+  const queue = DQueue.make("mails", { value })
+  for (const [what, work, calls] of [
+    ["a write", Effect.asVoid(queue.offer(1)), 0],
+    ["a poll", Effect.asVoid(queue.poll), 1],
+    ["a write that expires", Effect.asVoid(codes.set(1, 1)), 2]
+  ] as const) {
+    scenario(`makes ${calls} calls after ${what}, and does not wait long for them`, function* (world) {
+      const before = yield* world.once(() => Effect.map(work, () => world.calls))
+      expect(world.calls - before!).toBe(calls)
+      const [, seconds] = yield* timed(
+        world,
+        world.once(() => Effect.map(work, () => (world.latencyMillis = dayMillis)))
+      )
+      expect(seconds).toBeLessThanOrEqual(2)
+    })
+  }
+})
+
 describe("a lasting process", () => {
   scenario("ends the background work of a collection that it drops", function* (world) {
     const { close, engine, run } = yield* world.start()

@@ -128,6 +128,9 @@ class Year {
     collectGarbage()
     const inHeap: Array<string> = []
     for (const [name, { base, fate, kind, round: since }] of names) {
+      // A chore lets go of its handle long before it is due, unless the kind has indexes.
+      const roundsInHeap = ["indexed", "tuples"].includes(kind) ? roundsToExpire : 2
+      if (round - since >= roundsInHeap && base?.deref() !== undefined) inHeap.push(name)
       if (round - since < roundsToExpire) continue
       // A session keeps one cell for each job queue in which it has worked.
       const left = (byName.get(name) ?? []).filter(
@@ -135,7 +138,6 @@ class Year {
       )
       const max = fate === "dropped" ? droppedCells : uses[kind]!.emptyCells!
       expect(left.length, `${name} (${fate}) leaves ${left.join("\n")}`).toBeLessThanOrEqual(max)
-      if (base?.deref() !== undefined) inHeap.push(name)
     }
     expect(inHeap, "old handles in the heap").toEqual([])
     expect(byName.get("other")!.length, byName.get("other")!.join("\n")).toBeLessThan(maxOtherCells)

@@ -13,13 +13,14 @@ import type * as Scope from "effect/Scope"
 import { sharedByCopies } from "../backend/copies.ts"
 import { isTestClock, monotonicMillis } from "../backend/StoreClock.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import type { Entry } from "../core/commits/Commit.ts"
+import type { Entry, Range } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import * as ReminderCells from "../core/ReminderCells.ts"
 import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { timeoutsOf } from "../core/sessions/Timeouts.ts"
+import { shared } from "../core/SystemKeys.ts"
 import { handlingReminders } from "../due/reminders.ts"
 import { closeMillis } from "../transaction/engine/DueWork.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
@@ -61,6 +62,7 @@ interface Look {
   readonly version: Version
   readonly sessions: ReadonlyMap<string, Seen>
   readonly suspects: ReadonlyArray<Suspect>
+  readonly mayHaveLeftovers: boolean
 }
 
 class SessionWatch {
@@ -175,7 +177,10 @@ class SessionWatch {
       const engine = this.#engine
       const clock = yield* Clock.Clock
       const wanted = [heartbeats, exists].map((prefix) => Cells.rangeOf(prefix, engine.user))
-      const { ranges, version } = yield* engine.backend.read({ keys: [], ranges: wanted })
+      // The first read of a short process often finds a store without sessions. It then needs no second one.
+      const leftovers = (this.#last?.sessions.size ?? 0) === 0 ? this.#leftoverRanges([], engine.nowMillis(clock)) : []
+      const { ranges, version } = yield* engine.backend.read({ keys: [], ranges: [...wanted, ...leftovers] })
+      const mayHaveLeftovers = leftovers.length === 0 || ranges.slice(wanted.length).some(({ length }) => length > 0)
       engine.noticeEpoch(version)
       const now = engine.nowMillis(clock)
       const atMillis = monotonicMillis(clock)
@@ -192,27 +197,35 @@ class SessionWatch {
       const isSuspect = ({ aliveMillis, leaseMillis, sid, silentMillis }: Seen) =>
         Math.min(silentMillis, atMillis - aliveMillis) > leaseMillis && !this.#own.has(sid)
       const sessions = new Map(all.map((each) => [each.sid, each]))
-      return (this.#last = { atMillis, version, sessions, suspects: all.filter(isSuspect) })
+      return (this.#last = { atMillis, version, sessions, suspects: all.filter(isSuspect), mayHaveLeftovers })
     })
+  }
+
+  /** The cleanup actions between those of some sessions, and the reminders that are due. */
+  #leftoverRanges(sids: ReadonlyArray<string>, nowMillis: number): ReadonlyArray<Range> {
+    const { user } = this.#engine
+    const reminders = user === undefined ? [ReminderCells.dueAt(nowMillis, 1)] : []
+    return [...orphanRanges(Cells.rangeOf(cleanup, user), sids), ...reminders]
   }
 
   /**
    * Looks for what other processes have left undone, in one read. One may have died after it removed a session, and
    * before it ran the cleanup. Or it has not lived until the time of its reminder.
    */
-  #searchLeftovers({ sessions }: Look, forUser?: ForUser<any>): Effect.Effect<void, StoreError, any> {
+  #searchLeftovers({ mayHaveLeftovers, sessions }: Look, forUser?: ForUser<any>): Effect.Effect<void, StoreError, any> {
+    if (!mayHaveLeftovers) return Effect.void
     return Effect.gen({ self: this }, function* () {
       const engine = this.#engine
       const clock = yield* Clock.Clock
       const now = engine.nowMillis(clock)
-      const actions = Cells.rangeOf(cleanup, engine.user)
-      const between = orphanRanges(actions, [...sessions.keys()])
-      const reminders = engine.user === undefined ? [ReminderCells.dueAt(now, 1)] : []
-      const { ranges } = yield* engine.backend.read({ keys: [], ranges: [...between, ...reminders] })
-      const isFound = ranges.map(({ length }) => length > 0)
-      if (isFound.slice(0, between.length).includes(true)) yield* cleanUpOrphans(this.#store, actions, forUser)
+      const { ranges } = yield* engine.backend.read({
+        keys: [],
+        ranges: this.#leftoverRanges([...sessions.keys()], now)
+      })
+      const isAnyBelow = (prefix: Key) => ranges.flat().some(({ key }) => key.startsWith(prefix))
+      if (isAnyBelow(cleanup)) yield* cleanUpOrphans(this.#store, Cells.rangeOf(cleanup, engine.user), forUser)
       this.#hasSearched = true
-      if (isFound[between.length] !== true) return
+      if (!isAnyBelow(shared.reminders)) return
       if (engine.isClosing) yield* handlingReminders(this.#store).step
       else engine.dueWork.schedule(handlingReminders(this.#store), now, clock, "foreignWrite")
     })
@@ -226,18 +239,11 @@ class SessionWatch {
   /** Costs nothing if the rounds have run, and have seen no suspect. */
   #atClose(): Effect.Effect<void, unknown, any> {
     return Effect.gen({ self: this }, function* () {
-      const { suspects } = yield* Effect.timeout(this.#lookOnce(), closeMillis)
-      if (suspects.length === 0) return
-      const longestMillis = Math.max(...suspects.slice(0, maxSuspects).map(watchMillisAtClose))
-      yield* Effect.timeout(this.#watchAll(suspects, watchMillisAtClose), longestMillis + closeMillis)
-    })
-  }
-
-  #lookOnce(): Effect.Effect<Look, StoreError, any> {
-    return Effect.gen({ self: this }, function* () {
-      const look = this.#last ?? (yield* this.#look())
-      if (!this.#hasSearched) yield* this.#searchLeftovers(look)
-      return look
+      const look = this.#last ?? (yield* Effect.timeout(this.#look(), closeMillis))
+      const search = this.#hasSearched ? Effect.void : Effect.timeout(this.#searchLeftovers(look), closeMillis)
+      const longestMillis = Math.max(0, ...look.suspects.slice(0, maxSuspects).map(watchMillisAtClose))
+      const watch = Effect.timeout(this.#watchAll(look.suspects, watchMillisAtClose), longestMillis + closeMillis)
+      yield* Effect.all([Effect.ignore(search), Effect.ignore(watch)], { concurrency: 2 })
     })
   }
 }

@@ -18,7 +18,7 @@ const maxLateMillis = 60_000
 const maxSleepMillis = 3_600_000
 
 /** Deletes some of what has expired, also of workflows that no process has any more. Returns when more may expire. */
-const expireSome = Effect.fnUntraced(function* (executions: Executions, keepMillis: number) {
+export const expireSome = Effect.fnUntraced(function* (executions: Executions, keepMillis: number) {
   const { ended } = executions
   const limit = (yield* now) - keepMillis
   let sleepMillis = Math.min(keepMillis, maxSleepMillis)

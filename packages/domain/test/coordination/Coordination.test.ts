@@ -71,7 +71,7 @@ it.live("a party that is interrupted while its arrival commits leaves nothing, e
     yield* Deferred.succeed(answer, undefined)
     yield* Fiber.join(interruption)
     const { ranges } = yield* memory.read({ keys: [], ranges: [{ start: "", end: "\uffff" }] })
-    // Only the number of generations is left.
-    assert.strictEqual(ranges[0]!.filter(({ key }) => key.includes("barrier")).length, 1)
+    // Only the number of generations is left, and the reminder to remove it.
+    assert.strictEqual(ranges[0]!.filter(({ key }) => key.includes("barrier")).length, 2)
   })
 })

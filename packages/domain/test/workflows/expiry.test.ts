@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Latch } from "effect"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import { expire } from "../../src/workflows/expiry.ts"
+import { expireSome } from "../../src/workflows/expiry.ts"
 import { openProcess, remote } from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { executions } from "../../testing/workflows/support.ts"
@@ -25,11 +25,11 @@ it("a late expiry keeps the journal of a new execution with the same id", () =>
     const late = yield* openProcess(remote({ ...server, commit }))
     const overtake = Effect.gen(function* () {
       yield* hasSent.await
-      yield* fast.run(expire(executions, keepMillis))
+      yield* fast.run(expireSome(executions, keepMillis))
       assert.isFalse(yield* fast.run(journal.has(start)))
       yield* fast.run(journal.set(start, { at: 3, value: "new" }))
       yield* arrives.open
     })
-    yield* Effect.all([late.run(expire(executions, keepMillis)), overtake], { concurrency: 2 })
+    yield* Effect.all([late.run(expireSome(executions, keepMillis)), overtake], { concurrency: 2 })
     assert.deepStrictEqual(yield* fast.run(journal.values()), [{ at: 3, value: "new" }])
   }).pipe(Effect.scoped, (test) => new Sim().run(test)))

@@ -30,6 +30,8 @@ export const removeOld = (tx: TxView, cells: JobStates, [state, keepMillis]: Kep
   return isMore
 }
 
+const firstIn = (tx: TxView, start: Key): Key | undefined => tx.peek({ start, end: prefixEnd(start), limit: 1 })[0]?.key
+
 /** Removes old jobs, and holds that have lapsed, unless the queue has a scheduler. Returns when more is due. */
 export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const cells = new JobStates(name)
@@ -38,10 +40,13 @@ export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   if (cells.schedulerOf(tx) !== undefined) return laterMillis
   const stored = tx.get(retentionKey(name))
   const kept = stored === undefined ? [] : (jsonOf(stored) as ReadonlyArray<Kept>)
-  if (kept.some((each) => removeOld(tx, cells, each, max)) || Gates.removeLapsed(tx, cells, max)) return tx.nowMillis()
-  const isInUse = [cells.lists.active, cells.groups.lapses].some(
-    (start) => tx.peek({ start, end: prefixEnd(start), limit: 1 }).length > 0
-  )
+  // A damaged entry may survive its removal. The sweep would then never rest.
+  const hasMore = (each: Kept) => {
+    const first = firstIn(tx, cells.lists[each[0]])
+    return first !== undefined && removeOld(tx, cells, each, max) && tx.get(first) === undefined
+  }
+  if (kept.some(hasMore) || Gates.removeLapsed(tx, cells, max)) return tx.nowMillis()
+  const isInUse = [cells.lists.active, cells.groups.lapses].some((start) => firstIn(tx, start) !== undefined)
   const times = kept.map(([state, keepMillis]) => (cells.nextTimeAfter(tx, state, -1) ?? Infinity) + keepMillis)
   return isInUse ? laterMillis : Math.max(laterMillis, Math.min(...times))
 }
