@@ -1,4 +1,4 @@
-/** A store on a network, and processes that each have a new machine, in simulated time. All settings are the defaults. */
+/** A store on a network, and processes that each have a new machine, in simulated time. They have the default settings. */
 import { Clock, Deferred, Effect, Exit, Scope } from "effect"
 import type { Store } from "@weft/domain"
 import { format } from "@weft/domain/core/keys/KeyDecode"
@@ -15,7 +15,8 @@ export type Process = Effect.Success<ReturnType<World["start"]>>
 
 export class World {
   readonly sim: Sim.Sim
-  readonly server = MemoryBackend.make({ limits: { recentCommits: 128 } })
+  /** It keeps few commits and clients. These buffers would otherwise fill all year, and hide a leak. */
+  readonly server = MemoryBackend.make({ limits: { recentCommits: 128, clients: 256 } })
   /** The calls of all processes to the store. */
   calls = 0
   /** How far the wall clocks of the store and of all machines have been set forward. */

@@ -190,7 +190,7 @@ describe("a store that closes", () => {
     ["a write that expires", Effect.asVoid(codes.set(1, 1)), 2]
   ] as const) {
     scenario(`makes ${calls} calls after ${what}, and does not wait long for them`, function* (world) {
-      const before = yield* world.once(() => Effect.map(work, () => world.calls))
+      const before = yield* world.once(() => Effect.map(Effect.andThen(work, Effect.sleep(5)), () => world.calls))
       expect(world.calls - before!).toBe(calls)
       const [, seconds] = yield* timed(
         world,
