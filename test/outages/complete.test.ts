@@ -6,7 +6,7 @@ import { table } from "./table.ts"
 
 /** The operations without a row, and why. */
 const others: Record<string, string> = {
-  "AnyLock.withLockIfFree": "It waits only for the lease of a dead holder, and fails in an outage",
+  "AnyLock.withLockIfFree": "It waits only for the lease of a dead holder, and fails in an outage.",
   "Backup.fromFile": "It reads no store.",
   "Backup.stream": "It fails in an outage, so that its operator notices. So does an export.",
   "DJobs.retry": "Only the job waits.",

@@ -134,6 +134,7 @@ describe("what has expired", () => {
     yield* world.once(() => codes.set(0, 0))
     yield* Effect.andThen(world.skip(dayMillis), stranger(world))
     expect(cellsWith(world, '("codes", true')).toHaveLength(1)
+    expect(cellsWith(world, '"totalShare"')).toHaveLength(1)
     expect(yield* count).toBe(1)
   })
 
