@@ -22,12 +22,12 @@
  * jobs. With `maxActive` or `rateLimit`, and in `process`, a take reads the first jobs and conflicts with other takes.
  */
 import type * as Duration from "effect/Duration"
-import type * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { millisOption } from "../transaction/run/durations.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
 import type { Store } from "../transaction/Store.ts"
+import type { Transaction } from "../transaction/Transaction.ts"
 import { codecOf, Collection } from "../collections/base/Collection.ts"
 import { withDescription } from "../collections/base/Description.ts"
 import { JobStates } from "./stored/JobStates.ts"
@@ -36,7 +36,8 @@ import { JobLimits } from "./stored/JobLimits.ts"
 import { RowCodec } from "./inbox/RowCodec.ts"
 import { JobsImpl } from "./JobsImpl.ts"
 import type { DJobs } from "./types/JobTypes.ts"
-import { Backoffs, defaultRetry } from "./worker/Backoffs.ts"
+import { Backoffs, defaultRetry, type Retry } from "./worker/Backoffs.ts"
+import { type DeathHandler, OnDead } from "./worker/OnDead.ts"
 import { finiteMillis } from "./stored/newJob.ts"
 import type { OutputKind } from "./stored/OutputCells.ts"
 import { makeOutputs } from "./stored/Outputs.ts"
@@ -80,11 +81,21 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown, C 
    * The backoff after failed attempts. The schedule's input is the error, and when the schedule ends, the job is dead.
    * Default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
    *
+   * A function chooses the schedule for each job: `(value, { id, name }) => schedule`.
+   *
    * The state of a schedule can't be stored. So each process keeps it in memory, and runs one step for each failure. If
    * a job has failed in other processes before, this process first runs the steps that it has missed (up to 10,000).
    * These get the last error, and their logs are dropped.
    */
-  readonly retry?: Schedule.Schedule<unknown> | undefined
+  readonly retry?: Retry<S["Type"]> | undefined
+  /**
+   * Runs after a job has become dead, whatever the reason: `(value, { id, name, attempts, failure }) => effect`. It is a
+   * transaction, so its writes take effect once for each death. For work outside the store, let it add a job.
+   *
+   * A worker or `process` runs it, and for their clients a server does. If it fails or takes 10 seconds, it runs again
+   * after a backoff of a second to an hour, until it succeeds. Each death costs a commit, and a copy of the job's value.
+   */
+  readonly onDead?: DeathHandler<S["Type"], NoInfer<Id> | Transaction> | undefined
   /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
   readonly maxActive?: number | undefined
   /**
@@ -161,7 +172,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
     { name, kind: "DJobs", key: ids, value, store, migrations, parts },
     { prepareRewrite: (tx, items) => prepareJobRewrite(base, tx, items) }
   )
-  const cells = new JobStates(name)
+  const cells = new JobStates(name, options.onDead !== undefined)
   if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
   if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)
   const rate = rateLimit && { max: rateLimit.max, perMillis: millisOption(`The rateLimit of ${label}`, rateLimit.per) }
@@ -176,6 +187,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     backoffs: new Backoffs(retry),
+    onDead: options.onDead && new OnDead(base, cells.deaths, options.onDead),
     rows: new RowCodec(options.value, migrations),
     ...outputs,
     keepMillis: {
