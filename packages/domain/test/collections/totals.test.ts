@@ -9,6 +9,8 @@ import * as DMap from "../../src/collections/map/DMap.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { exportText, importText } from "../../testing/collections/archiveLaws.ts"
+import * as FarStore from "../../testing/FarStore.ts"
+import { cellsOf } from "../../testing/collections/indexChangeLaws.ts"
 
 const options = { key: Schema.Int, value: Schema.Int }
 const all = { key: Schema.Null, of: () => [null], sum: (amount: number) => amount }
@@ -96,4 +98,16 @@ it("a total can't have the name of an index, but can replace one", async () => {
     expect(yield* amounts.totals.all.get(null)).toEqual({ count: 2, sum: 12 })
     expect(yield* indexed.by.all.get(null)).toHaveLength(2)
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+})
+
+it("a process that ends right after a read in a transaction removes the notes of an older release", async () => {
+  const backend = FarStore.remote(MemoryBackend.make(), { there: Effect.yieldNow, back: Effect.yieldNow })
+  const inProcess = <A, E>(self: Effect.Effect<A, E, Store>) =>
+    Effect.runPromise(Effect.provide(self, Store.layer(Layer.succeed(Backend, backend))))
+  await inProcess(amounts.set(1, 1))
+  const { length } = await inProcess(cellsOf("amounts"))
+  await inProcess(plain.set(1, 2))
+  expect(await inProcess(cellsOf("amounts"))).toHaveLength(length + 1)
+  expect(await inProcess(Tx.transact(amounts.totals.all.get(null)))).toEqual({ count: 1, sum: 2 })
+  expect(await inProcess(cellsOf("amounts"))).toHaveLength(length)
 })

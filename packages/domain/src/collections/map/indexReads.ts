@@ -85,8 +85,8 @@ export const read = <K, V, P extends Plan, A>(
       const hasUndone = writes !== "keep" && tx.undoWrites()
       if (hasUndone && writes === "defer") {
         // If this fails or leaves something, a later read schedules it again.
-        const evict = Effect.as(Effect.ignore(operation(maxIndexWrites, "keep")), undefined)
-        tx.scheduleEviction({ key: index.changedEntries, store: indexes.base.store, evict }, Infinity, "foreignWrite")
+        const step = Effect.as(Effect.ignore(operation(maxIndexWrites, "keep")), undefined)
+        tx.scheduleEviction({ key: index.changedEntries, store: indexes.base.store, step }, Infinity, "foreignWrite")
       }
       return result
     }
