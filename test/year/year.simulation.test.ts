@@ -122,10 +122,11 @@ class Year {
   /** Returns the sizes of the store and of the heap. */
   check() {
     const { lasting, names, round, world } = this
+    collectGarbage()
+    const heapBytes = process.memoryUsage().heapUsed
     const cells = world.cells()
     const ownerOf = (cell: string) => /\w+#\d+#/.exec(cell)?.[0] ?? (cell.includes('"report"') ? "reports" : "other")
     const byName = Map.groupBy(cells, ownerOf)
-    collectGarbage()
     const inHeap: Array<string> = []
     for (const [name, { base, fate, kind, round: since }] of names) {
       // A chore lets go of its handle long before it is due, unless the kind has indexes.
@@ -150,7 +151,7 @@ class Year {
       names: names.size,
       kills: this.kills,
       cells: cells.length,
-      heapBytes: process.memoryUsage().heapUsed
+      heapBytes
     }
   }
 
