@@ -189,7 +189,8 @@ it.for([
     console.table(sizes)
     expect(year.kills).toBeGreaterThan(rounds / 4)
     if (!isFullScale) return
-    const [middle, last] = [sizes[4]!, sizes.at(-1)!]
-    expect((last.heapBytes - middle.heapBytes) / (last.names - middle.names)).toBeLessThan(maxBytesPerName)
+    // The buffers of a lasting process rise and fall by megabytes, so this compares sizes that are far apart.
+    const [early, last] = [sizes[1]!, sizes.at(-1)!]
+    expect((last.heapBytes - early.heapBytes) / (last.names - early.names)).toBeLessThan(maxBytesPerName)
   }
 )
