@@ -8,6 +8,7 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import type { Followed } from "@weft/domain/Changes"
 import * as Shape from "@weft/domain/core/values/Shape"
+import * as DCounter from "@weft/domain/DCounter"
 import type * as DRef from "@weft/domain/DRef"
 import { JsonCodec } from "@weft/domain/internal"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
@@ -62,6 +63,7 @@ it("each call of each collection has a binary form", () => {
  */
 it("calls keep their binary form", async () => {
   const kinds = new Map(CollectionSuite.subjects.map(({ make, name }) => [name.split(" ")[0]!, make]))
+  kinds.set("DCounter.byKey", () => DCounter.byKey("it", { key: Schema.String }))
   const plans = new Map(Array.from(kinds, ([kind, make]) => [kind, planOf({ it: make() })]))
   const groups = [["Store", StoreRpcs] as const, ...Array.from(plans, ([kind, { group }]) => [kind, group] as const)]
   const lines = groups.flatMap(([kind, group]) =>

@@ -232,9 +232,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       keysWithin(cells.parentQueues),
       keysWithin(cells.scheduleSets),
       keysWithin(cells.failures.prefix),
-      onlyKey(deaths.wanted),
-      keysWithin(deaths.values),
-      keysWithin(deaths.list),
+      keysWithin(deaths.prefix),
       InboxCells.rangeOf(base.name)
     ],
     schemaOf: () => schema,

@@ -33,19 +33,22 @@ export const Death = Schema.Struct({
 export type Death = typeof Death.Type
 
 export class Deaths {
-  /** `(name, null, "on dead")`: present if deaths are to be recorded. */
+  /** `(name, null, "deaths")`: all these cells. An import must get a value before its death, so values sort first. */
+  readonly prefix: Key
+  /** `(prefix, null)`: present if deaths are to be recorded. */
   readonly wanted: Key
-  /** `(name, null, "death", dueMillis, diedMillis, tag)`: each `Death`. */
+  /** `(prefix, true, dueMillis, diedMillis, tag)`: each `Death`. */
   readonly list: Key
-  /** `(name, null, "death value", tag)`: the value of its job. */
+  /** `(prefix, false, tag)`: the value of its job. */
   readonly values: Key
   /** Whether this handle of the queue has an `onDead`. */
   readonly #hasOnDead: boolean
 
   constructor(name: string, hasOnDead = false) {
-    this.wanted = encode([name, null, "on dead"])
-    this.list = encode([name, null, "death"])
-    this.values = encode([name, null, "death value"])
+    this.prefix = encode([name, null, "deaths"])
+    this.wanted = this.prefix + encodePart(null)
+    this.list = this.prefix + encodePart(true)
+    this.values = this.prefix + encodePart(false)
     this.#hasOnDead = hasOnDead
   }
 

@@ -339,14 +339,14 @@ export class Maintenance {
   /** Runs a take that belongs to no worker, with the scheduler's work before and beside it. */
   during<A, E>(take: (stopRelay: () => void) => Effect.Effect<A, E, any>): Effect.Effect<A, E | StoreError, any> {
     const relayed = this.#relay.during(take)
-    return Effect.andThen(this.runAtTimes, this.#onDead?.during(relayed) ?? relayed)
+    return Effect.andThen(this.#runAtTimes, this.#onDead?.during(relayed) ?? relayed)
   }
 
   /**
    * Does the scheduler's work for callers of `process`, whose queue may have no worker at all. Runs at most once a
    * minute, but again at the next call if work is left.
    */
-  get runAtTimes(): Effect.Effect<void, StoreError, any> {
+  get #runAtTimes(): Effect.Effect<void, StoreError, any> {
     return Effect.flatMap(this.#base.store, ({ engine }) =>
       Effect.flatMap(this.#base.now, (now) => {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
