@@ -145,7 +145,10 @@ test("after an import, the due parent of a child that was being cancelled does n
     const jobs = make("jobs")
     yield* jobs.add("", { id: "child" })
     yield* jobs.add("", { id: "parent", delay: "1 second", children: [jobs.ref("child")] })
-    const text = yield* jobs.process(() => Effect.andThen(jobs.cancel("child"), exportText([jobs])))
+    let text = ""
+    const exported = Effect.map(exportText([jobs]), (all) => void (text = all))
+    // The cancel would interrupt an export that takes many round trips.
+    yield* Effect.exit(jobs.process(() => Effect.uninterruptible(Effect.andThen(jobs.cancel("child"), exported))))
     yield* Effect.sleep("2 seconds")
     yield* inNewStore(
       Effect.gen(function* () {
