@@ -122,10 +122,11 @@ class Year {
   /** Returns the sizes of the store and of the heap. */
   check() {
     const { lasting, names, round, world } = this
+    collectGarbage()
+    const heapBytes = process.memoryUsage().heapUsed
     const cells = world.cells()
     const ownerOf = (cell: string) => /\w+#\d+#/.exec(cell)?.[0] ?? (cell.includes('"report"') ? "reports" : "other")
     const byName = Map.groupBy(cells, ownerOf)
-    collectGarbage()
     const inHeap: Array<string> = []
     for (const [name, { base, fate, kind, round: since }] of names) {
       // A chore lets go of its handle long before it is due, unless the kind has indexes.
@@ -150,7 +151,7 @@ class Year {
       names: names.size,
       kills: this.kills,
       cells: cells.length,
-      heapBytes: process.memoryUsage().heapUsed
+      heapBytes
     }
   }
 
@@ -188,7 +189,8 @@ it.for([
     console.table(sizes)
     expect(year.kills).toBeGreaterThan(rounds / 4)
     if (!isFullScale) return
-    const [middle, last] = [sizes[4]!, sizes.at(-1)!]
-    expect((last.heapBytes - middle.heapBytes) / (last.names - middle.names)).toBeLessThan(maxBytesPerName)
+    // The buffers of a lasting process rise and fall by megabytes, so this compares sizes that are far apart.
+    const [early, last] = [sizes[1]!, sizes.at(-1)!]
+    expect((last.heapBytes - early.heapBytes) / (last.names - early.names)).toBeLessThan(maxBytesPerName)
   }
 )
