@@ -63,6 +63,8 @@ import { events } from "./operations/events.ts"
 import { countRun, countRunOfClient } from "./worker/countRuns.ts"
 import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
 import { runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { review } from "./worker/review.ts"
+import { patiently } from "../transaction/run/patiently.ts"
 import { runOf } from "./worker/runOf.ts"
 import { defaultPageJobs, getJob, listJobs, maxPageJobs } from "./operations/readJobs.ts"
 import { CatchUp } from "./inbox/CatchUp.ts"
@@ -114,6 +116,8 @@ export interface JobsForClients<A, B> {
     id: RequestId,
     step: (run: JobTypes.Run<B, any, any>) => Effect.Effect<C, JobTypes.JobLost | StoreError, any>
   ) => Effect.Effect<Option.Option<C>, StoreError, any>
+  /** Reviews a job that waits for the call of its batch (`review.ts`). */
+  readonly review: (id: RequestId, waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
   /**
    * Waits until the signal for cancels of the client's session has another version than `seen`. Returns the session's
    * cancelled runs.
@@ -206,6 +210,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
+      review: (id, waitedMillis) => Effect.map(leases.use(id, (job) => this.#review(job, waitedMillis)), Option.getOrNull),
       declare: (...args) => base.operation("declareSchedules", (tx) => declareSchedules(this.#queue, tx, ...args)),
       bulkStep: (action, criteria, ...rest) => bulkStep(this.#queue, action, { criteria, where: undefined }, ...rest),
       use: (id, step) =>
@@ -248,14 +253,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     )
 
   readonly declareSchedules: JobTypes.DJobs<A, B, any>["declareSchedules"] = (given, options) => {
-    const name = options?.name ?? ""
     const schedules = Array.from(given)
     const declared = Effect.withFiber(({ context }) =>
       isInTransaction(context)
         ? Effect.fail(invalidJobInput("`declareSchedules` goes on in the background, so it can't join a transaction"))
-        : keepDeclared(this.name, (last) => this.forClients.declare(name, schedules, last), outsideLocks)
+        : keepDeclared(this.name, (last) => this.forClients.declare(options.name, schedules, last), outsideLocks)
     )
-    return unlessUndefined("declareSchedules", options, ["name"], declared)
+    return unlessUndefined("declareSchedules", { name: options?.name }, ["name"], declared)
   }
 
   readonly schedules: JobTypes.DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>
@@ -514,7 +518,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
     Effect.flatMap(Batches.make(this.#observer, handler, options), (batches) => {
-      const inBatch = (job: ActiveJob<A>) => () => batches.run(job.value, this.#runOf(job), job.timeoutMillis)
+      const inBatch = (job: ActiveJob<A>) => () => batches.run(job.value, this.#runOf(job), (millis) => patiently(this.#base.store, this.#review(job, millis)), job.timeoutMillis)
       const run = (job: ActiveJob<A>) =>
         this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
       // A worker has one round in flight. With two workers, the store commits one batch while this process runs another.
@@ -522,6 +526,10 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       const work = this.#work(run, { ...options, slots, concurrency: limits.size * Math.ceil(limits.calls / 2) })
       return limits.calls === 1 ? work : Effect.raceFirst(work, work)
     })
+
+  #review(job: ActiveJob<A>, waitedMillis: number) {
+    return this.#base.operation("review", (tx) => review(tx, this.#cells, this.#limits, job, waitedMillis))
+  }
 
   readonly #work = (handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>, options?: SharingOptions) =>
     runWorker({

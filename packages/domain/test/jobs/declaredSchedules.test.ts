@@ -20,7 +20,7 @@ const deployment = Effect.gen(function* () {
   /** Starts a process, and returns the effect that stops it. */
   const start = Effect.fnUntraced(function* (version: keyof typeof versions) {
     const set = versions[version].map((id) => ({ id, times: "1 day" as const, value: Number(version[1]) }))
-    const run = Effect.flatMap(open, ({ run }) => run(Effect.andThen(jobs.declareSchedules(set), Effect.never)))
+    const run = Effect.flatMap(open, ({ run }) => run(Effect.andThen(jobs.declareSchedules(set, { name: "shop" }), Effect.never)))
     const fiber = yield* Effect.forkScoped(Effect.scoped(run))
     yield* Effect.sleep(100)
     return Fiber.interrupt(fiber)
@@ -72,6 +72,20 @@ test("a rollback takes effect five minutes after the last new process, and lasts
     yield* Effect.andThen(Effect.sleep("1 minute"), expectFor("v1", 10))
     yield* Effect.andThen(start("v2"), expectFor("v1", 360))
     yield* Effect.andThen(start("v3"), expectFor("v3", 360))
+  }))
+
+test("a release that deletes the schedule that was added last takes effect at once", ({ expectFor, start }) =>
+  Effect.gen(function* () {
+    yield* Effect.flatten(start("v3"))
+    yield* Effect.andThen(start("v2"), expectFor("v2", 660))
+    yield* Effect.andThen(start("v3"), expectFor("v3", 360))
+  }))
+
+test("short processes roll back, too, although none lives to win a challenge", ({ expectFor, start }) =>
+  Effect.gen(function* () {
+    for (const version of ["v1", "v2"] as const) yield* Effect.flatten(start(version))
+    for (let run = 0; run < 4; run++) yield* Effect.delay(Effect.flatten(start("v1")), "4 minutes")
+    yield* expectFor("v1", 10)
   }))
 
 test("after an outage, the other processes have five minutes again to answer a challenge", () =>

@@ -82,11 +82,11 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     name: "a declared schedule ends when a new set lacks it, also after an export, and other schedules stay",
     run: Effect.gen(function* () {
       const jobs = make("law-declared")
-      const declare = (ids: string, name?: string) =>
+      const declare = (ids: string, name = "shop") =>
         Effect.scoped(
           jobs.declareSchedules(
             [...ids].map((id) => ({ id, times: "1 hour", value: 1 })),
-            name === undefined ? {} : { name }
+            { name }
           )
         )
       const ids = Effect.map(jobs.schedules(), (all) => all.map(({ id }) => id).join(""))

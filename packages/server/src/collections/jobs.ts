@@ -101,6 +101,9 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, schemas: Collecti
     postpone: rpc("write", { ...id, delayMillis: Schema.Number }, Schema.Boolean, (p) =>
       ifOurs(p.id, (run) => run.postpone(p.delayMillis))
     ),
+    review: rpc("write", { ...id, waitedMillis: Schema.Number }, Schema.NullOr(Schema.Number), (p) =>
+      h.forClients.review(p.id, p.waitedMillis)
+    ),
     check: rpc("read", id, Schema.Boolean, (p) => ifOurs(p.id, (run) => run.check)),
     /**
      * The outer `None` says that the job no longer belongs to the run. A client that would see only a part of the checkpoint
@@ -227,11 +230,18 @@ const isKept = ({ item }: Lease<Taken<unknown>, any>) => item.isPostponed !== tr
 
 const runOf = ({ item, session }: Lease<Taken<unknown>, any>) => ({ session, id: item.id, started: item.started })
 
+type LeaseHandler<A, B, C, E, R> = (lease: Lease<Taken<A>, B>, run: RemoteRun<B, any>) => Effect.Effect<C, E, R>
+
 /** Gives a handler the time limit of its job. */
 const timed =
-  <A, B, B2, E, R>(handler: Handler<A, B, B2, E, R>) =>
-  ({ id, timeoutMillis, value }: Taken<A>, run: RemoteRun<B, any>) =>
+  <A, B, B2, E, R>(handler: Handler<A, B, B2, E, R>): LeaseHandler<A, B, B2, E | JobTimedOut, R> =>
+  ({ item: { id, timeoutMillis, value } }, run) =>
     withTimeLimit(withoutPromise("handler", handler(value, run)), id, timeoutMillis)
+
+const inBatch =
+  <A, B, C>(batches: Batches<A, C, RemoteRun<B, any>>, send: Stub<JobsTable<A, B>>["send"]): LeaseHandler<A, B, C, unknown, never> =>
+  ({ call, id, item }, run) =>
+    batches.run(item.value, run, (waitedMillis) => call(send("review", { id, waitedMillis }), null), item.timeoutMillis)
 
 /** What a worker needs of its connection. */
 const ofConnection = {
@@ -256,14 +266,15 @@ const workersOf = <A, B>(
   )
   const withRun =
     <C, E, R>(
-      handler: (item: Taken<A>, run: RemoteRun<B, any>) => Effect.Effect<C, E, R>,
-      { call, id, item, session }: Lease<Taken<A>, B>
+      handler: LeaseHandler<A, B, C, E, R>,
+      lease: Lease<Taken<A>, B>
     ) =>
     () => {
+      const { call, id, item, session } = lease
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step, false), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
       const handled = () =>
-        handler(item, {
+        handler(lease, {
           queue: name,
           ...Struct.pick(item, ["id", "name", "attempts", "scheduledMillis"]),
           lease: { job: item.id, session: session.id, id },
@@ -282,7 +293,7 @@ const workersOf = <A, B>(
       return observer.observe(item, handled, () => item.isPostponed === true)
     }
   const work = <R>(
-    handler: (item: Taken<A>, run: RemoteRun<B, any>) => Effect.Effect<B, unknown, R>,
+    handler: LeaseHandler<A, B, B, unknown, R>,
     options?: WorkerOptions
   ) =>
     runWorker({
@@ -302,7 +313,7 @@ const workersOf = <A, B>(
     worker: (handler, options) => work(timed(handler), options),
     batchWorker: (handler, options) =>
       Effect.flatMap(Batches.make(observer, handler, options), (batches) =>
-        work((item, run) => batches.run(item.value, run, item.timeoutMillis), {
+        work(inBatch(batches, send), {
           ...options,
           concurrency: batches.limits.size * batches.limits.calls
         })

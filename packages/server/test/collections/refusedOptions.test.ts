@@ -35,6 +35,7 @@ const callsOf = ({ jobs, map, queue, set, topic }: typeof local | Collections.Cl
   jobs.cancelAll({ state: "waiting", flow: missing }),
   jobs.retryAll({ state: "dead", group: missing }),
   Effect.scoped<void, StoreError, any>(jobs.declareSchedules([], { name: missing })),
+  Effect.scoped<void, StoreError, any>(jobs.declareSchedules([], missing)),
   map.takeFirst({ prefix: missing }),
   map.by.text.get(missing),
   set.takeFirst({ through: missing }),

@@ -6,6 +6,8 @@
  * 1. A set that the cell does not know is new, and takes effect when its process starts.
  * 2. A process with a set that was replaced opens a *challenge*. Any process with the set in force answers it.
  * 3. If a challenge has had no answer for some time, the challenger's set takes effect (`keepDeclared.ts`).
+ * 4. After `deployMillis` without a change or a new challenge, the deploy is over, and earlier sets count as new. A release
+ *    that deletes the schedule that was added last has such a set. Its processes may be too short for a challenge.
  *
  * While all processes agree, they only read the cell.
  */
@@ -25,6 +27,9 @@ import { type PlannedSchedule, planSchedule, putSchedule } from "./repeat.ts"
 
 /** How many sets the cell remembers. An older set counts as new. */
 const maxKnownSets = 32
+
+/** Twice the time for which Kubernetes may wait before it restarts an old process. */
+const deployMillis = 600_000
 
 const plan = <A>(queue: JobQueue<A>, tx: TxView, set: string, schedules: ReadonlyArray<DeclaredSchedule<A>>) => {
   const twice = [...Map.groupBy(schedules, ({ id }) => id)].find(([, all]) => all.length > 1)
@@ -99,22 +104,23 @@ export const declareSchedules = <A>(
   const planned = last === undefined ? plan(queue, tx, set, schedules) : undefined
   // A value may encode differently each time, for example if it is encrypted. So a process keeps its first digest.
   const digest = last?.digest ?? digestOf(planned!)
-  const { challenges = 0, digests = [], isChallenged = false } = stored ?? {}
+  const now = tx.nowMillis()
+  const { challenges = 0, contested = now, digests = [], isChallenged = false } = stored ?? {}
   const isInForce = digests.at(-1) === digest
   const wins =
     last === undefined
-      ? isInForce || !digests.includes(digest)
+      ? isInForce || !digests.includes(digest) || now - contested > deployMillis
       : stored === undefined || (!isInForce && last.isOverdue && isChallenged && last.challenge === challenges)
   if (wins) {
     const declared = apply(queue, tx, set, stored?.ids ?? [], planned ?? plan(queue, tx, set, schedules))
     const known = [...digests.filter((other) => other !== digest), digest].slice(-maxKnownSets)
-    write({ digests: known, ids: declared, challenges, isChallenged: false })
+    write({ digests: known, ids: declared, challenges, isChallenged: false, contested: isInForce ? contested : now })
     return { digest }
   }
   if (isInForce) {
     if (isChallenged) write({ ...stored!, isChallenged: false })
     return { digest }
   }
-  if (!isChallenged) write({ ...stored!, challenges: challenges + 1, isChallenged: true })
+  if (!isChallenged) write({ ...stored!, challenges: challenges + 1, isChallenged: true, contested: now })
   return { digest, challenge: challenges + Number(!isChallenged) }
 }

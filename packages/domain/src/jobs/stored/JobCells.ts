@@ -66,7 +66,7 @@ export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): num
 
 /** Whether the run of an active job is the last that its `maxAttempts` allows. */
 export const isLastAttempt = (record: JobRecord): boolean =>
-  attemptsOf(record) >= (record.maxAttempts ?? Number.POSITIVE_INFINITY)
+  record.isLastAttempt === true || attemptsOf(record) >= (record.maxAttempts ?? Number.POSITIVE_INFINITY)
 
 /** Whether a job has ended permanently. */
 export const isDone = ({ state }: Pick<JobRecord, "state">): boolean =>

@@ -41,7 +41,7 @@ export class JobLimits {
    * Returns the limits that apply now. During a pause or a hold, `maxActive` is 0. If the transaction waits during a
    * hold, it wakes when the hold ends.
    */
-  #current(tx: TxView): StartLimits {
+  current(tx: TxView): StartLimits {
     const options = this.#options
     if (tx.get(this.controls) === undefined) return options
     const {
@@ -57,7 +57,14 @@ export class JobLimits {
 
   /** Whether the queue has a limit now, or is paused. */
   isLimited(tx: TxView): boolean {
-    return isAny(this.#current(tx))
+    return isAny(this.current(tx))
+  }
+
+  /** Whether `maxActive` jobs are active. They stay out of the read set. */
+  isFull(tx: TxView): boolean {
+    const { maxActive: limit } = this.current(tx)
+    const start = this.#activePrefix
+    return limit < Number.POSITIVE_INFINITY && tx.peek({ start, end: prefixEnd(start), limit }).length === limit
   }
 
   /**
@@ -65,7 +72,7 @@ export class JobLimits {
    * wakes when that job may start.
    */
   countStartable(tx: TxView, count: number): number {
-    const { maxActive, rate } = this.#current(tx)
+    const { maxActive, rate } = this.current(tx)
     if (maxActive === 0) return 0
     let allowed = count
     if (maxActive < Number.POSITIVE_INFINITY) {
@@ -93,7 +100,7 @@ export class JobLimits {
 
   /** Records that jobs start now. `count` is called only if the queue has a rate limit. */
   recordStarts(tx: TxView, count: () => number): void {
-    const { rate } = this.#current(tx)
+    const { rate } = this.current(tx)
     const starts = rate === undefined ? 0 : count()
     if (starts === 0) return
     const started = tx.counter(this.#startCount)

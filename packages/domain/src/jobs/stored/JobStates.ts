@@ -677,7 +677,7 @@ export class JobStates extends JobCells {
    *
    * A job with `maxCrashes` crashes is dead, because it probably kills its processes. But if another job with many
    * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was
-   * the last of its `maxAttempts`.
+   * its last attempt, by `maxAttempts` or by its schedule.
    */
   endAbandoned(tx: TxView, session: string, max: number): number {
     const keys = this.activeEntries(tx, encodePart(session))

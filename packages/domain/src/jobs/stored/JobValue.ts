@@ -76,7 +76,7 @@ export interface JobRecord {
   readonly schedule?: StoredSchedule | undefined
   /** The time for which a schedule has added this job. */
   readonly scheduled?: number | undefined
-  /** Set if the next time of the job's schedule has come. The job is dead if its handler fails again. */
+  /** Set if the next time of the job's schedule has come. The job is dead if it fails or crashes again. */
   readonly isLastAttempt?: boolean | undefined
   /** The job's deadline, and the time beyond which no debounce delays it (`deadlines.ts`). */
   readonly startBy?: number | undefined

@@ -28,7 +28,9 @@ export const StoredSet = Schema.Struct({
   ids: Schema.Array(Schema.String),
   /** How many challenges there have been, and whether the last one is still open. */
   challenges: Schema.Int,
-  isChallenged: Schema.Boolean
+  isChallenged: Schema.Boolean,
+  /** When the set in force has taken effect, or was last challenged. */
+  contested: Schema.Finite
 })
 export type StoredSet = typeof StoredSet.Type
 

@@ -9,7 +9,7 @@ export interface BatchOptions {
   readonly size: number
   /**
    * How long a call that is not full waits for more jobs. Its jobs are active meanwhile. Default: 0, so a call gets the
-   * jobs that have arrived together.
+   * jobs that have arrived together. A deadline, a limit, or the backlog of a group ends the wait early.
    */
   readonly wait?: Duration.Input | undefined
   /** Most calls that this worker runs at the same time. Default: 1. */

@@ -367,18 +367,19 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Sets these schedules, and ends those that an earlier version of your application has declared, and this one has not.
    * Call it in each process when that starts, and keep the scope open while it runs. Schedules that `repeat` has set, or
-   * a set with another `name`, stay.
+   * a set with another `name`, stay. So `name` is that of your service.
    *
-   * A new set takes effect at once. A set that was replaced takes effect again only when no process has declared the
-   * present one for five minutes. So an old process that restarts during a deploy changes nothing, and a rollback works.
+   * A new set takes effect at once. So does an earlier one, unless a deploy was going on within the last ten minutes. It
+   * then waits until no process has declared the present set for five minutes.
+   * So an old process that restarts during a deploy changes nothing, and a rollback works.
    *
-   * - Errors: those of `repeat`. `InvalidInput` inside a transaction.
+   * - Errors: those of `repeat`. `InvalidInput` inside a transaction, and without a `name`.
    * - Conflicts: other processes that declare this set, and changes of its schedules.
    * - Cost: one commit with all schedules. Then 1 read every 15 seconds, and 1 write while the processes disagree.
    */
   readonly declareSchedules: (
     schedules: Iterable<DeclaredSchedule<A>>,
-    options?: { readonly name?: string }
+    options: { readonly name: string }
   ) => Effect.Effect<void, StoreError, R | Scope.Scope>
   /**
    * Returns up to `limit` (100) schedules, in the order of their ids. For the next page, pass the last id as `after`.

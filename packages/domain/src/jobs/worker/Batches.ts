@@ -4,11 +4,17 @@
  * Each job keeps its own run and its own fiber, which waits for the call. So leases, cancels, limits, groups and the ends
  * of runs know nothing of batches. A job whose fiber is interrupted during the call waits until the call has ended,
  * because the next job of its group must not start beside it. The call is interrupted when all its jobs are.
+ *
+ * The take has checked the rules of the queue, but a job may then wait for its call. So each job that waits is *reviewed*
+ * (`review.ts`): soon after its take, which may bring the call forward, and again just before the call.
  */
-import type * as Context from "effect/Context"
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inTurns } from "../../sessions/Turns.ts"
 import { type HolderSession, HolderSessions } from "../../transaction/run/cutOff.ts"
@@ -24,9 +30,23 @@ import { isPromise, returnedPromise, withoutPromise } from "../../transaction/ru
 /** Most jobs of one call. The active list has them all, and `counts` reads that list. */
 const maxBatchJobs = 1_000
 
+/** For this long after a take or a review, a job may start without another review. Jobs of one take arrive within it. */
+const freshMillis = 20
+
+/**
+ * Gets how long a job has waited for its call. Returns how much longer it may wait, or `null` if it must not start. Both
+ * are in milliseconds.
+ */
+type Review = (waitedMillis: number) => Effect.Effect<number | null, StoreError, any>
+
 interface Member<A, B, Run> {
   readonly value: A
   readonly run: Run
+  readonly review: Review
+  /** When it was gathered, when it was last reviewed, and when its call must begin, by the monotonic clock. */
+  readonly gatheredMillis: number
+  reviewedMillis?: number
+  dueMillis: number
   readonly timeoutMillis: number
   /** Those of the job's fiber. The call must not wait for the store after their end, either. */
   readonly sessions: ReadonlyArray<HolderSession>
@@ -64,7 +84,10 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   readonly #gathered = new Set<Member<A, B, Run>>()
   #calls = 0
   /** Waits until the next call is due. That fiber then runs the call. */
-  #next: { readonly isFull: boolean; readonly fiber: Fiber.Fiber<unknown, unknown> } | undefined
+  #next: Fiber.Fiber<unknown, unknown> | undefined
+  /** Opens when a job is gathered. */
+  readonly #hasGrown = Latch.makeUnsafe()
+  readonly #clock: Clock.Clock
 
   /** Fails with `InvalidInput` for a bad option. The calls get the services of the caller. */
   static readonly make = Effect.fnUntraced(
@@ -97,15 +120,19 @@ export class Batches<A, B, Run extends { readonly id: string }> {
     this.#handler = handler
     this.limits = limits
     this.#fork = Effect.runForkWith(context)
+    this.#clock = Context.get(context, Clock.Clock)
   }
 
   /** Runs a job in the next call, and ends as its outcome says. */
-  run(value: A, run: Run, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
+  run(value: A, run: Run, review: Review, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
     return Effect.flatMap(HolderSessions, (sessions) =>
       Effect.callback<B, unknown>((end) => {
-        const member = { value, run, timeoutMillis, sessions, end }
+        const gatheredMillis = monotonicMillis(this.#clock)
+        const dueMillis = gatheredMillis + this.limits.waitMillis
+        const member = { value, run, review, gatheredMillis, dueMillis, timeoutMillis, sessions, end }
         this.#gathered.add(member)
         this.slots.occupy(1)
+        this.#hasGrown.openUnsafe()
         this.#plan()
         return Effect.suspend(() => this.#leave(member))
       })
@@ -115,30 +142,67 @@ export class Batches<A, B, Run extends { readonly id: string }> {
   #leave(member: Member<A, B, Run>): Effect.Effect<void> {
     const { call } = member
     if (call === undefined) {
-      this.#gathered.delete(member)
-      this.slots.release(1)
+      if (this.#gathered.delete(member)) this.slots.release(1)
       this.#plan()
       return Effect.void
     }
     return --call.wanted === 0 ? Fiber.interrupt(call.fiber) : Effect.asVoid(Fiber.await(call.fiber))
   }
 
-  /** Sets the time of the next call, after the gathered jobs or the number of calls have changed. */
+  /** Starts or ends the wait for the next call, after the gathered jobs or the number of calls have changed. */
   #plan(): void {
-    const { calls, size, waitMillis } = this.limits
-    const isFull = this.#gathered.size >= size
-    const isWanted = this.#gathered.size > 0 && this.#calls < calls
-    if (isWanted && this.#next?.isFull === isFull) return
-    this.#next?.fiber.interruptUnsafe()
-    // Even a full call yields first. The worker may be stopping, and about to interrupt these jobs.
-    const due = isFull || waitMillis <= 0 ? Effect.yieldNow : Effect.sleep(waitMillis)
-    this.#next = isWanted ? { isFull, fiber: this.#fork(Effect.flatMap(due, () => this.#call())) } : undefined
+    const isWanted = this.#gathered.size > 0 && this.#calls < this.limits.calls
+    const before = this.#next
+    if (isWanted === (before !== undefined)) return
+    this.#next = isWanted ? this.#fork(this.#callWhenDue) : undefined
+    before?.interruptUnsafe()
   }
 
-  #call(): Effect.Effect<unknown, unknown, any> {
+  readonly #callWhenDue: Effect.Effect<unknown, unknown, any> = Effect.gen({ self: this }, function* () {
     const { size } = this.limits
-    const members = [...this.#gathered].slice(0, size)
-    const call = { fiber: this.#next!.fiber, wanted: members.length }
+    for (;;) {
+      // Even a full call yields first. The worker may be stopping, and about to interrupt these jobs.
+      yield* Effect.yieldNow
+      const [members, now] = [[...this.#gathered].slice(0, size), monotonicMillis(this.#clock)]
+      const dueMillis = members.length === size ? now : Math.min(...members.map((each) => each.dueMillis))
+      const unreviewed = members.filter(({ reviewedMillis }) => reviewedMillis === undefined)
+      const reviewMillis = (unreviewed[0]?.gatheredMillis ?? Number.POSITIVE_INFINITY) + freshMillis
+      if (dueMillis <= now) {
+        yield* this.#review(members.filter((each) => now - (each.reviewedMillis ?? each.gatheredMillis) > freshMillis))
+        const admitted = members.filter((each) => this.#gathered.has(each))
+        if (admitted.length > 0) return yield* this.#call(admitted)
+      } else if (reviewMillis <= now) yield* this.#review(unreviewed)
+      else {
+        this.#hasGrown.closeUnsafe()
+        yield* Effect.timeoutOption(this.#hasGrown.await, Math.ceil(Math.min(dueMillis, reviewMillis) - now))
+      }
+    }
+  })
+
+  /** Ends the runs of the jobs that must not start, as a cancel does. */
+  #review(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<void, never, any> {
+    const began = monotonicMillis(this.#clock)
+    const asked = Effect.forEach(members, (each) => Effect.exit(each.review(began - each.gatheredMillis)), {
+      concurrency: "unbounded"
+    })
+    return Effect.map(asked, (answers) => {
+      for (const [i, member] of members.entries()) {
+        const answer = answers[i]!
+        if (Exit.isSuccess(answer) && answer.value !== null) {
+          member.reviewedMillis = monotonicMillis(this.#clock)
+          member.dueMillis = Math.min(member.dueMillis, began + answer.value)
+        } else if (this.#gathered.delete(member)) {
+          this.slots.release(1)
+          member.end(Exit.isFailure(answer) ? Exit.failCause(answer.cause) : Exit.interrupt())
+        }
+      }
+      this.#plan()
+    })
+  }
+
+  #call(members: ReadonlyArray<Member<A, B, Run>>): Effect.Effect<unknown, unknown, any> {
+    const { size } = this.limits
+    const call = { fiber: this.#next!, wanted: members.length }
     for (const member of members) {
       this.#gathered.delete(member)
       member.call = call

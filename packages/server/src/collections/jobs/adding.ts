@@ -186,12 +186,12 @@ export const addingHandle = <A, B>(
     repeat: (id, times, value, options) =>
       Effect.flatMap(schedulePayload({ ...options, id, times, value }), (p) => send("repeat", p)),
     declareSchedules: (given, options) => {
-      const set = options?.name ?? ""
+      const set = options?.name
       const declared = Effect.flatMap(
         Effect.forEach(Array.from(given), (each) => schedulePayload(each)),
         (schedules) => keepDeclared(queue, (last) => send("declare", { set, schedules, last }), outsideRemoteLocks)
       )
-      return unlessUndefined("declareSchedules", options, ["name"], declared)
+      return unlessUndefined("declareSchedules", { name: set }, ["name"], declared)
     },
     schedules: ({ after, limit } = {}) =>
       Effect.map(send("schedules", { after, limit }), (all) =>

@@ -1,0 +1,45 @@
+/** Applies the rules of a queue to a job that a worker has taken, and that waits for the call of its batch. */
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { missesDeadline } from "../stored/deadlines.ts"
+import * as Gates from "../stored/gates.ts"
+import { firstOf } from "../stored/groups.ts"
+import { isDecided } from "../stored/JobCells.ts"
+import type { JobLimits } from "../stored/JobLimits.ts"
+import type { JobStates } from "../stored/JobStates.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
+
+/** A rate limit has counted the job at its take. If it started later than this, it would join the jobs of another period. */
+const maxRatedWaitMillis = 100
+
+/** A call is due so long before a deadline, which leaves time for the last review. */
+const deadlineMarginMillis = 1_000
+
+/**
+ * Returns for how many more milliseconds the job may wait. Returns `null` if it must not start. When its run ends, it then
+ * waits at its old position, and has used no attempt.
+ */
+export const review = (
+  tx: TxView,
+  cells: JobStates,
+  limits: JobLimits,
+  job: ActiveJob<unknown>,
+  waitedMillis: number
+): number | null => {
+  const { group, ready, startBy = Number.MAX_VALUE } = job.record
+  const behind = group && firstOf(cells, group.key)
+  tx.prefetch([job.key, limits.controls, ...(group ? [cells.groups.gateKey(group.key)] : [])], behind ? [behind] : [])
+  const stored = cells.jobWithKey(tx, job.key)
+  if (stored === undefined || isDecided(stored.record)) return null
+  const { maxActive, rate } = limits.current(tx)
+  const gate = group && Gates.read(tx, cells, group.key)
+  const isStopped = maxActive === 0 || gate?.isPaused === true || gate?.heldUntil !== undefined
+  const hasRate = rate !== undefined || (group !== undefined && Gates.hasRate(tx, cells, group))
+  if (isStopped || missesDeadline(stored.record, tx.nowMillis()) || (hasRate && waitedMillis > maxRatedWaitMillis)) {
+    job.entry = undefined
+    cells.move(tx, stored, { ...stored.record, postponed: Math.min(ready, tx.nowMillis()) })
+    return null
+  }
+  // The jobs for which the call would wait may be waiting for this very job.
+  const holdsUpOthers = (behind !== undefined && tx.peek(behind).length > 0) || limits.isFull(tx)
+  return hasRate || holdsUpOthers ? 0 : Math.max(0, startBy - deadlineMarginMillis - tx.nowMillis())
+}
