@@ -117,15 +117,18 @@ tests:
               summary: "a could not use new tokens or certificates, and keeps the old ones. Read its log."
   - input_series:
       - {
-          series: 'weft_problems{instance="a",kind="failingJobs",level="error",collection="refunds"}',
+          series: 'weft_problems{instance="a",kind="failing",subject="job",level="error",collection="refunds"}',
           values: _ _ 1x20
         }
       - {
-          series: 'weft_problems{instance="b",kind="failingJobs",level="error",collection="refunds"}',
+          series: 'weft_problems{instance="b",kind="failing",subject="job",level="error",collection="refunds"}',
           values: _ _ 1x20
         }
-      - { series: 'weft_problems{instance="a",kind="longLock",level="warning"}', values: 2x22 }
-      - { series: 'weft_problems{instance="a",kind="pausedQueue",level="warning",collection="mails"}', values: 1x22 }
+      - { series: 'weft_problems{instance="a",kind="overdue",subject="lock",level="warning"}', values: 2x22 }
+      - {
+          series: 'weft_problems{instance="a",kind="paused",subject="job",level="warning",collection="mails"}',
+          values: 1x22
+        }
     interval: 1m
     alert_rule_test:
       - { alertname: WeftProblem, eval_time: 4m }
@@ -133,15 +136,15 @@ tests:
       - alertname: WeftProblem
         eval_time: 20m
         exp_alerts:
-          - exp_labels: { kind: failingJobs, collection: refunds, severity: critical }
+          - exp_labels: { kind: failing, subject: job, collection: refunds, severity: critical }
             exp_annotations:
-              summary: "failingJobs in refunds. Open the web page, or run weft problems."
+              summary: "failing job in refunds. Open the web page, or run weft problems."
       - alertname: WeftWarning
         eval_time: 20m
         exp_alerts:
-          - exp_labels: { kind: longLock, severity: warning }
+          - exp_labels: { kind: overdue, subject: lock, severity: warning }
             exp_annotations:
-              summary: "longLock. Open the web page, or run weft problems."
+              summary: "overdue lock. Open the web page, or run weft problems."
   - input_series:
       - { series: 'weft_problems_measured{job="weft",instance="a"}', values: 1 1 0x20 }
     interval: 1m

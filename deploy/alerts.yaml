@@ -62,17 +62,17 @@ groups:
           summary: "{{ $labels.instance }} could not use new tokens or certificates, and keeps the old ones. Read its log."
       # These have all that the web page and `weft problems` list: failing, dead and late jobs, stuck locks, hot keys and more.
       - alert: WeftProblem
-        expr: max by (job, kind, collection) (weft_problems{level="error"}) > 0
+        expr: max by (job, kind, subject, collection) (weft_problems{level="error"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.kind }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
+          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
       - alert: WeftWarning
-        expr: max by (job, kind, collection) (weft_problems{level="warning", kind!="pausedQueue"}) > 0
+        expr: max by (job, kind, subject, collection) (weft_problems{level="warning", kind!="paused"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.kind }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
+          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the web page, or run weft problems."
       - alert: WeftProblemsNotMeasured
         expr: max by (job) (weft_problems_measured) == 0
         for: 10m

@@ -48,6 +48,7 @@ import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
 import { defaultReplyMillis } from "./internal/shared/Watchdog.ts"
+import { LogsSettings } from "./internal/shared/LogsSettings.ts"
 
 /** Give either `url` or `client`. */
 export interface Options {
@@ -213,6 +214,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
       reach: "network",
       history: false,
       hasInbox: true,
+      warning: server.session()?.isDurable === false ? `The server ${withoutFsync}` : undefined,
       rules,
       limits,
       clock
@@ -299,6 +301,8 @@ const resolve = Effect.fnUntraced(function* ({ client, url: address, ...beside }
   return { ...defaults, ...settings, url, config: client?.config }
 })
 
+const withoutFsync = "has fsync off, so a power cut can destroy the store. Turn it on."
+
 type Resolved = Effect.Success<ReturnType<typeof resolve>>
 
 /** A development server loads this module anew at each reload. With a pool for each, the connections would run out. */
@@ -320,8 +324,7 @@ const openSchema = Effect.fnUntraced(function* (
   const server = yield* Server.make({ ...options, endpoint })
   yield* install(server, schema, options.migrate, place)
   const { isDirect, isDurable } = server.session()!
-  if (!isDurable)
-    yield* Effect.logWarning(`The server of ${place} has fsync off, so a power cut can destroy the store. Turn it on.`)
+  if (!isDurable && (yield* LogsSettings)) yield* Effect.logWarning(`The server of ${place} ${withoutFsync}`)
   const direct = isDirect ? endpoint : undefined
   const listenAt = listenUrl === undefined ? direct : yield* endpointOf(yield* configsOf(listenUrl, tls))
   return { server, logs: endpoint.logs, notifier: yield* Notifier.make({ server, schema, listenAt, pollMillis }) }

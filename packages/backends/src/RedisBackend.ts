@@ -41,6 +41,7 @@ import { type Call, CallFailed, type ScriptResponse, Server } from "./internal/r
 import { discover } from "./internal/redis/topology.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { defaultReplyMillis, makeWarn } from "./internal/shared/Watchdog.ts"
+import { LogsSettings } from "./internal/shared/LogsSettings.ts"
 
 export interface Options extends Location {
   /**
@@ -143,6 +144,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const backend = Backend.of({
     capabilities: {
       name: "redis",
+      warning: settings.warnings.join(" ") || undefined,
       get durability() {
         return connection.health.isDurable ? ("disk" as const) : ("memory" as const)
       },
@@ -221,7 +223,7 @@ const checkSettings = Effect.fnUntraced(function* (connection: Connection, store
     const message = `The Redis server of ${storeLabel} may evict keys (maxmemory-policy is ${settings.evictionPolicy}), which would destroy the data. Nothing was opened. Set maxmemory-policy to noeviction, or to one of volatile-*.`
     return yield* Effect.fail(denied(message))
   }
-  for (const warning of settings.warnings) yield* warnOnce(warning, `${storeLabel}: `)
+  if (yield* LogsSettings) for (const warning of settings.warnings) yield* warnOnce(warning, `${storeLabel}: `)
   return settings
 })
 

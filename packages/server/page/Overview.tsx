@@ -1,5 +1,6 @@
 /** The first screen of the web page: is anything wrong? */
 import type { ExecutionState, Problem, Status } from "../src/protocol/AdminAnswers.ts"
+import { headline } from "../src/protocol/problemLine.ts"
 import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"
 import { RunsPlot, useStats } from "./History.tsx"
@@ -8,35 +9,21 @@ import { Card, Heading } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
 import { AllWorkflows } from "./Workflows.tsx"
 
-const workflowOf = ({ collection }: Problem, { workflows }: Status) =>
-  workflows.find(({ queue }) => queue.name === collection)
+const executionStates: Readonly<Record<string, ExecutionState>> = { active: "running", waiting: "ready" }
 
-const executionStates: Partial<Record<Problem["kind"], ExecutionState>> = {
-  failedExecutions: "failed",
-  stalledExecutions: "stalled",
-  neverUndone: "ended",
-  workflowDefects: "ended",
-  lostWorker: "running",
-  longJob: "running"
-}
-
-const linkOf = (problem: Problem, status: Status): string => {
-  const [{ collection, kind }, { queues, user }] = [problem, status]
-  if (workflowOf(problem, status))
-    return link("workflows", { queue: collection, state: executionStates[kind] ?? "ready" })
-  if (kind === "hotKey") return link("conflicts", { key: problem.key })
-  if (kind === "longLock") return link("locks")
-  if (kind === "clock") return link("clients")
-  if (kind === "store" || kind === "refusals") return link(user === undefined ? "load" : "overview")
-  if (kind === "inbox")
-    return queues.some(({ name }) => name === collection) ? link("jobs", { queue: collection }) : link("overview")
-  if (status.collections.some((each) => each.name === collection && each.kind === "DJobs"))
-    return link("data", { name: collection })
-  if (kind === "deadJobs") return link("jobs", { queue: collection, state: "dead" })
-  if (kind === "failingJobs") return link("jobs", { queue: collection, state: "failing" })
-  if (kind === "lostWorker" || kind === "longJob") return link("jobs", { queue: collection, state: "active" })
-  if (kind === "lateJobs" || kind === "pausedQueue") return link("jobs", { queue: collection, state: "waiting" })
-  return link("data", { name: collection, part: kind === "deadLetters" ? "dead" : undefined })
+const linkOf = ({ collection, list, name, subject }: Problem, { collections, queues, user }: Status): string => {
+  if (subject === "workflow")
+    return link("workflows", { queue: collection, state: list && (executionStates[list] ?? list) })
+  if (subject === "transaction") return link("transactions", { name, span: "week" })
+  if (subject === "key") return link("conflicts", { key: name })
+  if (subject === "lock") return link("locks")
+  if (subject === "space") return link("tuples")
+  if (subject === "process") return link("clients")
+  if (subject === "store") return link(user === undefined ? "load" : "overview")
+  if (queues.some((queue) => queue.name === collection))
+    return link("jobs", { queue: collection, state: list, name: subject === "job" ? name : undefined })
+  if (!collections.some((each) => each.name === collection)) return link("overview")
+  return link("data", { name: collection, part: subject === "queue" ? list : undefined })
 }
 
 const Problems = ({ status }: { readonly status: Status }) => {
@@ -51,20 +38,17 @@ const Problems = ({ status }: { readonly status: Status }) => {
       </h2>
       {problems.length === 0 && (
         <p class="muted">
-          No job is dead, failing or late, no subscriber is behind, no lock is stuck, and the store answers.
+          Nothing fails, nothing is overdue, and the store answers.
           {status.user !== undefined && " This covers only what you may read."}
         </p>
       )}
       {problems.map((problem, i) => (
         <a key={i} href={linkOf(problem, status)}>
           <span class={problem.level === "error" ? "dot bad" : "dot warn"} role="img" aria-label={problem.level} />
-          <strong>
-            {problem.collection !== undefined &&
-              problem.key === undefined &&
-              `${workflowOf(problem, status)?.name ?? problem.collection}: `}
-            {problem.message}
-          </strong>
-          <span class="muted">{problem.detail}</span>
+          <div>
+            {problem.cause !== undefined && <code>{problem.cause}</code>}
+            <strong>{headline(problem)}</strong> <span class="muted">{problem.detail}</span>
+          </div>
         </a>
       ))}
     </section>

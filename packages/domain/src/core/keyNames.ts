@@ -91,6 +91,15 @@ export const keyInWords = (formatted: string, kinds: ReadonlyMap<string, string>
   return `${name}: ${kind === "DJobs" ? inJobs(rest) : inOthers(kind, rest)}`
 }
 
+/** A key of a collection as `format` writes it into the message of an error. */
+const keyPattern = /\(("(?:[^"\\]|\\.)*"), (?:true|false|null)(?:"(?:[^"\\]|\\.)*"|[^"()])*\)/g
+
+/** Puts the keys in a message into the user's words. */
+export const withKeysInWords = (message: string, kinds: ReadonlyMap<string, string>): string =>
+  message.replace(keyPattern, (key, name: string) =>
+    kinds.has(plain(name)) ? JSON.stringify(keyInWords(key, kinds)) : key
+  )
+
 const counter =
   "If it holds a sum or a count, keep that in a `DCounter` or in a total of the map, because additions don't conflict."
 

@@ -210,7 +210,11 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
-      review: (id, waitedMillis) => Effect.map(leases.use(id, (job) => this.#review(job, waitedMillis)), Option.getOrNull),
+      review: (id, waitedMillis) =>
+        Effect.map(
+          leases.use(id, (job) => this.#review(job, waitedMillis)),
+          Option.getOrNull
+        ),
       declare: (...args) => base.operation("declareSchedules", (tx) => declareSchedules(this.#queue, tx, ...args)),
       bulkStep: (action, criteria, ...rest) => bulkStep(this.#queue, action, { criteria, where: undefined }, ...rest),
       use: (id, step) =>
@@ -518,7 +522,13 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
 
   readonly batchWorker: JobTypes.DJobs<A, B, any, any, any>["batchWorker"] = (handler, options) =>
     Effect.flatMap(Batches.make(this.#observer, handler, options), (batches) => {
-      const inBatch = (job: ActiveJob<A>) => () => batches.run(job.value, this.#runOf(job), (millis) => patiently(this.#base.store, this.#review(job, millis)), job.timeoutMillis)
+      const inBatch = (job: ActiveJob<A>) => () =>
+        batches.run(
+          job.value,
+          this.#runOf(job),
+          (millis) => patiently(this.#base.store, this.#review(job, millis)),
+          job.timeoutMillis
+        )
       const run = (job: ActiveJob<A>) =>
         this.#cancels.run(job, () => this.#observer.observe(observedOf(job), inBatch(job), () => job.isPostponed))
       // A worker has one round in flight. With two workers, the store commits one batch while this process runs another.

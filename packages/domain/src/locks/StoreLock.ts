@@ -39,6 +39,9 @@ import * as Lock from "./LockTree.ts"
 import { Store } from "../transaction/Store.ts"
 import * as StoreError from "../backend/StoreError.ts"
 import { patiently } from "../transaction/run/patiently.ts"
+import { decode } from "../core/keys/KeyDecode.ts"
+import { lockName } from "../core/reports/Stats.ts"
+import { countedLock } from "./internal/countedLock.ts"
 
 export interface Options<P, Id = Store> {
   /** Store of the tree. Use the store of the data that the locks protect. Default: `Store`. */
@@ -153,15 +156,19 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         (nodes) => this.acquireIfFree(wanted(nodes), { ...options, restore, ifFree: true }),
         () => known?.nodes
       )
+    let name: string | undefined
+    const nameOf = () => (name ??= known && lockName(this.name, decode(known.nodes.at(-1)!.node)))
     return {
-      withLock: (self) =>
-        Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
-      withLockIfFree: (self) =>
-        Effect.uninterruptibleMask((restore) =>
-          Effect.flatMap(takeIfFree(restore), (held) =>
-            held === undefined ? Effect.succeedNone : Effect.asSome(held.run(self, restore))
+      ...countedLock(this.store, nameOf, {
+        withLock: (self) =>
+          Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
+        withLockIfFree: (self) =>
+          Effect.uninterruptibleMask((restore) =>
+            Effect.flatMap(takeIfFree(restore), (held) =>
+              held === undefined ? Effect.succeedNone : Effect.asSome(held.run(self, restore))
+            )
           )
-        ),
+      }),
       scoped: Effect.map(
         holdInScope(take, (held) => held.release),
         (held): Lock.Held<P, Id> => {

@@ -61,6 +61,11 @@ const load = Effect.fnUntraced(function* (
   const [stored, arrivals, isInterrupted] = yield* Tx.transact(Effect.all(reads, together))
   const journal = new Journal()
   for (const [[, , kind, name], entry] of stored) journal.learn(kind, name, entry)
+  if (stored.length > 0 && (arrivals.length > 0 || wait !== undefined)) {
+    const tally = (yield* Store).engine.reporter?.tally("signal", job.queue)
+    tally?.call()
+    tally?.time(millis - stored.reduce((latest, [, { at }]) => Math.max(latest, at), 0))
+  }
   const halt = journal.get("halt")?.value
   // An interrupted execution must take the same path as before, to collect the same compensations.
   if (halt !== undefined && (halt.isInCompensation || !(isInterrupted || journal.has("interrupt"))))

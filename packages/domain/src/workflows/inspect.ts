@@ -1,7 +1,7 @@
 /** Shows workflows and their executions to tools for operators, which have no code and no Schema of a workflow. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { shorten } from "../collections/queue/leases/describeCause.ts"
+import { innermostOf } from "../transaction/reports/faults.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { type Ref, unnamedDebts } from "./entries.ts"
@@ -94,17 +94,17 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
   return { counts, firstFailed, worstStall: stalled.sort((a, b) => b.attempts - a.attempts).at(0) }
 })
 
-/** How many of the latest executions are searched for defects, and for how many milliseconds after their end. */
+/** How many of the latest executions are searched for defects, and for how many milliseconds before the last one. */
 const [maxLatest, defectMillis] = [200, 3_600_000]
 
-/** Counts the defects among the executions that have just ended, and describes the latest. `undefined` if there is none. */
+/** Counts the defects among the executions that have ended last, and describes the latest. `undefined` if there is none. */
 export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: Found) {
-  const range = { from: [tag, (yield* now) - defectMillis, ""], until: [tag, Number.MAX_VALUE, ""] } as const
-  const latest = yield* executions.ended.entries({ ...range, reverse: true, limit: maxLatest })
+  const all = yield* executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
+  const latest = all.filter(([[, endedMillis]]) => endedMillis >= all[0]![0][1] - defectMillis)
   const ids = latest.flatMap(([[, , id], ending]) => (ending === "defect" ? [id] : []))
   const result = ids[0] === undefined ? Option.none() : yield* executions.results.get([tag, ids[0]])
   if (Option.isNone(result)) return undefined
-  const last = shorten(JSON.stringify(resultOf(result.value.value).value), 300)
+  const last = innermostOf(resultOf(result.value.value).value)
   return { count: ids.length, among: latest.length, id: ids[0]!, last }
 })
 
@@ -126,6 +126,10 @@ export const neverUndone = ({ executions, tag }: Found) =>
 
 const waitsOf = (job: Job | undefined): ReadonlyArray<string> =>
   job?.state === "delayed" && job.failure === undefined ? (Option.getOrUndefined(job.value)?.waitsFor ?? []) : []
+
+/** Returns what a suspended execution waits for. */
+export const waitsFor = ({ executions, tag }: Found, id: string) =>
+  Effect.map(executions.queue(tag).get(id), (job) => waitsOf(Option.getOrUndefined(job)).map(awaited))
 
 /** An error of the engine first names its execution and its state. In a list, that would push the cause out of sight. */
 const preamble = /^\w+: Execution \S+ of workflow ".*?" (has failed, and waits [^.]*\. |has stalled, because |has )?/

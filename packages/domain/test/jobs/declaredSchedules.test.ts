@@ -20,7 +20,9 @@ const deployment = Effect.gen(function* () {
   /** Starts a process, and returns the effect that stops it. */
   const start = Effect.fnUntraced(function* (version: keyof typeof versions) {
     const set = versions[version].map((id) => ({ id, times: "1 day" as const, value: Number(version[1]) }))
-    const run = Effect.flatMap(open, ({ run }) => run(Effect.andThen(jobs.declareSchedules(set, { name: "shop" }), Effect.never)))
+    const run = Effect.flatMap(open, ({ run }) =>
+      run(Effect.andThen(jobs.declareSchedules(set, { name: "shop" }), Effect.never))
+    )
     const fiber = yield* Effect.forkScoped(Effect.scoped(run))
     yield* Effect.sleep(100)
     return Fiber.interrupt(fiber)

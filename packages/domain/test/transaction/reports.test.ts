@@ -280,14 +280,14 @@ describe("the history", () => {
           tally.conflict([encode(["stock", true, "apples"])])
         }
       })
-      // Eight days, and reports only as often as it takes to fill each step that is left at the end.
-      const rounds = { week: 168, day: 138, hour: 50, minutes: 60 }
+      // Fifteen days, and reports only as often as it takes to fill each step that is left at the end.
+      const rounds = { days: 7, week: 168, day: 138, hour: 50, minutes: 60 }
       for (const span of Cells.allSpans.toReversed())
         for (let i = 0; i < rounds[span]; i++)
           yield* Effect.andThen(work, TestClock.adjust(Cells.spans[span].stepMillis))
       yield* rollUp(engine)
       const cells = server.sync!.range({ start: shared.reports, end: prefixEnd(shared.reports) })
-      assert.isAtMost(cells.length, 437)
+      assert.isAtMost(cells.length, 452)
       assert.isAtMost(
         cells.reduce((sum, { cell, key }) => sum + key.length + cell.value.size, 0),
         20e6

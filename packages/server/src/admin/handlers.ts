@@ -28,7 +28,7 @@ import { editEntry, entryOf } from "./maps.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames, spaces } from "./processes.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
-import { check, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
+import { collectionOf, makeInsight, statusOf, subscriptionsOf } from "./status.ts"
 import { mayRead, mayWrite, ofKind, open, type Read, type Viewer } from "./Viewer.ts"
 import { executionDetail, pageOf, shortened } from "./workflows.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
@@ -68,8 +68,8 @@ const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
 
 const collectionsOf = Effect.fnUntraced(function* (viewer: Viewer, names: ReadonlyArray<string>) {
   const entries = yield* openAll(names.slice(0, pageRows).filter((name) => mayRead(viewer, name)))
-  const findings = yield* Effect.forEach(entries, (entry) => check(viewer, entry, undefined), { concurrency: 16 })
-  return findings.flatMap(({ collection }) => collection ?? [])
+  const found = yield* Effect.forEach(entries, (entry) => collectionOf(viewer, entry), { concurrency: 16 })
+  return found.flatMap((collection) => collection ?? [])
 })
 
 const hiddenProblem = "The store has a problem. An administrator can see what it is"

@@ -31,8 +31,8 @@ export const problemGauges = Effect.gen(function* () {
   return Effect.gen(function* () {
     const status = yield* cached
     // The port needs no token, and a message may quote stored data. So the labels say only where to look.
-    for (const { collection = "", kind, level } of status?.problems ?? []) {
-      const labels = { kind, level, collection: offered?.has(collection) === false ? "" : collection }
+    for (const { collection = "", kind, level, subject } of status?.problems ?? []) {
+      const labels = { kind, subject, level, collection: offered?.has(collection) === false ? "" : collection }
       yield* Metric.modify(Metric.withAttributes(problems, labels), 1)
     }
     yield* Metric.update(isMeasured, status === undefined ? 0 : 1)

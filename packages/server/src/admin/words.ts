@@ -7,5 +7,8 @@ export const some = (count: number, noun: string) => `${count.toLocaleString("en
 /** `1h 5m`. */
 export const minutes = (millis: number) => Duration.format(Duration.minutes(Math.floor(millis / 60_000)))
 
-/** `20ms`, `1s 500ms`. */
-export const roughly = (millis: number) => Duration.format(Duration.millis(Math.ceil(Number(millis.toPrecision(2)))))
+/** `20ms`, `1s 500ms`, `1h 5m`. */
+export const roughly = (millis: number) =>
+  millis >= 60_000
+    ? minutes(millis + 30_000)
+    : Duration.format(Duration.millis(Math.ceil(Number(millis.toPrecision(2)))))

@@ -160,7 +160,7 @@ export class Access {
     const isOwn = ({ kind, lost, name }: Stats.Stats) =>
       lost.every(([key]) => this.mayRead(key)) &&
       kind !== "refusal" &&
-      (kind !== "queue" || name === Stats.otherNames || isOwnQueue(name))
+      (!Stats.isOfCollection(kind) || name === Stats.otherNames || isOwnQueue(name))
     return report?.stats.every(isOwn) === true
   }
 

@@ -13,7 +13,7 @@ import * as Schema from "effect/Schema"
 import * as CliError from "effect/cli/CliError"
 import type * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { fileFromText, MayCreate } from "@weft/backends/internal"
+import { fileFromText, LogsSettings, MayCreate } from "@weft/backends/internal"
 import * as Backends from "@weft/backends/Backends"
 import type * as FileBackend from "@weft/backends/FileBackend"
 import { FileMode, splitAddress } from "@weft/backends/Settings"
@@ -140,7 +140,7 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(
     )
   const backend = isServer
     ? RemoteStore.layer({ ...connection, timeout })
-    : Layer.provide(Backends.layer(store), Layer.succeed(MayCreate, create))
+    : Layer.provide(Backends.layer(store), [Layer.succeed(MayCreate, create), Layer.succeed(LogsSettings, false)])
   const waiting = yield* Effect.forkChild(announceWait(store))
   // A command that only reads must not write a report.
   const opened = Layer.tap(Store.layer(backend, { reportMillis: 0 }), () => Fiber.interrupt(waiting))

@@ -17,6 +17,7 @@ import * as Processes from "../admin/processes.ts"
 import { statusOf } from "../admin/status.ts"
 import { administrator } from "../admin/Viewer.ts"
 import * as Members from "../Members.ts"
+import { problemLine } from "../protocol/problemLine.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { readable } from "./collections.ts"
 import {
@@ -33,7 +34,7 @@ import {
   target
 } from "./common.ts"
 import { json, limit, printPage } from "./flags.ts"
-import { printRows } from "./output.ts"
+import { printLine } from "./output.ts"
 
 /** On the machine of a server, this may name the store that it serves. */
 const serverInEnvironment = Config.map(Config.String("WEFT_STORE"), (store) =>
@@ -119,13 +120,14 @@ export const problems = Command.make(
     const { found, isEmpty } = yield* onStore(options, read)
     if (found.length === 0)
       return yield* Console.error(isEmpty ? `The store has no collections. ${checkAddress}` : "Nothing is wrong.")
-    const rows = found.map(({ collection, detail, level, message }) => ({ level, collection, message, detail }))
-    yield* printRows(json, json ? found : rows)
+    // A table would cut the lines to the terminal, and a long cause would hide what has failed.
+    for (const problem of found)
+      yield* printLine(json, json ? problem : `${problem.level.padEnd(9)}${problemLine(problem)}`)
     if (found.some(({ level }) => level === "error")) return yield* new HasProblems()
   }, showStoreError)
 ).pipe(
   Command.withDescription(
-    "Prints what is wrong with jobs, workflows, subscribers, locks, keys, clocks and servers. Exit code 3 for errors"
+    "Prints what fails or is overdue: transactions, jobs, workflows, queues, locks and more. Exit code 3 for errors"
   )
 )
 

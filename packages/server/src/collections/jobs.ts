@@ -239,7 +239,10 @@ const timed =
     withTimeLimit(withoutPromise("handler", handler(value, run)), id, timeoutMillis)
 
 const inBatch =
-  <A, B, C>(batches: Batches<A, C, RemoteRun<B, any>>, send: Stub<JobsTable<A, B>>["send"]): LeaseHandler<A, B, C, unknown, never> =>
+  <A, B, C>(
+    batches: Batches<A, C, RemoteRun<B, any>>,
+    send: Stub<JobsTable<A, B>>["send"]
+  ): LeaseHandler<A, B, C, unknown, never> =>
   ({ call, id, item }, run) =>
     batches.run(item.value, run, (waitedMillis) => call(send("review", { id, waitedMillis }), null), item.timeoutMillis)
 
@@ -265,10 +268,7 @@ const workersOf = <A, B>(
     outsideRemoteLocks(session.run(send("cancellations", { seen })))
   )
   const withRun =
-    <C, E, R>(
-      handler: LeaseHandler<A, B, C, E, R>,
-      lease: Lease<Taken<A>, B>
-    ) =>
+    <C, E, R>(handler: LeaseHandler<A, B, C, E, R>, lease: Lease<Taken<A>, B>) =>
     () => {
       const { call, id, item, session } = lease
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
@@ -292,10 +292,7 @@ const workersOf = <A, B>(
         })
       return observer.observe(item, handled, () => item.isPostponed === true)
     }
-  const work = <R>(
-    handler: LeaseHandler<A, B, B, unknown, R>,
-    options?: WorkerOptions
-  ) =>
+  const work = <R>(handler: LeaseHandler<A, B, B, unknown, R>, options?: WorkerOptions) =>
     runWorker({
       label,
       options,

@@ -15,35 +15,35 @@ export const maxRows = 200
 // What is wrong ------------------------------------------------------------------------------------------------------
 
 export const Problem = Struct({
-  kind: Literals([
-    "store",
-    "unreadable",
-    "deadJobs",
-    "failingJobs",
-    "lateJobs",
-    "lostWorker",
+  /** `paused`: its work waits because somebody wants that. */
+  kind: Literals(["failing", "overdue", "paused"]),
+  /** Functions and queries are transactions. `inbox`: jobs from SQL. */
+  subject: Literals([
+    "transaction",
+    "job",
+    "schedule",
+    "workflow",
+    "queue",
+    "subscription",
+    "space",
+    "lock",
+    "key",
     "inbox",
-    "pausedQueue",
-    "stalledExecutions",
-    "unsettledExecutions",
-    "neverUndone",
-    "workflowDefects",
-    "failedExecutions",
-    "deadLetters",
-    "lateSubscription",
-    "longJob",
-    "longLock",
-    "hotKey",
-    "refusals",
-    "clock"
+    "collection",
+    "process",
+    "store"
   ]),
   /** `warning`: it may be intended, or pass by itself. */
   level: Literals(["error", "warning"]),
   collection: optional(Text),
-  /** Only of a hot key: the key in words. */
-  key: optional(Text),
+  /** Of the transaction, jobs, schedule, subscription, tuples or lock. A key is in the user's words. */
+  name: optional(Text),
+  /** The list in which the jobs, executions or items are, such as `dead`. */
+  list: optional(Text),
+  /** The innermost cause of the latest failure. A line begins with it. */
+  cause: optional(Text),
   message: Text,
-  /** The latest error, or what to do. */
+  /** The process, the outer errors, or what to do. */
   detail: optional(Text)
 })
 export type Problem = typeof Problem.Type

@@ -183,6 +183,7 @@ const StoreCapabilities = wire<Omit<Capabilities, "clock"> & { readonly protocol
     reads: Schema.optional(Schema.Literals(["latest", "local"])),
     maxQueueMillis: Schema.optional(Schema.Number),
     identity: Schema.optional(Schema.String),
+    warning: Schema.optional(Schema.String),
     hasInbox: Schema.optional(Schema.Boolean),
     user: Schema.optional(Schema.String)
   })

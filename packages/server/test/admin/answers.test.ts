@@ -52,7 +52,7 @@ describe("what is wrong", () => {
       yield* Effect.all([mails.add("now"), mails.add("later", { delay: "1 day" }), news.publish("hello")])
       assert.deepStrictEqual(yield* problems, [])
       yield* TestClock.adjust("2 minutes")
-      assert.deepStrictEqual(yield* problems, ["error: jobs are 2m late", 'warning: subscriber "archive" is 2m behind'])
+      assert.deepStrictEqual(yield* problems, ["error: jobs are 2m late", "warning: is 2m behind"])
       yield* Effect.all([addDead("m1"), mails.pause, reader.process(() => Effect.void)])
       assert.deepStrictEqual(yield* problems, ["error: 1 dead job", "warning: paused, with 1 job waiting"])
     }).pipe(Effect.provide(Store.layerMemory))
@@ -72,7 +72,7 @@ describe("what is wrong", () => {
       yield* Effect.andThen(mails.add("hello", { id: "m2" }), failOne)
       const status = yield* statusOf(administrator, yield* Catalog.list, [], awaitWorkers)
       const message = "2 jobs keep failing, up to 5 times so far"
-      assert.deepInclude(status.problems[0], { level: "error", collection: "mails", message, detail: "mailbox full" })
+      assert.deepInclude(status.problems[0], { level: "error", collection: "mails", message, cause: "mailbox full" })
       assert.deepStrictEqual([status.queues[0]!.failing, status.queues[0]!.counts.delayed], [2, 302])
       yield* Effect.andThen(mails.retry("m1"), mails.remove("m2"))
       assert.deepStrictEqual(yield* InspectJobs.failing("mails"), { count: 0, worst: undefined })
@@ -128,7 +128,11 @@ describe("what is wrong", () => {
       yield* Effect.andThen(news.subscribe("z"), news.publish("hello"))
       yield* Effect.forEach(Array.range(1, maxRows), (n) => news.subscribe(`a${n}`))
       yield* TestClock.adjust("2 minutes")
-      assert.deepStrictEqual(yield* problemsBy(awaitWorkers), ['warning: subscriber "z" is 2m behind'])
+      const { problems } = yield* statusOf(administrator, yield* Catalog.list, [], awaitWorkers)
+      assert.deepStrictEqual(
+        problems.map(({ message, name }) => `${name} ${message}`),
+        ["z is 2m behind"]
+      )
     }).pipe(Effect.provide(Store.layerMemory))
   )
 

@@ -44,7 +44,10 @@ it("the command line says what is wrong, finds entries, and names the process of
             ...printed.split("\n").flatMap((line) => (line ? [JSON.parse(line)] : []))
           ]
         )
-      expect((yield* weft("root", "problems")).slice(0, 2)).toMatchObject([3, { kind: "deadJobs", detail: "full" }])
+      expect((yield* weft("root", "problems")).slice(0, 2)).toMatchObject([
+        3,
+        { kind: "failing", list: "dead", cause: "full" }
+      ])
       expect(yield* weft("reader", "problems")).not.toContainEqual(expect.objectContaining({ collection: "mails" }))
       expect(yield* weft("root", "job", "queues")).toMatchObject([0, { name: "mails", dead: 1, paused: false }])
       expect(yield* weft("reader", "find", "people", "ada@")).toMatchObject([0, { key: 7 }])

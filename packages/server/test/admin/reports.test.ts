@@ -22,6 +22,7 @@ import { rights } from "../../src/auth/Rights.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { serve } from "../support/served.ts"
 import { client, served } from "./servedPage.ts"
+import { problemLine } from "../../src/protocol/problemLine.ts"
 
 const mails = DJobs.make("mails", { value: Schema.Int, retry: Schedule.forever })
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
@@ -38,7 +39,7 @@ const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
 
 const problemsFor = (viewer: Viewer) =>
   Effect.flatMap(Catalog.list, (entries) => statusOf(viewer, entries, [], noneLost)).pipe(
-    Effect.map(({ problems }) => problems.map(({ detail, message }) => `${message}: ${detail}`))
+    Effect.map(({ problems }) => problems.map((each) => problemLine(each).replace(/ · Last in .*/, "")))
   )
 
 const problems = problemsFor(administrator)
@@ -62,7 +63,7 @@ it.effect("a key that most attempts lose on is a problem, with its transactions,
     yield* Effect.replicateEffect(Effect.all([losing(1, "restock"), losing(0, "restock"), losing(1)]), 60)
     assert.deepStrictEqual(yield* afterReport, [])
     yield* Effect.replicateEffect(losing(2, "buy"), 40)
-    assert.deepStrictEqual(yield* afterReport, ['most attempts lose on "stock: apples": buy loses 67 %'])
+    assert.deepStrictEqual(yield* afterReport, ['key "stock: apples": most attempts lose a conflict · buy loses 67 %'])
     assert.deepStrictEqual(yield* problemsFor(stranger), [])
     yield* TestClock.adjust("5 minutes")
     assert.deepStrictEqual(yield* problems, [])
@@ -84,7 +85,7 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
     for (let minute = 0; minute < 3; minute++)
       yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 minute"))
     yield* run(Effect.fail({ _tag: "Declined" }))
-    assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
+    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · mails: the last 40 runs have failed'])
     yield* Effect.andThen(add, run(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
     const [row] = statsOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
@@ -98,7 +99,7 @@ it.effect("jobs that fail slowly are a problem, although no report has ten runs"
     const timeOut = Effect.andThen(run(Effect.fail({ _tag: "Timeout" })), afterReport)
     yield* mails.addMany([{ value: 1 }, { value: 2 }])
     assert.deepStrictEqual((yield* Effect.replicateEffect(timeOut, 9)).flat(), [])
-    assert.deepStrictEqual(yield* timeOut, ["100 % of the runs fail: Timeout"])
+    assert.deepStrictEqual(yield* timeOut, ['{"_tag":"Timeout"} · mails: the last 10 runs have failed'])
     assert.deepStrictEqual(yield* Effect.andThen(run(Effect.void), afterReport), [])
   }).pipe(Effect.provide(onMemory()))
 )
@@ -109,7 +110,7 @@ it.effect("runs that fail are a problem also if only the application knows the S
     const sums = DJobs.make("sums", { value: own, retry: Schedule.forever })
     yield* sums.add(1)
     yield* Effect.replicateEffect(Effect.ignore(sums.process(() => Effect.fail({ _tag: "Declined" }))), 10)
-    assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
+    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · sums: the last 10 runs have failed'])
     const { collections, queues } = yield* statusOf(administrator, yield* Catalog.list, [], noneLost)
     assert.deepStrictEqual([collections.length, queues.length], [1, 0])
   }).pipe(Effect.provide(onMemory()))
@@ -142,10 +143,7 @@ it.effect("a job that runs far longer than its kind is a problem, but not one wh
     yield* TestClock.adjust("2 minutes")
     assert.deepStrictEqual(yield* problems, [])
     yield* TestClock.adjust("3 minutes")
-    assert.match(
-      (yield* problems).join(),
-      /^job "m\d+" has run for 5m: 99 % of the runs of the last day took at most 2\ds/
-    )
+    assert.match((yield* problems).join(), /^mails: job "m\d+" has run for 5m · In .* Others took at most 2\ds/)
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
@@ -156,10 +154,7 @@ it.effect("a lock is a problem if others have waited for a minute, for those who
     yield* Effect.forkScoped(Lock.read("/reports/2026").withLock(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
     yield* TestClock.adjust("1 minute")
-    assert.match(
-      (yield* problems).join(),
-      /^The lock "reports\/2026" has kept 1 request waiting for up to 1m: archiver/
-    )
+    assert.match((yield* problems).join(), /^lock "reports\/2026": has kept 1 request waiting for up to 1m · archiver/)
     assert.deepStrictEqual(yield* problemsFor(stranger), [])
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
@@ -170,7 +165,7 @@ it.effect("the problem of a lock names a holder that keeps the request waiting",
     yield* Effect.provideService(Lock.write("/reports/2026").scoped, Sessions.Owner, "writer")
     yield* Effect.forkScoped(Lock.read("/reports").withLock(Effect.void))
     yield* Effect.andThen(afterReport, TestClock.adjust("1 minute"))
-    assert.match((yield* problems).join(), /^The lock "reports" has kept 1 request waiting for up to 1m: writer/)
+    assert.match((yield* problems).join(), /^lock "reports": has kept 1 request waiting for up to 1m · writer/)
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
@@ -182,7 +177,7 @@ it.live("a process whose clock is off is a problem", () =>
       Effect.provide(reporting({ ...backend, capabilities: { ...backend.capabilities, clock } })),
       Effect.provideService(Sessions.Owner, "billing 3")
     )
-    assert.match((yield* problems).join(), /^The clock of process "billing 3" is [\dms ]+ ahead of the store's/)
+    assert.match((yield* problems).join(), /^process "billing 3": its clock is [\dms ]+ ahead of the store's/)
   }).pipe(Effect.provide(onMemory()))
 )
 
@@ -232,6 +227,7 @@ it("a user reports only under its own name, and only of its own queues and keys"
   const forbidden: typeof allowed = [
     { kind: "queue", name: "stock" },
     { lost: [[encode(["pay", true]), 1]] },
+    { kind: "handler", name: "stock" },
     { kind: "refusal" }
   ]
   for (const stats of allowed)

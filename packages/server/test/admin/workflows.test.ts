@@ -73,13 +73,13 @@ it("the command line lists executions by state, and shows their steps and why th
       expect(yield* json("problems")).toMatchObject([
         3,
         {
-          kind: "failedExecutions",
+          list: "failed",
           level: "error",
           collection: queue,
           message: "1 failed execution",
-          detail: declined
+          cause: "The card of declined was declined"
         },
-        { kind: "stalledExecutions", level: "warning", message: "1 stalled execution", detail: outage }
+        { list: "stalled", level: "warning", message: "1 stalled execution", cause: outage }
       ])
       expect((yield* text("workflow show Order declined")).printed).toMatch(
         /state +failed\n.*step +reserve +success\n.*charge +failure +The card.*charge \(attempt 2\) +failure.*The last run has failed/s
@@ -173,14 +173,14 @@ it("a refund that fails is a problem until it is resumed, and then the defect th
       const { backend, json } = yield* onFile
       const { bank, call } = yield* openShop(backend, {})
       yield* call(Effect.andThen(Return.execute({ order: "A17" }, { discard: true }), reaches("A17", "failed", Return)))
-      const detail = 'A compensation is not done. The step "refund" has failed, caused by The bank is closed'
-      expect(yield* json("problems")).toMatchObject([3, { kind: "failedExecutions", level: "error", detail }])
+      const detail = 'A compensation is not done. The step "refund" has failed'
+      expect(yield* json("problems")).toMatchObject([3, { list: "failed", level: "error", cause: "The bank is closed", detail }])
       bank.isMended = true
       expect(yield* json("workflow resume Return --failed")).toEqual([0, 1])
       yield* call(reaches("A17", "ended", Return))
       expect(yield* json("workflow list Return --state ended")).toMatchObject([0, { outcome: "defect" }])
       expect((yield* json("problems")).slice(1)).toMatchObject([
-        { message: "1 execution of the last 1 ended with a defect", detail: expect.stringContaining("no label") }
+        { message: "1 execution of the last 1 ended with a defect", cause: expect.stringContaining("no label") }
       ])
     })
   ))

@@ -106,7 +106,8 @@ it("a client sets and lists schedules", () =>
         const times = { times: 3_600_000, nextMillis: start, endMillis: end }
         expect(a).toMatchObject({ id: "a", value: Option.some(1), overlap: "allow", ...times })
         expect(Cron.isCron(b?.times) && Cron.equals(b.times, cron)).toBe(true)
-        for (const id of ["old", "new", "old"]) yield* jobs.declareSchedules([{ id, times: cron, value: 3 }], { name: "shop" })
+        for (const id of ["old", "new", "old"])
+          yield* jobs.declareSchedules([{ id, times: cron, value: 3 }], { name: "shop" })
         expect((yield* jobs.schedules()).map(({ id }) => id)).toEqual(["a", "b", "new"])
         yield* jobs.retry("new")
         const time = yield* jobs.process((_, { scheduledMillis }) => Effect.succeed(BigInt(scheduledMillis!)))

@@ -70,7 +70,7 @@ it("shows the depth and the age of every job queue of its store, although no wor
       expect(text).toContain('weft_job_oldest_age_millis{queue="mails"} ')
       expect(text).toContain("weft_jobs_measured 1")
       expect(text.match(/^weft_problems.*/gm)).toEqual([
-        'weft_problems{kind="deadJobs",level="error",collection="mails"} 1',
+        'weft_problems{kind="failing",subject="job",level="error",collection="mails"} 1',
         "weft_problems_measured 1"
       ])
     })

@@ -12,7 +12,15 @@ import {
   ShardedCapacity,
   type TxView
 } from "@weft/domain/extension"
-import { buildingValue, entryValue, newerReads, requeueTuple, readyValue, tryRead } from "@weft/domain/internal"
+import {
+  buildingValue,
+  entryValue,
+  newerReads,
+  requeueTuple,
+  readyValue,
+  tryRead,
+  reporterOf
+} from "@weft/domain/internal"
 import { deliveriesOf, withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import * as SessionCells from "@weft/domain/core/sessions/SessionCells"
@@ -34,6 +42,7 @@ import {
   ticketsBelow,
   toValue
 } from "./TakerTickets.ts"
+import { tupleName } from "@weft/domain/core/reports/Stats"
 
 /** What a read does with expired tuples. It never returns them. */
 type ForExpired = "skipExpired" | "removeExpired"
@@ -149,6 +158,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return () => {
       if (this.#capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.#capacity.max)
       const classes = this.#registry.classesOf(tx, tuple)
+      reporterOf(tx)?.part("offer", this.base.name, tupleName(tuple)).call()
       const index = tx.nextIndex()
       tx.append(this.keys.tuples, index, "", value)
       for (const each of classes) tx.append(this.keys.entries + each, index, "", entryValue)
@@ -247,6 +257,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   #takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks, by: RequeuedBy): Taken<T> {
     const { index, masks } = this.#remove(tx, found, indexed, by)
+    reporterOf(tx)?.part("take", this.base.name, tupleName(found.tuple)).call()
     const restore: SessionCells.RequeueTuple = {
       kind: "restore",
       nonce,

@@ -22,13 +22,12 @@ export interface SpaceStatus {
 /** Tuples are counted up to this number, because each is read. */
 export const maxCounted = 1_000
 
+export const keysOf = (name: string): SpaceKeys =>
+  new SpaceKeys({ items: encode([name, true]), index: encode([name, false]), meta: encode([name, null]) })
+
 /** Returns the state of the space called `name`. An unknown name gives an empty one. */
 export const get = (name: string): Effect.Effect<SpaceStatus, StoreError, Store> => {
-  const keys = new SpaceKeys({
-    items: encode([name, true]),
-    index: encode([name, false]),
-    meta: encode([name, null])
-  })
+  const keys = keysOf(name)
   return Operation.make(Store, `${name}.status`, (tx) => ({
     tuples: tx.range({ start: keys.tuples, end: prefixEnd(keys.tuples), limit: maxCounted }).length,
     takers: ticketsBelow(tx, keys.tickets).map(({ record, stamp }) => ({ takes: true, stamp, template: record.shown }))

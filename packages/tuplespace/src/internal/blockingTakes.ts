@@ -16,7 +16,7 @@ import {
   versionedOf,
   type TxView
 } from "@weft/domain/extension"
-import { isInTransaction, patiently, wasCommitted, withoutYield } from "@weft/domain/internal"
+import { isInTransaction, patiently, wasCommitted, withoutYield, countLease } from "@weft/domain/internal"
 import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
@@ -273,12 +273,13 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
       const receivedTuple = yield* cells.base.operation("lease", (tx) => cells.receivedTuple(tx, cleanupKey))
       if (receivedTuple === undefined || receivedTuple === "gone") return yield* restore(takeLeased(context))
       const shape = yield* cells.base.store
+      const countDone = yield* countLease(cells.base)
       const done = Effect.flatMap(
         patiently(
           cells.base.store,
           cells.base.operation("done", (tx) => cells.settle(tx, cleanupKey, "done") === "deleteTuple")
         ),
-        (isHeld) => (isHeld ? Effect.void : Effect.fail(leaseLost(context)))
+        (isHeld) => (isHeld ? countDone : Effect.fail(leaseLost(context)))
       )
       return {
         tuple: receivedTuple.tuple,

@@ -45,6 +45,7 @@ const record = {
   firstFailed: optionalMillis,
   crashes: optionalCount,
   interruptions: optionalCount,
+  postponements: optionalCount,
   failure: Schema.optionalKey(Schema.String),
   logged: optionalCount,
   retried: optionalMillis,

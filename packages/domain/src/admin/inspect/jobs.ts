@@ -1,7 +1,7 @@
 /** Finds the jobs of a queue that are in trouble. It reads no value, so it needs no Schema. */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { successor } from "../../core/keys/Key.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decode } from "../../core/keys/KeyDecode.ts"
 import { toCounter } from "../../core/values/Value.ts"
@@ -11,6 +11,10 @@ import { JobCells } from "../../jobs/stored/JobCells.ts"
 import { keysAfter } from "../../jobs/stored/JobKeys.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import { Store } from "../../transaction/Store.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import { jsonOf } from "../../core/values/JsonValue.ts"
+import type { StoredFailure } from "../../jobs/stored/FailureLog.ts"
+import type { JobRecord } from "../../jobs/stored/JobValue.ts"
 
 export interface Failing {
   /** The delayed jobs that have failed. */
@@ -61,25 +65,75 @@ export const summary = (queue: string) => {
   )
 }
 
-/** Returns the last error of a job. */
-export const errorOf = (queue: string, id: string): Effect.Effect<string | undefined, StoreError, Store> =>
-  Operation.make(Store, "inspect.error", (tx) => new JobCells(queue).getJob(tx, id, false)?.record.failure)
+export interface Job {
+  readonly id: string
+  readonly record: JobRecord
+}
 
-/** Returns the last error of the job that has been dead for longest. */
-export const errorOfDead = (queue: string): Effect.Effect<string | undefined, StoreError, Store> =>
-  Operation.make(
-    Store,
-    "inspect.dead",
-    (tx) => new JobCells(queue).listJobs(tx, "dead", { limit: 1 })[0]?.record.failure
-  )
+/** The jobs that problems are found in. Only `active` is complete. */
+export interface Sample {
+  readonly active: ReadonlyArray<Job>
+  /** The job that starts next. */
+  readonly next: Job | undefined
+  /** Those that are due first, and last. */
+  readonly delayed: ReadonlyArray<Job>
+  /** Those with most failures first. */
+  readonly failing: ReadonlyArray<Job>
+  /** The latest first. */
+  readonly dead: ReadonlyArray<Job>
+  readonly schedules: ReadonlyArray<Job>
+  /** The groups that are paused, and have a job that waits. */
+  readonly pausedGroups: ReadonlyArray<string>
+}
 
-/** Returns the active job that has started first. Reads every active job. */
-export const longestRunning = (
-  queue: string
-): Effect.Effect<{ readonly id: string; readonly startedMillis: number } | undefined, StoreError, Store> =>
-  Operation.make(Store, "inspect.running", (tx) => {
+/** Most jobs of each list in a sample, and most slots of groups. */
+const sampled = { jobs: 50, slots: 2_048 }
+
+/** Costs one round trip, and two more for a queue with schedules or failing jobs. */
+export const sample = (queue: string): Effect.Effect<Sample, StoreError, Store> =>
+  Operation.make(Store, "inspect.sample", (tx) => {
     const cells = new JobCells(queue)
-    const runs = tx.peek(keysAfter(cells.lists.active)).map((entry) => cells.jobAt(entry))
-    const [first] = runs.sort((a, b) => a.record.started! - b.record.started!)
-    return first && { id: first.id, startedMillis: first.record.started! }
+    const first = (prefix: Key, limit = sampled.jobs) => ({ ...keysAfter(prefix), limit })
+    const last = (prefix: Key) => ({ ...first(prefix), reverse: true })
+    const ranges = {
+      active: keysAfter(cells.lists.active),
+      waiting: first(cells.lists.waiting, 1),
+      soonest: first(cells.lists.delayed),
+      latest: last(cells.lists.delayed),
+      dead: last(cells.lists.dead),
+      failing: last(cells.failing),
+      schedules: first(cells.schedules),
+      slots: first(cells.groups.slots, sampled.slots)
+    }
+    tx.prefetch([], Object.values(ranges))
+    const jobsIn = (range: Range) => tx.peek(range).map((entry) => cells.jobAt(entry))
+    const idsIn = (range: Range) => tx.peek(range).map(({ key }) => String(decode(key).at(-1)))
+    const indexed = [...idsIn(ranges.failing), ...idsIn(ranges.schedules)]
+    const delayed = new Map([...jobsIn(ranges.soonest), ...jobsIn(ranges.latest)].map((job) => [job.id, job]))
+    // Reads by id join the read set. The jobs that are about to change are among those that were read already.
+    const missing = indexed.filter((id) => !delayed.has(id))
+    JobCells.prefetchJobs(
+      tx,
+      missing.map((id) => [cells, id])
+    )
+    const byId = (id: string) => delayed.get(id) ?? cells.getJob(tx, id, false) ?? []
+    const slots = tx.peek(ranges.slots).map((item) => cells.groups.slotAt(item))
+    const paused = slots.filter(({ heldSince, place }) => heldSince !== undefined && place[0] === "blocked")
+    return {
+      active: jobsIn(ranges.active),
+      next: jobsIn(ranges.waiting)[0],
+      delayed: [...delayed.values()],
+      failing: idsIn(ranges.failing).flatMap(byId),
+      dead: jobsIn(ranges.dead),
+      schedules: idsIn(ranges.schedules).flatMap(byId),
+      pausedGroups: [...new Set(paused.map(({ group }) => group))]
+    }
+  })
+
+/** Returns the name of the process in which a job has last failed. */
+export const failedIn = (queue: string, { id, record }: Job): Effect.Effect<string | undefined, StoreError, Store> =>
+  Operation.make(Store, "inspect.failure", (tx) => {
+    const cell = tx.get(new JobCells(queue).failures.keyOf(id, record.logged ?? 0))
+    // The cast is right, because only `FailureLog` writes these cells.
+    return cell && (jsonOf(cell) as StoredFailure).worker
   })

@@ -18,6 +18,7 @@ import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { LeasedItem, ItemProvider, Unreadable } from "./leases/LeasedHandlers.ts"
 import { messageOf } from "./leases/describeCause.ts"
+import { reporterOf } from "../../transaction/reports/counted.ts"
 
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {
@@ -76,6 +77,7 @@ const startDelivery = <A>(
   tx.add(cells.taken, 1)
   tx.set(cleanup.inFlight, withDeliveries(item.value, deliveries))
   Sessions.addCleanup(tx, session, cleanupKey, cleanup)
+  reporterOf(tx)?.tally("take", base.name).call()
   return {
     delivery: { value: read.success, deliveries, stamp },
     session,

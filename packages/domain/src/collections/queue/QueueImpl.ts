@@ -33,6 +33,7 @@ import { withoutPromise } from "../../transaction/run/promises.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
 import { withOptionalSelection } from "../../backend/selections.ts"
+import { countedHandler, countExit, countLease, reporterOf } from "../../transaction/reports/counted.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -121,6 +122,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       if (reserved > 0) first = encoded.length - reserved
     }
     for (let i = 0; i < reserved; i++) cells.append(tx, encoded[first + i]!, due, priority)
+    // Reports tell the age of items. A sliding queue may be a buffer that nobody takes from, so its items are never late.
+    if (reserved > 0 && this.#strategy !== "sliding") reporterOf(tx)?.tally("offer", this.name).call()
     return first + reserved
   }
 
@@ -186,6 +189,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       newerReads.noteRemoval(tx, item.key)
       this.cells.remove(tx, item)
     }
+    if (taken.length > 0) reporterOf(tx)?.tally("take", this.name).call()
     return taken
   }
 
@@ -213,6 +217,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
           () => []
         ).map(({ item, value }) => {
           cells.remove(tx, item)
+          reporterOf(tx)?.tally("take", this.name).call()
           return { item: { key: cells.availableKey(cells.keySuffix(item.key)), value: item.value }, value }
         }),
       requeue: (taken) =>
@@ -356,7 +361,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   // Acknowledged takes -----------------------------------------------------------------------------------------------
 
   readonly process = <B, E, R2>(handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>) => {
-    const run = ({ delivery }: Deliveries.InFlight<A>) => withoutPromise("handler", handler(delivery.value, delivery))
+    const run = ({ delivery }: Deliveries.InFlight<A>) =>
+      countedHandler(this.base, () => withoutPromise("handler", handler(delivery.value, delivery)))
     return this.#handlers.handle(run, this.#endDelivery)
   }
 
@@ -373,7 +379,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       handlers: this.#handlers,
       referenceOf: ({ cleanupKey }) => cleanupKey,
       heldAt: (tx, slot, session) => Deliveries.inFlightAt(this, tx, slot, session),
-      end: this.#endDelivery
+      end: this.#endDelivery,
+      onEnd: (tx, _, exit) => {
+        const tally = reporterOf(tx)?.tally("handler", this.name)
+        if (tally !== undefined) tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit)) })
+      }
     }))
   }
 
@@ -381,7 +391,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(restore(this.#handlers.take), (held) =>
         Effect.as(
-          Effect.addFinalizer((exit) => Effect.ignore(this.#handlers.end(held, exit, this.#endDelivery))),
+          Effect.andThen(
+            Effect.addFinalizer((exit) => Effect.ignore(this.#handlers.end(held, exit, this.#endDelivery))),
+            countLease(this.base)
+          ),
           held.delivery
         )
       )

@@ -18,10 +18,12 @@ export type Cursor = Key
 export const tagOf = (nowMillis: number, random: number): number =>
   Math.max(0, Math.floor(nowMillis)) * 1024 + Math.floor(random * 1024)
 
+export const millisOfTag = (tag: number): number => Math.floor(tag / 1024)
+
 /** When the message of a cursor was published, by the clock of its publisher. Imported messages don't say. */
 export const publishedMillisOf = (cursor: Cursor): number | undefined => {
   const { tag } = positionOf(cursor)
-  return tag === undefined ? undefined : Math.floor(tag / 1024)
+  return tag === undefined ? undefined : millisOfTag(tag)
 }
 
 /** The cursors of a topic's subscriptions are below this key. `index` is the key `(name, false)` of the topic. */

@@ -30,7 +30,7 @@ import { liveItems } from "../base/Items.ts"
 import { nextPageLength } from "../../transaction/scan.ts"
 import { encodeStamp, KeyOf } from "../../schema/Key.ts"
 import type { Migration } from "../../schema/SchemaRegistry.ts"
-import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf, tagOf } from "./Cursor.ts"
+import { type Cursor, cursorOf, cursorValue, millisOfTag, positionOf, subscriptionPrefixOf, tagOf } from "./Cursor.ts"
 import { maxPageMessages, Retention } from "./Retention.ts"
 import { type NoPromise, withoutPromise } from "../../transaction/run/promises.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
@@ -38,6 +38,7 @@ import { patiently } from "../../transaction/run/patiently.ts"
 import { reportListening } from "../../transaction/listen.ts"
 import { undefinedSelection } from "../../backend/selections.ts"
 import { checkFeatures } from "../base/features.ts"
+import { countedHandler, reporterOf } from "../../transaction/reports/counted.ts"
 
 export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 
@@ -516,6 +517,13 @@ class Impl<A> implements DTopic<A, any> {
     return Effect.as(create, this.subscription(name))
   }
 
+  /** Reports tell how far a subscription is usually behind. */
+  #countRead(tx: TxView, subscription: string, { tag }: Stamp): void {
+    const tally = reporterOf(tx)?.part("take", this.name, subscription)
+    tally?.call()
+    if (tag !== undefined) tally?.waited(tx.nowMillis() - millisOfTag(tag))
+  }
+
   #subscriptionKey(subscription: string): Key {
     return this.#names.encode(this.#subscriptionPrefix, subscription)
   }
@@ -557,6 +565,7 @@ class Impl<A> implements DTopic<A, any> {
     const moveAfter = (tx: TxView, { position }: Message<A>, epoch = tx.epoch) => {
       if (lastEpoch(tx) !== epoch) tx.set(this.#epochKey(name), fromCounter(epoch))
       tx.set(this.#subscriptionKey(name), cursorValue(this.#cursorAt(position)))
+      this.#countRead(tx, name, position)
     }
     return {
       name,
@@ -579,7 +588,7 @@ class Impl<A> implements DTopic<A, any> {
           ),
           ({ cursor, epoch, message }) =>
             Effect.tap(
-              Effect.suspend(() => withoutPromise("handler", handler(message))),
+              countedHandler(this.#base, () => withoutPromise("handler", handler(message)), name),
               patiently(
                 this.#base.store,
                 this.#base.operation("process.acknowledge", (tx) => {

@@ -31,6 +31,8 @@ import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import { typeId } from "../../core/typeId.ts"
 import { patiently } from "../../transaction/run/patiently.ts"
+import { lockName } from "../../core/reports/Stats.ts"
+import { countedLock } from "../../locks/internal/countedLock.ts"
 
 interface LockRequest extends ModeOptions {
   readonly restore: Restore
@@ -133,6 +135,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private readonly store: StoreKey<Id>
   private readonly queue: modeOps.LockQueue
   private readonly maxWaiters: number
+  private readonly nameInReports: () => string
 
   /**
    * `definition` must be the same in all processes, unless there is `modesOf`. Default: the names of the modes.
@@ -151,6 +154,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     this.name = name
     this.store = options.store
     this.maxWaiters = options.maxWaiters
+    this.nameInReports = () => lockName(kind, [name])
     const label = `${kind} "${name}"`
     // Only called with modes of M.
     const known = modes as unknown as Modes
@@ -167,14 +171,16 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const take = (restore: Restore) => this.acquire(mode, { ...options, restore })
     const ifFree = (restore: Restore) => this.acquireIfFree(mode, { ...options, restore, ifFree: true })
     return {
-      withLock: (self) =>
-        Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
-      withLockIfFree: <A, E, R>(self: Effect.Effect<A, E, R>) =>
-        Effect.uninterruptibleMask((restore) =>
-          Effect.flatMap(ifFree(restore), (held): Effect.Effect<Option.Option<A>, E | Lock.LockError, R | Id> =>
-            held === undefined ? Effect.succeedNone : Effect.asSome(held.run(self, restore))
+      ...countedLock(this.store, this.nameInReports, {
+        withLock: (self) =>
+          Effect.uninterruptibleMask((restore) => Effect.flatMap(take(restore), (held) => held.run(self, restore))),
+        withLockIfFree: <A, E, R>(self: Effect.Effect<A, E, R>) =>
+          Effect.uninterruptibleMask((restore) =>
+            Effect.flatMap(ifFree(restore), (held): Effect.Effect<Option.Option<A>, E | Lock.LockError, R | Id> =>
+              held === undefined ? Effect.succeedNone : Effect.asSome(held.run(self, restore))
+            )
           )
-        ),
+      }),
       scoped: Effect.map(
         holdInScope(take, (held) => held.release),
         (held): Lock.Hold<Id> => ({ token: held.token, guard: (self) => held.guard(self) })

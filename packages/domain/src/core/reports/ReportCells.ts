@@ -8,21 +8,23 @@
  * | `(null, "report", "rollups")` | a counter that rises whenever the history changes |
  *
  * Reports are appended, so they never conflict. A *rollup* adds them to one step of each span, and deletes them. The spans
- * have 436 steps of at most `maxBytes`, so the history never takes more than 20 MB.
+ * have 451 steps of at most `maxBytes`, so the history never takes more than 21 MB.
  */
 import type { Entry, Range } from "../commits/Commit.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import { shared } from "../SystemKeys.ts"
-import { type Stats, fromValue, type Report } from "./Stats.ts"
+import { type Stats, fromValue, isOfCollection, type Report } from "./Stats.ts"
 
 /** How far the history looks back, and how finely. It has `steps` whole steps, and the one that has not ended. */
 export const spans = {
   minutes: { stepMillis: 10_000, steps: 60 },
   hour: { stepMillis: 60_000, steps: 60 },
   day: { stepMillis: 600_000, steps: 144 },
-  week: { stepMillis: 3_600_000, steps: 168 }
+  week: { stepMillis: 3_600_000, steps: 168 },
+  /** Tells what is usual for a name. It is small, because each check for problems reads it. */
+  days: { stepMillis: 86_400_000, steps: 14 }
 } as const
 
 export type Span = keyof typeof spans
@@ -54,14 +56,19 @@ export const stepsBetween = (span: Span, fromMillis: number, beforeMillis: numbe
   end: stepKey(span, beforeMillis)
 })
 
-/** A server has checked the queues in the report of a user. Its other names must not pass for those of others. */
+/** A server has checked the collections in the report of a user. Its other names must not pass for those of others. */
 const signed = (user: string, stats: Stats): Stats =>
-  stats.kind === "queue" ? stats : { ...stats, name: `${user}: ${stats.name}` }
+  isOfCollection(stats.kind) ? stats : { ...stats, name: `${user}: ${stats.name}` }
 
 /** Decodes a new report. A user could fill the store with steps in the future, so its reports are never later than now. */
 export const newReportAt = ({ cell, key }: Entry, nowMillis: number): Report | undefined => {
   const report = fromValue(cell.value)
   const user = decodePart(key, newPrefix.length).part
-  if (report === undefined || typeof user !== "string") return report
-  return { atMillis: Math.min(report.atMillis, nowMillis), stats: report.stats.map((each) => signed(user, each)) }
+  if (report === undefined) return undefined
+  const stats = report.stats.map((each) => ({
+    ...each,
+    course: each.course && { ...each.course, version: cell.version }
+  }))
+  if (typeof user !== "string") return { ...report, stats }
+  return { atMillis: Math.min(report.atMillis, nowMillis), stats: stats.map((each) => signed(user, each)) }
 }

@@ -2,25 +2,50 @@
 import type { Key } from "../keys/Key.ts"
 import { jsonOf, jsonValue } from "../values/JsonValue.ts"
 import type { Value } from "../values/Value.ts"
+import * as Course from "./Course.ts"
 import * as Histogram from "./Histogram.ts"
 
 /**
  * | kind | name | a call |
  * |---|---|---|
  * | `transaction` | its label | a transaction that has ended |
- * | `unnamed` | its only operation, if any | a transaction without a label that has ended, if it had a conflict |
+ * | `unnamed` | its only operation, if any | a transaction without a label that has ended, if it had a conflict or a fault |
  * | `queue` | the job queue | a run of a handler |
+ * | `crash` | the job queue | a process that has died during runs |
+ * | `unreadable` | the job queue or queue | a warning of a process that can't decode what it has taken |
+ * | `signal` | the job queue of a workflow | a suspension that something from outside has ended |
+ * | `offer`, `take` | the queue, tuple space or topic | an attempt that adds or takes items, or moves a subscription |
+ * | `handler` | the queue, tuple space or topic | the handling of an item or a message |
+ * | `lock` | as `lockName` gives it | `withLock`, or `withLockIfFree` that has got the lock |
+ * | `skip` | the same | `withLockIfFree` that has not |
  * | `refusal` | the reason | something that a server has refused |
  * | `clock` | the process | a report from a process whose clock is off |
  */
-const kinds = ["transaction", "unnamed", "queue", "refusal", "clock"] as const
 export type Kind = (typeof kinds)[number]
+
+const collectionKinds = ["queue", "crash", "unreadable", "signal", "offer", "take", "handler"] as const
+const kinds = [...collectionKinds, "transaction", "unnamed", "lock", "skip", "refusal", "clock"] as const
+
+/** Whether the names of a kind are those of collections. */
+export const isOfCollection = (kind: Kind): boolean => collectionKinds.some((each) => each === kind)
+
+export const isOfLock = (kind: Kind): boolean => kind === "lock" || kind === "skip"
+
+/** Names a lock by its tree and the beginning of its path. A step with a digit is probably an id, and becomes `*`. */
+export const lockName = (tree: string, path: ReadonlyArray<unknown>): string => {
+  const steps = path.slice(0, 3).map((step) => (typeof step === "string" && !/[\d@]/.test(step) ? step : "*"))
+  return [...(tree === "default" ? [] : [tree]), ...steps].join("/")
+}
+
+/** Names a tuple by its first field, if that is a plain word such as `task`. */
+export const tupleName = ([first]: ReadonlyArray<unknown>): string | undefined =>
+  typeof first === "string" && /^[a-z_-]{1,32}$/i.test(first) ? first : undefined
 
 /** What has happened under one name in some time. */
 export interface Stats {
   readonly kind: Kind
   readonly name: string
-  /** Only in a queue: the name of the jobs. Empty if they have none. */
+  /** The part of a collection: the name of its jobs or tuples, or a subscription. Empty if there is none. */
   readonly job: string
   readonly calls: number
   readonly errors: number
@@ -32,6 +57,9 @@ export interface Stats {
   readonly lost: ReadonlyArray<readonly [Key, number]>
   /** The latest error, or how far a clock is off. Empty if there is none. */
   readonly detail: string
+  /** Absent without a call. */
+  readonly course?: Course.Course | undefined
+  readonly running?: Course.Running | undefined
 }
 
 /** Longer names, details and keys are cut to so many characters. */
@@ -67,7 +95,9 @@ export const add = (a: Stats, b: Stats): Stats => ({
   roundTrips: a.roundTrips + b.roundTrips,
   times: Histogram.add(a.times, b.times),
   lost: addLost(a.lost, b.lost),
-  detail: b.detail === "" ? a.detail : b.detail
+  detail: b.detail === "" ? a.detail : b.detail,
+  course: Course.add(a, b),
+  running: Course.later(a.running, b.running)
 })
 
 /** Adds the stats that have the same kind, name and job. */
@@ -87,7 +117,34 @@ export interface Report {
   readonly stats: ReadonlyArray<Stats>
 }
 
-const rowOf = ({ calls, conflicts, detail, errors, job, kind, lost, name, roundTrips, times }: Stats) => [
+const courseRow = ({
+  fault,
+  faults,
+  firstMillis,
+  gapMillis,
+  lastMillis,
+  streak,
+  version,
+  waitMillis
+}: Course.Course) => [
+  [firstMillis, lastMillis - firstMillis, version, gapMillis, waitMillis, faults, streak],
+  ...(fault === undefined ? [] : [fault])
+]
+
+const rowOf = ({
+  calls,
+  conflicts,
+  course,
+  detail,
+  errors,
+  job,
+  kind,
+  lost,
+  name,
+  roundTrips,
+  running,
+  times
+}: Stats) => [
   kind,
   name.slice(0, maxCharacters),
   job.slice(0, maxCharacters),
@@ -97,11 +154,20 @@ const rowOf = ({ calls, conflicts, detail, errors, job, kind, lost, name, roundT
   roundTrips,
   times,
   lost.toSorted((a, b) => b[1] - a[1]).slice(0, maxLostKeys),
-  detail.slice(0, maxCharacters)
+  detail.slice(0, maxCharacters),
+  course === undefined ? [] : courseRow(course),
+  ...(running === undefined ? [] : [running])
 ]
 
-/** What is wrong comes first, then queues, which the first screen shows, and then what is called most. */
+const isWrong = ({ course, running }: Stats): boolean => (course?.fault ?? running) !== undefined
+
+/**
+ * What is wrong comes first, then queues, which the first screen shows, and then what is called most. Locks come last,
+ * because their names may have ids.
+ */
 const byInterest = (a: Stats, b: Stats): number =>
+  Number(isWrong(b)) - Number(isWrong(a)) ||
+  Number(isOfLock(a.kind)) - Number(isOfLock(b.kind)) ||
   b.errors + b.conflicts - (a.errors + a.conflicts) ||
   Number(b.kind === "queue") - Number(a.kind === "queue") ||
   b.calls - a.calls
@@ -125,7 +191,17 @@ const withFewJobs = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
 export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {
   const sorted = withFewJobs(sumByName(stats).sort(byInterest))
   for (let kept = sorted.length; ; kept = Math.floor(kept * 0.9)) {
-    const others = sorted.slice(kept).map((each) => ({ ...each, name: otherNames, job: "", lost: [], detail: "" }))
+    const others = sorted
+      .slice(kept)
+      .map((each) => ({
+        ...each,
+        name: otherNames,
+        job: "",
+        lost: [],
+        detail: "",
+        course: undefined,
+        running: undefined
+      }))
     const value = jsonValue([atMillis, ...sumByName([...sorted.slice(0, kept), ...others]).map(rowOf)])
     if (value.size <= bytes || kept === 0) return value
   }
@@ -137,9 +213,21 @@ const isText = (text: unknown): boolean => typeof text === "string" && text.leng
 
 const isLoss = (loss: unknown): boolean => Array.isArray(loss) && isText(loss[0]) && isCount(loss[1])
 
+const courseOf = (row: unknown): Course.Course | undefined => {
+  const [counts, given] = Array.isArray(row) ? row : []
+  if (!Array.isArray(counts) || counts.length !== 7 || !counts.every(isCount)) return undefined
+  const [firstMillis, millis, version, gapMillis, waitMillis, faults, streak] = counts
+  const { atMillis, cause, process } = given ?? {}
+  const fault = isCount(atMillis) && [cause, process].every(isText) ? { atMillis, process, cause } : undefined
+  return { firstMillis, lastMillis: firstMillis + millis, version, gapMillis, waitMillis, faults, streak, fault }
+}
+
+const runningOf = ({ atMillis, millis, process }: Course.Running): Course.Running | undefined =>
+  [atMillis, millis].every(isCount) && isText(process) ? { atMillis, process, millis } : undefined
+
 const statsOf = (row: unknown): Stats | undefined => {
   if (!Array.isArray(row)) return undefined
-  const [kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail] = row
+  const [kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail, course, running] = row
   const isValid =
     kinds.includes(kind) &&
     [name, job, detail].every(isText) &&
@@ -147,7 +235,8 @@ const statsOf = (row: unknown): Stats | undefined => {
     [calls, errors, conflicts, roundTrips, ...times].every(isCount) &&
     (times[0] ?? 0) + times.length - 1 <= Histogram.bucketCount &&
     lost.every(isLoss)
-  return isValid ? { kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail } : undefined
+  const latest = { course: courseOf(course), running: runningOf(running ?? {}) }
+  return isValid ? { kind, name, job, calls, errors, conflicts, roundTrips, times, lost, detail, ...latest } : undefined
 }
 
 /** Decodes a report, without the rows that this version can't read. Returns `undefined` for any other value. */

@@ -3,9 +3,11 @@
  * group may start, and so may its parents. So every change of state passes through `#enter`, `#end` or `delete`, which
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  */
+import * as Effect from "effect/Effect"
 import { murmur3 } from "../../core/keys/murmur3.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { reporterOf } from "../../transaction/reports/counted.ts"
 import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { crashesInARow } from "./checkpoints.ts"
@@ -692,6 +694,8 @@ export class JobStates extends JobCells {
     this.idleWorkers.removeSession(tx, session)
     this.cancelledRuns.removeSession(tx, session)
     if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
+    const reporter = reporterOf(tx)
+    if (jobs.length > 0) tx.onCommit({ effect: Effect.sync(() => reporter?.tally("crash", this.name).call()) })
     const suspects = jobs.filter(({ record }) => crashesInARow(record) + 1 >= maxCrashes / 2)
     for (const job of jobs) {
       const crashes = (job.record.crashes ?? 0) + 1

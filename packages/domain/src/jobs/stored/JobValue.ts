@@ -47,6 +47,8 @@ export interface JobRecord {
   readonly crashes?: number | undefined
   /** How often a handler of the job was interrupted since its last new checkpoint. `undefined` means 0. */
   readonly interruptions?: number | undefined
+  /** The same for how often a handler has put it off. */
+  readonly postponements?: number | undefined
   readonly failure?: string | undefined
   /** How many failures the job has logged, including those before a `retry` (`FailureLog.ts`). */
   readonly logged?: number | undefined

@@ -41,7 +41,8 @@ export const withCheckpoint = <C>(tx: TxView, outputs: Outputs<C> | undefined, k
   // A handler that saves the same checkpoint and then kills its process must not go on for ever.
   const isNew = text !== JSON.stringify(record.checkpoint?.value)
   const interruptions = isNew ? undefined : record.interruptions
-  return { checkpoint, interruptions, forgiven: isNew ? record.crashes : record.forgiven }
+  const postponements = isNew ? undefined : record.postponements
+  return { checkpoint, interruptions, postponements, forgiven: isNew ? record.crashes : record.forgiven }
 }
 
 /**

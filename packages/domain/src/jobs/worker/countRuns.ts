@@ -5,16 +5,18 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
+import { isDecided } from "../stored/JobCells.ts"
+import { type ActiveJob, observedOf } from "./ActiveJob.ts"
 import type { OnEnd } from "./observeRun.ts"
 
 type Queue = Pick<Collection<unknown>, "name" | "store">
 
 export const countRun =
   ({ name, store }: Queue): OnEnd =>
-  (context, job, millis, cause) => {
-    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.job(name, job)
+  (context, run, millis, cause) => {
+    const tally = Context.getOrUndefined(context, store)?.engine.reporter?.part("queue", name, run.name)
     tally?.call(cause)
+    tally?.waited(run.waitedMillis)
     tally?.time(millis)
   }
 
@@ -22,13 +24,13 @@ export const countRun =
 export const countRunOfClient = (
   queue: Queue,
   tx: TxView,
-  { record, started }: ActiveJob<unknown>,
+  job: ActiveJob<unknown>,
   exit: Exit.Exit<unknown, unknown>
 ): void => {
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
-  if (cause !== undefined && Cause.hasInterruptsOnly(cause)) return
-  const millis = tx.nowMillis() - started
+  if (cause !== undefined && (Cause.hasInterruptsOnly(cause) || isDecided(job.record))) return
+  const millis = tx.nowMillis() - job.started
   tx.onCommit({
-    effect: Effect.map(Effect.context<never>(), (context) => countRun(queue)(context, record.name, millis, cause))
+    effect: Effect.map(Effect.context<never>(), (context) => countRun(queue)(context, observedOf(job), millis, cause))
   })
 }

@@ -79,10 +79,10 @@ export interface ObservedRun {
   readonly trace: string | undefined
 }
 
-/** Called when a handler has ended, unless it was interrupted. `job` is its name, and `cause` why it has failed. */
+/** Called when a handler has ended, unless it was interrupted. `cause` is why it has failed. */
 export type OnEnd = (
   context: Context.Context<never>,
-  job: string | undefined,
+  run: ObservedRun,
   millis: number,
   cause: Cause.Cause<unknown> | undefined
 ) => void
@@ -116,7 +116,7 @@ export class RunObserver {
         this.#metrics.runMillis.updateUnsafe(millis, fiber.context)
         if (Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)) return undefined
         const cause = Exit.isSuccess(exit) || isPostponed() ? undefined : exit.cause
-        this.#onEnd?.(fiber.context, run.name, millis, cause)
+        this.#onEnd?.(fiber.context, run, millis, cause)
         return cause && this.failed(run, cause)
       })
       return isTraced(fiber) ? this.#withSpan(run, observed) : observed

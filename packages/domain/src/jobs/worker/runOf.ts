@@ -64,7 +64,8 @@ export const runOf = <A, B>(
     progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
     postpone: (delay) =>
       Effect.map(
-        change("postpone", (tx) => ({
+        change("postpone", (tx, { record }) => ({
+          postponements: (record.postponements ?? 0) + 1,
           postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)),
           delayedAt: tx.nowMillis()
         })),

@@ -1,7 +1,18 @@
 /** The name of this process. Reports and sessions use it, and users know it as `Sessions.Owner`. */
 import * as Context from "effect/Context"
 
-/** What the web page, `weft clients` and `weft lock list` call this process, such as `billing on host 3`. Default: a part of its session's id. */
-export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", {
-  defaultValue: () => undefined
-})
+/** A browser has neither, and a sandbox may refuse to tell its host. */
+const hostAndPid = (): string | undefined => {
+  try {
+    const { getBuiltinModule, pid } = globalThis.process
+    return `${getBuiltinModule("node:os").hostname()} pid ${pid}`
+  } catch {
+    return undefined
+  }
+}
+
+/**
+ * What problems, the web page, `weft clients` and `weft lock list` call this process. Default: its host and pid, such as
+ * `web-3 pid 4711`. In a browser, a part of its session's id.
+ */
+export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", { defaultValue: hostAndPid })

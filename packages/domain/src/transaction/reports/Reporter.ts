@@ -13,7 +13,7 @@ import * as Latch from "effect/Latch"
 import * as Random from "effect/Random"
 import type * as Scope from "effect/Scope"
 import { skewInWords } from "../../backend/clockWarnings.ts"
-import { isTestClock } from "../../backend/StoreClock.ts"
+import { isTestClock, monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Journal } from "../../core/commits/Journal.ts"
 import { placeholderStamp } from "../../core/keys/KeyCodec.ts"
@@ -28,6 +28,9 @@ const defaultReportMillis = 10_000
 
 /** Names of each kind that a process counts between two reports. Further ones count as `otherNames`. */
 const maxNames = 1_000
+
+/** The path of a lock often has the name of a user or a file. */
+const maxLockNames = 32
 
 /**
  * A process rolls up after one in so many of its reports, by chance. That needs no leader, and also works if no process
@@ -46,8 +49,8 @@ export class Reporter {
   private readonly reportMillis: number
   private readonly transactions = new Map<string, Tally>()
   private readonly others = new Map<Stats.Kind, Map<string, Tally>>([["transaction", this.transactions]])
-  /** The tallies of jobs that have a name, by queue and name. */
-  private readonly jobs = new Map<string, Tally>()
+  /** The tallies of the parts of collections. */
+  private readonly parts = new Map<string, Tally>()
   /** Those that have counted something since `sinceMillis`. */
   private active: Array<Tally> = []
   private sinceMillis = 0
@@ -70,20 +73,21 @@ export class Reporter {
     return this.transactions.get(name) ?? this.tally("transaction", name)
   }
 
-  /** Returns the tally of the jobs of a queue that have this name. Beyond `maxNames`, they count as jobs without one. */
-  job(queue: string, name: string | undefined): Tally {
-    if (name === undefined) return this.tally("queue", queue)
-    const id = `${queue.length} ${queue}${name}`
-    let tally = this.jobs.get(id)
-    if (tally === undefined && this.jobs.size < maxNames)
-      this.jobs.set(id, (tally = new Tally("queue", queue, this.onActive, name)))
-    return tally ?? this.tally("queue", queue)
+  /** Returns the tally of a part of a collection (`Stats.job`). Beyond `maxNames`, it counts for the collection itself. */
+  part(kind: Stats.Kind, collection: string, name: string | undefined): Tally {
+    if (name === undefined) return this.tally(kind, collection)
+    const id = `${kind} ${collection.length} ${collection}${name}`
+    let tally = this.parts.get(id)
+    if (tally === undefined && this.parts.size < maxNames)
+      this.parts.set(id, (tally = new Tally(kind, collection, this.onActive, name)))
+    return tally ?? this.tally(kind, collection)
   }
 
   tally(kind: Stats.Kind, given: string): Tally {
     let byName = this.others.get(kind)
     if (byName === undefined) this.others.set(kind, (byName = new Map()))
-    const name = byName.size < maxNames || byName.has(given) ? given : Stats.otherNames
+    const name =
+      byName.size < (Stats.isOfLock(kind) ? maxLockNames : maxNames) || byName.has(given) ? given : Stats.otherNames
     let tally = byName.get(name)
     if (tally === undefined) byName.set(name, (tally = new Tally(kind, name, this.onActive)))
     return tally
@@ -104,7 +108,7 @@ export class Reporter {
       const endMillis = (Math.floor(this.sinceMillis / reportMillis) + 1) * reportMillis
       yield* inBackground(Effect.sleep(Math.min(reportMillis, endMillis - engine.nowMillis())))
       this.due = this.take()
-      if (engine.sync === undefined) yield* this.nextCommit
+      if (engine.sync === undefined && this.due !== undefined) yield* this.nextCommit
       if (!(yield* this.sendDue) || !(yield* this.isTurnToRollUp)) continue
       // All processes report at the same time, and would also roll up at the same time.
       yield* inBackground(Effect.sleep(((yield* Random.next) * reportMillis) / 2))
@@ -132,17 +136,22 @@ export class Reporter {
   )
 
   private take(): Stats.Report | undefined {
-    const { backend, clientId, context } = this.engine
+    const { backend, clientId, clock, context } = this.engine
     if (this.active.length === 0) return undefined
+    const process = (Context.get(context, Owner) ?? clientId.slice(0, 6)).slice(0, Stats.maxCharacters)
     const skewMillis = backend.capabilities.clock?.skewMillis
     if (skewMillis !== undefined) {
-      const tally = this.tally("clock", Context.get(context, Owner) ?? clientId.slice(0, 6))
+      const tally = this.tally("clock", process)
       tally.call()
       tally.detail = skewInWords(skewMillis)
     }
-    for (const byName of [this.jobs, ...this.others.values()])
+    for (const byName of [this.parts, ...this.others.values()])
       for (const [name, { isActive }] of byName) isActive || byName.delete(name)
-    return { atMillis: Math.floor(this.sinceMillis), stats: this.active.splice(0).map((tally) => tally.take()) }
+    const moment = { process, atMillis: Math.floor(this.engine.nowMillis()), monotonicMillis: monotonicMillis(clock) }
+    const [atMillis, tallies] = [Math.floor(this.sinceMillis), this.active.splice(0)]
+    const stats = tallies.flatMap((tally) => tally.take(moment) ?? [])
+    for (const tally of tallies) tally.stayActive()
+    return stats.length === 0 ? undefined : { atMillis, stats }
   }
 
   private readonly sendDue: Effect.Effect<boolean> = Effect.suspend(() => {

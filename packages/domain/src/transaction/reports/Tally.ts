@@ -1,10 +1,10 @@
 /** Counts what happens under one name until the next report. A call costs a few increments. */
 import * as Cause from "effect/Cause"
-import { hasProperty } from "effect/Predicate"
 import type { Key } from "../../core/keys/Key.ts"
 import { type Stats, type Kind, maxCharacters } from "../../core/reports/Stats.ts"
 import * as Histogram from "../../core/reports/Histogram.ts"
-import { StoreError } from "../../backend/StoreError.ts"
+import { type Course, minOverdueMillis, type Running } from "../../core/reports/Course.ts"
+import { innermostOf, isFault, isFaultWithoutName, kindOf } from "./faults.ts"
 
 /**
  * Reading the clock twice costs a tenth of a transaction in memory. So after `timedCalls` calls in a report, only one in
@@ -16,12 +16,16 @@ const sampleStride = 17
 /** Keys that are counted at once. */
 const maxKeys = 64
 
-/** Names the kind of an error. Its message may have the user's data, and would outlive that data by a week. */
-const kindOf = (cause: Cause.Cause<unknown>): string => {
-  const error = Cause.squash(cause)
-  if (StoreError.is(error)) return error.reason._tag
-  const kind = hasProperty(error, "_tag") ? error._tag : error instanceof Error ? error.name : undefined
-  return typeof kind === "string" ? kind : "an error"
+/** A call that has not ended. `beganMillis` is by the monotonic clock. */
+export interface OpenCall {
+  readonly beganMillis: number
+}
+
+/** Who reports, and when: by the store's clock, and by the monotonic one. */
+interface Moment {
+  readonly process: string
+  readonly atMillis: number
+  readonly monotonicMillis: number
 }
 
 export class Tally {
@@ -35,6 +39,12 @@ export class Tally {
   private begun = 0
   private calls = 0
   private errors = 0
+  private faults = 0
+  private streak = 0
+  private fault: unknown = undefined
+  private waitMillis = 0
+  /** The timed calls that run, the oldest first. */
+  private readonly open = new Set<OpenCall>()
   private conflicts = 0
   private roundTrips = 0
   private buckets: Array<number> | undefined = undefined
@@ -63,9 +73,36 @@ export class Tally {
     if (!this.isActive) this.activate()
     this.calls++
     this.roundTrips += roundTrips
-    if (cause === undefined) return
+    if (cause === undefined) return void (this.streak = 0)
+    const error = Cause.squash(cause)
     this.errors++
-    this.detail = kindOf(cause)
+    this.detail = kindOf(error)
+    // No caller gets the error of a handler. Whatever its type, the work is not done.
+    const isHandler = this.kind === "queue" || this.kind === "handler"
+    if (!isHandler && !(this.kind === "unnamed" ? isFaultWithoutName : isFault)(cause)) return void (this.streak = 0)
+    this.faults++
+    this.streak++
+    this.fault = error
+  }
+
+  /** Until `leave`, reports tell if this call runs for long. A call that hangs would otherwise be in none. */
+  enter(call: OpenCall): void {
+    this.open.add(call)
+    this.stayActive()
+  }
+
+  leave(call: OpenCall): void {
+    this.open.delete(call)
+  }
+
+  /** Asks for another report if a call runs. */
+  stayActive(): void {
+    if (!this.isActive && this.open.size > 0) this.activate()
+  }
+
+  /** Notes for how long a job or a message has waited for its call. */
+  waited(millis: number): void {
+    if (millis > this.waitMillis) this.waitMillis = Math.ceil(millis)
   }
 
   time(millis: number, weight = 1): void {
@@ -86,14 +123,45 @@ export class Tally {
     }
   }
 
-  /** Returns the stats, and begins at 0 again. */
-  take(): Stats {
+  private courseAt({ atMillis, process }: Moment): Course | undefined {
+    const { calls, faults, kind, streak, waitMillis } = this
+    if (calls === 0) return undefined
+    // A job keeps its own message, which goes when the job does.
+    const causeOf = kind === "queue" ? kindOf : innermostOf
+    const fault = faults === 0 ? undefined : { atMillis, process, cause: causeOf(this.fault) }
+    return { firstMillis: atMillis, lastMillis: atMillis, version: 0, gapMillis: 0, waitMillis, faults, streak, fault }
+  }
+
+  private runningAt({ atMillis, monotonicMillis, process }: Moment): Running | undefined {
+    const [oldest] = this.open
+    const millis = Math.floor(monotonicMillis - (oldest?.beganMillis ?? monotonicMillis))
+    return millis < minOverdueMillis ? undefined : { atMillis, process, millis }
+  }
+
+  /** Returns the stats, unless there is nothing to tell, and begins at 0 again. */
+  take(moment: Moment): Stats | undefined {
+    const [course, running] = [this.courseAt(moment), this.runningAt(moment)]
     const { buckets = [], calls, conflicts, detail, errors, kind, lost = [], name, roundTrips } = this
     this.begun = this.calls = this.errors = this.conflicts = this.roundTrips = 0
-    this.buckets = this.lost = undefined
+    this.faults = this.streak = this.waitMillis = 0
+    this.buckets = this.lost = this.fault = undefined
     this.detail = ""
     this.isActive = false
+    if (calls + conflicts === 0 && running === undefined) return undefined
     const times = Histogram.fromCounts(buckets)
-    return { kind, name, job: this.job, calls, errors, conflicts, roundTrips, times, lost: [...lost], detail }
+    return {
+      kind,
+      name,
+      job: this.job,
+      calls,
+      errors,
+      conflicts,
+      roundTrips,
+      times,
+      lost: [...lost],
+      detail,
+      course,
+      running
+    }
   }
 }

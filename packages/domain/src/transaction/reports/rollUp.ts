@@ -34,7 +34,9 @@ const bySteps = (reports: ReadonlyArray<Stats.Report>, nowMillis: number) => {
       const atMillis = Cells.stepAt(span, report.atMillis)
       if (atMillis < Cells.firstStep(span, nowMillis)) continue
       const key = Cells.stepKey(span, atMillis)
-      steps.set(key, { atMillis, stats: [...(steps.get(key)?.stats ?? []), ...report.stats] })
+      // Keys may be personal data, and are kept for only a week.
+      const added = span === "days" ? report.stats.map((each) => ({ ...each, lost: [] })) : report.stats
+      steps.set(key, { atMillis, stats: [...(steps.get(key)?.stats ?? []), ...added] })
     }
   }
   return [...steps]

@@ -192,6 +192,7 @@ export class RunLoop<A, E, R> {
     const changed = turn ?? transaction.withinNestedTimeouts(waitForChange(engine, attempt))
     const announced = Effect.withFiber((fiber) => {
       fiber.getRef(OnWait)?.()
+      transaction.tally?.leave(transaction)
       return transaction.options.aroundWait?.(changed) ?? changed
     })
     return Effect.flatMap(announced, () => {

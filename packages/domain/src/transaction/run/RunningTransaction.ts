@@ -24,6 +24,7 @@ import { noteStoreUser } from "../sharing/sharedWork.ts"
 import type { Progress } from "./timeLimit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
+import { isFaultWithoutName } from "../reports/faults.ts"
 import type { Tally } from "../reports/Tally.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import { IsPatient } from "../../backend/Outages.ts"
@@ -147,7 +148,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   tally: Tally | undefined = undefined
   /** For how many calls its time stands. If that is 0, it is not timed. */
   private timeWeight = 0
-  declare private beganMillis: number
+  declare beganMillis: number
   /** Set by the first nested transaction with `retry` or `timeout`. */
   declare nested: NestedLimits | undefined
   /** The option `escalate` of nested transactions. `false` if one of them says so. */
@@ -178,7 +179,6 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     this.tally = tallyOf(engine, options)
     if (this.tally === undefined) return
     this.timeWeight = this.tally.begin()
-    this.startTime()
   }
 
   /** Releases all that the transaction holds. */
@@ -187,6 +187,8 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     this.endAttempt()
     this.releaseAll()
     this.leaveLine()
+    if (exit._tag === "Failure" && this.options.isOwn !== true && isFaultWithoutName(exit.cause))
+      this.tally ??= this.engine.reporter?.tally("unnamed", this.label ?? "(no name)")
     if (this.tally !== undefined) this.endTally(this.tally, exit)
   }
 
@@ -236,7 +238,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     const { hooks } = attempt
     attempt.hooks = undefined
     if (hooks === undefined) return Effect.void
-    return Effect.uninterruptible(Effect.forEach(hooks, (hook) => reportDefects(hook.effect), { discard: true }))
+    return Effect.uninterruptible(Effect.forEach(hooks, (hook) => reportDefects(hook.effect, this), { discard: true }))
   }
 
   /**
@@ -300,7 +302,9 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
 
   /** Also called after a wait, because a transaction that waits for a change is not slow. */
   startTime(): void {
-    if (this.timeWeight > 0) this.beganMillis = monotonicMillis(this.engine.clock)
+    if (this.timeWeight === 0) return
+    this.beganMillis = monotonicMillis(this.engine.clock)
+    this.tally!.enter(this)
   }
 
   /** Counts a lost attempt. Conflicts on Weft's own keys are its normal work, and no user could prevent them. */
@@ -318,6 +322,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
 
   /** A transaction that was interrupted has neither a result nor a time. */
   private endTally(tally: Tally, exit: Exit.Exit<unknown, unknown>): void {
+    if (this.timeWeight > 0) tally.leave(this)
     if (exit._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)) return
     tally.call(exit._tag === "Failure" ? exit.cause : undefined, this.roundTrips)
     if (this.timeWeight > 0) tally.time(monotonicMillis(this.engine.clock) - this.beganMillis, this.timeWeight)
@@ -351,9 +356,14 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
 }
 
 /** Logs a failure of an `onCommit` effect. It can't fail the transaction, which has already committed. */
-const reportDefects = (effect: Effect.Effect<unknown>): Effect.Effect<void> =>
+const reportDefects = (effect: Effect.Effect<unknown>, transaction: RunningTransaction): Effect.Effect<void> =>
   Effect.matchCauseEffect(effect, {
     onSuccess: () => Effect.void,
-    onFailure: (cause) =>
-      Effect.logError("An effect given to Tx.onCommit failed; the transaction has committed", Cause.squash(cause))
+    onFailure: (cause) => {
+      transaction.engine.reporter?.tally("unnamed", `onCommit of ${transaction.label ?? "(no name)"}`).call(cause)
+      return Effect.logError(
+        "An effect given to Tx.onCommit failed; the transaction has committed",
+        Cause.squash(cause)
+      )
+    }
   })

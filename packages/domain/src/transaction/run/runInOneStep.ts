@@ -1,4 +1,5 @@
 /** Runs a single operation on a store in memory without the run loop, and so without a new context. */
+import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
@@ -13,6 +14,7 @@ import { RunningTransaction } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { isInEffectTx } from "../sharing/effectTx.ts"
+import { isFaultWithoutName } from "../reports/faults.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
@@ -45,8 +47,10 @@ export const runInOneStep = <A>(
     return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
   } catch (thrown) {
     if (thrown === retry || thrown === restart || thrown === suspend) return undefined
-    if (StoreError.is(thrown)) return Exit.fail(thrown)
-    throw thrown
+    if (!StoreError.is(thrown)) throw thrown
+    const cause = Cause.fail(thrown)
+    if (isFaultWithoutName(cause)) engine.reporter?.tally("unnamed", transaction.label!).call(cause)
+    return Exit.failCause(cause)
   } finally {
     transaction.endAttempt()
   }

@@ -141,7 +141,10 @@ const transactOn = (
   transaction.begin(progress)
   // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
   // skip the cleanup, and leave the attempt open.
-  const begin = () => new RunLoop(transaction, body).begin()
+  const begin = () => {
+    transaction.startTime()
+    return new RunLoop(transaction, body).begin()
+  }
   const first =
     options.locked === undefined ? Effect.suspend(begin) : Effect.flatMap(blockAllWriters(transaction), begin)
   return Effect.onExitPrimitive(first, (exit) => {

@@ -181,10 +181,11 @@ export class LeasedHandlers<H extends LeasedItem> {
     // The session has ended. `renew` makes the next take use a new session, unless another fiber has replaced it
     // already.
     if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
-    return Clock.clockWith((clock) => {
+    return Effect.flatMap(Effect.all([Clock.Clock, base.store]), ([clock, { engine }]) => {
       const now = monotonicMillis(clock)
       if (now - this.#warnedMillis < unreadableIntervalMillis) return Effect.void
       this.#warnedMillis = now
+      engine.reporter?.tally("unreadable", base.name).call(Cause.die(taken.why))
       return Effect.logWarning(
         `${label}: this process cannot read ${taken.unreadable}, and perhaps others, and leaves them for a process that can. ${taken.why}`
       )

@@ -1,0 +1,51 @@
+/** Asks the two questions of the jobs that SQL has added. Their callers have got no error, so this is where they show. */
+import * as Effect from "effect/Effect"
+import { InspectInbox } from "@weft/domain/internal"
+import { manyAtOnce } from "../manyCollections.ts"
+import { mayRead, type Read, type Viewer } from "../Viewer.ts"
+import { minutes, some } from "../words.ts"
+import type { Look } from "./Look.ts"
+import { usualWaitIn } from "./jobs.ts"
+import { about, isLate, overdue } from "./questions.ts"
+
+/** Refused jobs that are counted for each queue. Each is read. */
+const maxRefused = 20
+
+const see = "See `weft inbox list`"
+
+const ofInbox = Effect.fnUntraced(function* (look: Look, collection: string, isKnown: boolean) {
+  const [refused, [oldest]] = yield* Effect.all(
+    [InspectInbox.list(collection, maxRefused, "refused"), InspectInbox.list(collection, 1, "waiting")],
+    { concurrency: 2 }
+  )
+  const waitedMillis = oldest === undefined ? 0 : look.nowMillis - oldest.addedMillis
+  const waits = (message: string, advice: string) => overdue(message, { level: "error", detail: `${advice}. ${see}` })
+  return about(
+    { subject: "inbox", collection },
+    refused[0] && {
+      kind: "failing",
+      level: "error",
+      cause: refused[0].error ?? "The row is corrupt",
+      message: `has refused ${refused.length === maxRefused ? "at least " : ""}${some(refused.length, "job")} from SQL`,
+      detail: see
+    },
+    oldest &&
+      !isKnown &&
+      waits("SQL has added jobs for an unknown queue", "Check the name in the call of add_job, or start a worker"),
+    isLate(waitedMillis, usualWaitIn(look, collection)) &&
+      waits(`jobs from SQL are ${minutes(waitedMillis)} late`, "No worker relays them. Check that one runs")
+  )
+})
+
+/** `known` has the job queues of the store, and `inboxes` the names for which SQL has added jobs. */
+export const inboxProblems = Effect.fnUntraced(function* (
+  look: Look,
+  viewer: Viewer,
+  known: ReadonlyArray<string>,
+  inboxes: Read<ReadonlyArray<string>>
+) {
+  // A client with a user's token may ask only for the queues that it can name.
+  const names = yield* Effect.catchReason(inboxes, "StoreError", "Denied", () => Effect.succeed(known))
+  const readable = names.filter((name) => mayRead(viewer, name))
+  return (yield* Effect.forEach(readable, (name) => ofInbox(look, name, known.includes(name)), manyAtOnce)).flat()
+})

@@ -1,0 +1,147 @@
+/** Asks the two questions of queues, tuple spaces and the subscriptions of topics. */
+import * as Effect from "effect/Effect"
+import type { Stats } from "@weft/domain/core/reports/Stats"
+import { InspectItems } from "@weft/domain/internal"
+import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
+import type { Problem, Subscription } from "../../protocol/AdminAnswers.ts"
+import { minutes, some } from "../words.ts"
+import type { Look } from "./Look.ts"
+import { usualItemWait, usualRun, usualWait } from "./Past.ts"
+import {
+  about,
+  type Answer,
+  causeOf,
+  fails,
+  hangs,
+  isLate,
+  isLong,
+  lastFault,
+  overdue,
+  recurs,
+  tolerances
+} from "./questions.ts"
+
+/** During a deploy, old processes meet a few values of new ones. */
+const manyUnreadable = 4
+
+/** A few tuples of a kind may be tokens, which rest in their space. */
+const manyTuples = 10
+
+export const unreadable = ({ nowMillis, past }: Look, collection: string, noun: string): Answer | undefined => {
+  const track = past.of("unreadable", collection)
+  return recurs(track, manyUnreadable, () => ({
+    ...lastFault(track!, nowMillis),
+    message: `workers can't read some ${noun}s`
+  }))
+}
+
+/** An item has a version, but no time. It is at least as old as the first report of offers that has a later version. */
+const ageOf = Effect.fnUntraced(function* (
+  { day, nowMillis, past }: Look,
+  collection: string,
+  item: InspectItems.Found
+) {
+  if (item.dueMillis !== undefined) return nowMillis - item.dueMillis
+  const ageBy = (all: ReadonlyArray<Stats>) =>
+    all.reduce(
+      (age, { course }) =>
+        course && course.version >= item.version ? Math.max(age, nowMillis - course.lastMillis) : age,
+      0
+    )
+  const offers = past.parts("offer", collection)
+  const recent = offers.flatMap((track) => track.recent)
+  const millis = ageBy([...recent, ...offers.flatMap((track) => track.days)])
+  if (offers.length === 0 || recent.some(({ course }) => course && course.version < item.version)) return millis
+  const steps = (yield* day)?.steps.flat() ?? []
+  return Math.max(millis, ageBy(steps.filter(({ kind, name }) => kind === "offer" && name === collection)))
+})
+
+const sinceTake = ({ nowMillis, past }: Look, collection: string): number =>
+  nowMillis - Math.max(...past.parts("take", collection).map(({ total }) => total.course?.lastMillis ?? -Infinity))
+
+const ofHandlers = Effect.fnUntraced(function* (
+  look: Look,
+  collection: string,
+  items: InspectItems.Items,
+  noun: string
+) {
+  const { nowMillis, past } = look
+  const { dead, inFlight } = items
+  const track = past.of("handler", collection)
+  // A handler in a client reports nothing, and neither does a dead one. But its item was taken by the last take at the latest.
+  const heldMillis = inFlight[0]
+    ? Math.min(yield* ageOf(look, collection, inFlight[0]), sinceTake(look, collection))
+    : 0
+  const failure = dead.at(-1)?.failure
+  return [
+    dead.length > 0 &&
+      ({
+        kind: "failing",
+        level: "error",
+        list: "dead",
+        message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${some(dead.length, "dead letter")}`,
+        ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
+      } satisfies Answer),
+    items.waiting.length + inFlight.length > 0 && fails(track, tolerances.item, nowMillis),
+    unreadable(look, collection, noun),
+    inFlight.length > 0 && hangs(track, "handler", nowMillis),
+    isLong(heldMillis, usualRun(track)) &&
+      overdue(`a handler has held its ${noun} for ${minutes(heldMillis)}`, {
+        detail: "It hangs, or its process has died"
+      })
+  ]
+})
+
+const lateItems = Effect.fnUntraced(function* (look: Look, collection: string, item: InspectItems.Found, noun: string) {
+  const [offers, takes] = [look.past.of("offer", collection, item.name), look.past.of("take", collection, item.name)]
+  const millis = yield* ageOf(look, collection, item)
+  if (!isLate(millis, usualItemWait(offers, takes))) return undefined
+  const isIdle = isLate(look.nowMillis - (takes?.total.course?.lastMillis ?? -Infinity))
+  return overdue(`${noun}s are ${minutes(millis)} late`, {
+    cause: causeOf(item.failure).cause,
+    detail: isIdle ? "Nobody takes them. Check that a consumer runs" : "The consumers don't keep up"
+  })
+})
+
+export const queueProblems = Effect.fnUntraced(function* (look: Look, collection: string) {
+  const items = yield* InspectItems.ofQueue(collection)
+  const late = yield* Effect.forEach(items.waiting, (item) => lateItems(look, collection, item, "item"))
+  return about({ subject: "queue", collection }, ...(yield* ofHandlers(look, collection, items, "item")), ...late)
+})
+
+/** Tuples may be data that is only read. They are work if such tuples were taken before, or if takers have never got any. */
+export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection: string) {
+  const items = yield* InspectItems.ofSpace(SpaceStatus.keysOf(collection))
+  const problems = [
+    ...about({ subject: "space", collection }, ...(yield* ofHandlers(look, collection, items, "tuple")))
+  ]
+  for (const [name, tuples] of Map.groupBy(items.waiting, (tuple) => tuple.name)) {
+    if (tuples.length < manyTuples) continue
+    const isWork =
+      look.past.parts("take", collection).length > 0
+        ? look.past.of("take", collection, name) !== undefined
+        : (yield* SpaceStatus.get(collection)).takers.length > 0
+    if (isWork)
+      problems.push(
+        ...about({ subject: "space", collection, name }, yield* lateItems(look, collection, tuples[0]!, "tuple"))
+      )
+  }
+  return problems
+})
+
+export const subscriptionProblems = (
+  { nowMillis, past }: Look,
+  collection: string,
+  { lagMillis, name }: Subscription
+): ReadonlyArray<Problem> => {
+  if (lagMillis === undefined) return []
+  const track = past.of("handler", collection, name)
+  const isBehind = isLate(lagMillis, usualWait(past.of("take", collection, name), nowMillis))
+  const why = track?.total.course?.streak ? lastFault(track, nowMillis) : undefined
+  return about(
+    { subject: "subscription", collection, name },
+    fails(track, tolerances.subscription, nowMillis) ??
+      hangs(track, "handler", nowMillis) ??
+      (isBehind && overdue(`is ${minutes(lagMillis)} behind`, why))
+  )
+}

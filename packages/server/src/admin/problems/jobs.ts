@@ -1,0 +1,211 @@
+/** Asks the two questions of a job queue, of each name of its jobs, and of its schedules. */
+import * as Effect from "effect/Effect"
+import { InspectJobs } from "@weft/domain/internal"
+import type { Problem, Queue } from "../../protocol/AdminAnswers.ts"
+import { minutes, some } from "../words.ts"
+import { unreadable } from "./items.ts"
+import type { Look } from "./Look.ts"
+import { hourMillis, recentMillis, usualRun, usualWait } from "./Past.ts"
+import {
+  about,
+  type Answer,
+  causeOf,
+  fails,
+  isLate,
+  isLong,
+  isSilent,
+  overdue,
+  recurs,
+  tolerances,
+  usually
+} from "./questions.ts"
+
+type Jobs = ReadonlyArray<InspectJobs.Job>
+
+export interface JobFacts extends Look {
+  readonly queue: Queue
+  readonly sample: InspectJobs.Sample
+}
+
+/** One failure is no problem. Jobs keep failing if one has failed so often, or if so many fail at once. */
+const keepsFailing = { failures: 3, jobs: 10 }
+
+/** After so many failures of one job, it is an error. */
+const manyFailures = 5
+
+/** A deploy may kill a worker or two. */
+const manyCrashes = 3
+
+/** A job is overdue if its handlers have put it off so often within an hour or more, or ten times as often in any time. */
+const manyPostponements = 10
+
+const named = (jobs: Jobs, name: string | undefined) => jobs.filter(({ record }) => record.name === name)
+
+/** Counts the jobs with one name. The sample has only some of `total`. */
+const counted = (own: Jobs, sample: Jobs, total: number, noun: string): string => {
+  if (own.length === sample.length && own[0]!.record.name === undefined) return some(Math.max(total, own.length), noun)
+  return `${sample.length < total ? "at least " : ""}${some(own.length, noun)}`
+}
+
+const whyFailed = (queue: string, job: InspectJobs.Job) =>
+  Effect.map(InspectJobs.failedIn(queue, job), (process) =>
+    causeOf(job.record.failure, `Job ${JSON.stringify(job.id)}${process === undefined ? "" : ` in ${process}`}`)
+  )
+
+/** The jobs themselves tell more of their failures than the reports do. */
+const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, name: string | undefined) {
+  const [dead, failing] = [named(sample.dead, name), named(sample.failing, name)]
+  const answers: Array<Answer> = []
+  if (dead.length > 0) {
+    const message = counted(dead, sample.dead, queue.counts.dead, "dead job")
+    answers.push({
+      kind: "failing",
+      level: "error",
+      list: "dead",
+      message,
+      ...(yield* whyFailed(queue.name, dead[0]!))
+    })
+  }
+  const times = failing[0]?.record.logged ?? 0
+  if (times >= keepsFailing.failures || failing.length >= keepsFailing.jobs) {
+    const jobs = counted(failing, sample.failing, queue.failing, "job")
+    const message = `${jobs} ${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${some(times, "time")} so far`
+    const level = times >= manyFailures ? "error" : "warning"
+    answers.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
+  }
+  const reported = fails(past.of("queue", queue.name, name), tolerances.job, nowMillis)
+  if (answers.length > 0 || reported === undefined) return answers
+  const failed = [...failing, ...named([sample.next ?? [], sample.active].flat(), name)].find(
+    ({ record }) => record.failure
+  )
+  const { cause = reported.cause } = causeOf(failed?.record.failure)
+  // This stays until a job has worked, also after an operator has removed those that failed. So it is no error.
+  return [{ ...reported, cause, level: "warning", list: "failing" } satisfies Answer]
+})
+
+const processOf = ({ processNames }: Look, { record }: InspectJobs.Job) =>
+  Effect.map(processNames, (nameOf) => nameOf?.(record.session!) ?? "a process")
+
+/** `noun` is what a job of this queue is to its users. */
+export const longRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: Jobs, noun: string) {
+  const [job] = jobs.toSorted((a, b) => a.record.started! - b.record.started!)
+  if (job === undefined) return undefined
+  const millis = facts.nowMillis - job.record.started!
+  const usual = usualRun(facts.past.of("queue", facts.queue.name, job.record.name))
+  if (!isLong(millis, usual)) return undefined
+  const detail = `In ${yield* processOf(facts, job)}. ${usually(usual)}. If it hangs, end it, and give it a timeout`
+  return overdue(`${noun} ${JSON.stringify(job.id)} has run for ${minutes(millis)}`, { list: "active", detail })
+})
+
+const putOff = ({ nowMillis }: Look, { id, record: { added, postponements = 0 } }: InspectJobs.Job) => {
+  const millis = nowMillis - added
+  if (!isLate(millis) || postponements < manyPostponements * (millis < hourMillis ? 10 : 1)) return undefined
+  return overdue(`job ${JSON.stringify(id)} was put off ${some(postponements, "time")} in ${minutes(millis)}`, {
+    list: "planned"
+  })
+}
+
+/** A worker would take a waiting job. Without one, the late jobs are probably blocked by their groups. */
+const whyIdle = ({ blocked, waiting }: Queue["counts"]): string =>
+  waiting === 0 && blocked > 0
+    ? "No job runs. A group waits while its first job is between two attempts, and during a hold. See `weft job list --failed` and `weft job groups`, and check that a worker runs"
+    : "No job runs. Check that a worker runs, and the limits of the queue"
+
+const isStopped = ({ heldUntilMillis, isPaused }: Queue): boolean => isPaused || heldUntilMillis !== undefined
+
+export const usualWaitIn = ({ nowMillis, past }: Look, queue: string): number =>
+  Math.max(0, ...past.parts("queue", queue).map((track) => usualWait(track, nowMillis)))
+
+/** What is wrong with a queue as a whole, and with its workers. */
+export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
+  const { past, queue, sample } = facts
+  const { counts, isPaused, name, oldestAgeMillis } = queue
+  const paused = (message: string, list: string): Answer => ({ kind: "paused", level: "warning", list, message })
+  const groups = sample.pausedGroups.slice(0, 3).map((group) => JSON.stringify(group))
+  const isLost = sample.active.length > 0 && (yield* facts.lostWorkers)?.queues.has(name) === true
+  return [
+    isStopped(queue) &&
+      paused(`${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, noun)} waiting`, "waiting"),
+    groups.length > 0 &&
+      paused(`jobs wait in ${some(sample.pausedGroups.length, "paused group")}: ${groups.join(", ")}`, "blocked"),
+    isLost &&
+      overdue(`a worker has died, with ${some(counts.active, noun)} active`, {
+        level: "error",
+        list: "active",
+        detail: `${yield* processOf(facts, sample.active[0]!)} sends no heartbeat, and no other process has taken over. Start a worker`
+      }),
+    !isStopped(queue) &&
+      isLate(oldestAgeMillis, usualWaitIn(facts, name)) &&
+      overdue(`${noun}s are ${minutes(oldestAgeMillis)} late`, {
+        list: "waiting",
+        ...(counts.active === 0 && { level: "error", detail: whyIdle(counts) })
+      }),
+    unreadable(facts, name, noun),
+    recurs(past.of("crash", name), manyCrashes, (count) => ({
+      message: `workers have died ${count} times in ${minutes(recentMillis)}`,
+      detail: "They have crashed, or sent no heartbeat. Check their memory, and whether a handler blocks the event loop"
+    }))
+  ]
+})
+
+const runOf = ({ sample }: JobFacts, schedule: string) =>
+  sample.active.find(
+    ({ id, record }) => record.scheduled !== undefined && id.slice(0, id.lastIndexOf("@")) === schedule
+  )
+
+/** A schedule is overdue if no worker adds its job, or if it skips times for longer than its jobs usually take. */
+const ofSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, record }: InspectJobs.Job) {
+  const { nowMillis, past, queue } = facts
+  const { last = record.added, skipped = 0 } = record.schedule ?? {}
+  const waitMillis = usualWaitIn(facts, queue.name)
+  if (isStopped(queue)) return undefined
+  if (isLate(nowMillis - record.ready, waitMillis))
+    return overdue(`was due ${minutes(nowMillis - record.ready)} ago`, {
+      level: "error",
+      detail: "Check that a worker runs"
+    })
+  const runMillis = usualRun(past.of("queue", queue.name, record.name)) ?? 0
+  if (skipped === 0 || !isLate(nowMillis - last, waitMillis + runMillis)) return undefined
+  const job = runOf(facts, id)
+  const detail = job
+    ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.record.started!)} in ${yield* processOf(facts, job)}. If it hangs, cancel it, and give the schedule a timeout`
+    : "Its last job was not done, or no worker ran within `startWithin`"
+  return overdue(`has skipped ${some(skipped, "time")}`, {
+    level: job ? "error" : "warning",
+    list: job && "active",
+    detail
+  })
+})
+
+export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
+  const { nowMillis, past, queue, sample } = facts
+  const { name: collection } = queue
+  const problems: Array<Problem> = []
+  for (const schedule of sample.schedules)
+    problems.push(...about({ subject: "schedule", collection, name: schedule.id }, yield* ofSchedule(facts, schedule)))
+  const told = new Set(problems.flatMap(({ list, name }) => (list === "active" ? [runOf(facts, name!)] : [])))
+  const isOnlySchedules = problems.length > 0 && queue.counts.waiting + queue.counts.blocked === 0
+  const whole = about({ subject: "job", collection }, ...(yield* ofQueue(facts, "job")))
+  problems.push(...whole.filter(({ list }) => !isOnlySchedules || list !== "waiting"))
+  const explainsSilence = problems.length > 0
+  const names = new Set([
+    ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ record }) => record.name),
+    ...past.parts("queue", collection).map(({ total }) => total.job || undefined)
+  ])
+  for (const name of names) {
+    const subject = { subject: "job", collection, name } as const
+    const active = named(sample.active, name).filter((job) => !told.has(job))
+    problems.push(
+      ...(yield* failures(facts, name)).flatMap((answer) => about(subject, answer)),
+      ...about(
+        subject,
+        yield* longRun(facts, active, "job"),
+        ...named(sample.delayed, name).map((job) => putOff(facts, job)),
+        !explainsSilence &&
+          named(sample.schedules, name).length === 0 &&
+          isSilent(past.of("queue", collection, name), nowMillis)
+      )
+    )
+  }
+  return problems
+})

@@ -1,0 +1,65 @@
+/** Finds the locks that are held for too long. Pure. */
+import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
+import { claimOf } from "@weft/domain/core/locks/LockRules"
+import { lockName } from "@weft/domain/core/reports/Stats"
+import type { InspectProcesses } from "@weft/domain/internal"
+import type { Problem } from "../../protocol/AdminAnswers.ts"
+import { minutes, some } from "../words.ts"
+import type { Look } from "./Look.ts"
+import { usualRun } from "./Past.ts"
+import { about, isLate, isLong, overdue, usually } from "./questions.ts"
+
+type Request = InspectProcesses.LockRequest
+
+const maxListed = 10
+
+/** Whether one of two paths is the other, or is below it. */
+const overlap = (a: Request, b: Request): boolean =>
+  a.tree === b.tree && a.path.every((step, i) => i >= b.path.length || step === b.path[i])
+
+const subjectOf = ({ path, tree }: Request) => ({ subject: "lock", name: path.map(String).join("/") || tree }) as const
+
+/** Returns the oldest request for each lock, the oldest first. */
+const oldestOf = (requests: ReadonlyArray<Request>): ReadonlyArray<Request> => {
+  const sorted = requests.toSorted((a, b) => a.since! - b.since!)
+  const byLock = Map.groupBy(sorted, ({ path, tree }) => [tree, ...path.map(String)].join("/"))
+  return Array.from(byLock.values(), ([first]) => first!).slice(0, maxListed)
+}
+
+/** The candidates of an election are meant to wait. Requests in the modes `IS` and `IX` only mark the paths above a lock. */
+export const lockProblems = ({ nowMillis, past }: Look, all: ReadonlyArray<Request>): ReadonlyArray<Problem> => {
+  const requests = all.filter(({ mode, tree }) => tree !== electionTree && mode !== "IS" && mode !== "IX")
+  const holders = requests.filter(({ state }) => state === "holds")
+  const waiters = requests.filter(({ state }) => state === "waits")
+  // The store does not know when a lock was granted. So ages and usual times both count from the request.
+  const ageOf = ({ since = nowMillis }: Request) => nowMillis - since
+  const usualOf = ({ path, tree }: Request) => usualRun(past.of("lock", lockName(tree, path)))
+  const isOld = (request: Request) => isLate(ageOf(request)) && isLate(ageOf(request), usualOf(request))
+  const late = oldestOf(waiters.filter(isOld))
+  const ofWaiters = late.flatMap((first) => {
+    const near = holders.filter((each) => overlap(each, first))
+    // The person on call may end the session that is named. A reader keeps no other reader waiting.
+    const holder = near.find(({ mode }) => claimOf(mode) !== "read" || claimOf(first.mode) !== "read")
+    const count = waiters.filter((each) => overlap(each, first)).length
+    const message = `has kept ${some(count, "request")} waiting for up to ${minutes(ageOf(first))}`
+    return about(subjectOf(first), overdue(message, { detail: holder && `${holder.owner} holds it` }))
+  })
+  const causesSkips = (holder: Request) => {
+    const skips = past.of("skip", lockName(holder.tree, holder.path))?.total.course
+    return skips !== undefined && isLate(skips.lastMillis - holder.since!, usualOf(holder))
+  }
+  // A lock that was never released, and that nobody wants, may be meant for the life of its process.
+  const stuck = holders.filter(
+    (each) => isOld(each) && (causesSkips(each) || isLong(ageOf(each), usualOf(each), Infinity))
+  )
+  const ofHolders = oldestOf(stuck.filter((each) => !late.some((waiter) => overlap(each, waiter)))).flatMap(
+    (holder) => {
+      const message = `is held for ${minutes(ageOf(holder))}${causesSkips(holder) ? ", and others skip their work" : ""}`
+      return about(
+        subjectOf(holder),
+        overdue(message, { detail: `${holder.owner} holds it. ${usually(usualOf(holder))}` })
+      )
+    }
+  )
+  return [...ofWaiters, ...ofHolders]
+}

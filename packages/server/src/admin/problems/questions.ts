@@ -1,0 +1,166 @@
+/**
+ * The two questions that are asked of everything that has a name: does it fail, and is it overdue? The other files of this
+ * folder only gather the facts, each for its subject. Pure.
+ *
+ * No answer depends on how often something runs. It fails until later calls have worked, and it is overdue by what is usual
+ * for itself.
+ */
+import { minOverdueMillis } from "@weft/domain/core/reports/Course"
+import * as Histogram from "@weft/domain/core/reports/Histogram"
+import type { Problem } from "../../protocol/AdminAnswers.ts"
+import { minutes, roughly, some } from "../words.ts"
+import { dayMillis, gapsOf, hourMillis, recentMillis, sumOf, type Track, usualRun } from "./Past.ts"
+
+export type Subject = Pick<Problem, "collection" | "name" | "subject">
+export type Answer = Omit<Problem, keyof Subject>
+
+/** Makes problems of answers. The first answer to each question counts, so one trouble gives one line. */
+export const about = (
+  subject: Subject,
+  ...answers: ReadonlyArray<Answer | false | undefined>
+): ReadonlyArray<Problem> => {
+  const given = answers.flatMap((answer) => answer || [])
+  return Array.from(Map.groupBy(given, ({ kind }) => kind).values(), ([first]) => ({ ...subject, ...first! }))
+}
+
+// Does it fail? --------------------------------------------------------------------------------------------------------
+
+/** Weft stores less, but a user who may write a queue can store anything. */
+const maxFailureCharacters = 1_000
+
+/** Splits a stored error, as `messageOf` has written it, into its innermost cause and the rest. */
+export const causeOf = (failure: string | undefined, where?: string): Pick<Problem, "cause" | "detail"> => {
+  const [cause, ...outer] = failure?.slice(0, maxFailureCharacters).split(", caused by ").reverse() ?? []
+  return { cause, detail: [where ?? [], outer].flat().join(". ") || undefined }
+}
+
+interface Tolerance {
+  readonly noun: string
+  /** It fails after so many faults in a row, or after `lastStreak` if no call has followed for `recentMillis`. */
+  readonly streak: number
+  readonly lastStreak: number
+  /** It also fails with so many faults, and this share of its calls, until calls have worked for `healMillis`. */
+  readonly faults: number
+  readonly share: number
+  readonly healMillis: number
+}
+
+const retried = { noun: "run", streak: 10, lastStreak: 1, faults: 10, share: 1 / 3, healMillis: 5_000 }
+
+/** A caller sees each fault of a transaction. Handlers are retried, and jobs may have long backoffs. */
+export const tolerances = {
+  transaction: { noun: "call", streak: 1, lastStreak: 1, faults: 3, share: 0, healMillis: recentMillis },
+  lock: { ...retried, noun: "call", streak: 3 },
+  subscription: { ...retried, streak: 3 },
+  item: retried,
+  job: { ...retried, lastStreak: 3 }
+} satisfies Record<string, Tolerance>
+
+/** Says why and where the latest call has failed. */
+export const lastFault = ({ total }: Track, nowMillis: number): Pick<Problem, "cause" | "detail"> => {
+  const fault = total.course?.fault
+  if (fault === undefined) return {}
+  const agoMillis = nowMillis - fault.atMillis
+  return {
+    cause: fault.cause,
+    detail: `Last in ${fault.process}${agoMillis < 60_000 ? "" : `, ${minutes(agoMillis)} ago`}`
+  }
+}
+
+export const fails = (track: Track | undefined, tolerance: Tolerance, nowMillis: number): Answer | undefined => {
+  if (track?.total.course?.fault === undefined) return undefined
+  const { fault, lastMillis, streak } = track.total.course
+  const { noun } = tolerance
+  const isOver = nowMillis - lastMillis >= recentMillis
+  const why = { kind: "failing", ...lastFault(track, nowMillis) } as const
+  if (streak >= (isOver ? tolerance.lastStreak : tolerance.streak)) {
+    const message = streak === 1 ? `the last ${noun} has failed` : `the last ${some(streak, noun)} have failed`
+    return { ...why, level: isOver || streak >= tolerance.faults ? "error" : "warning", message }
+  }
+  const { calls, course } = (isOver ? undefined : sumOf(track.recent)) ?? track.days.at(-1)!
+  const faults = course?.faults ?? 0
+  // If the last run of a handler has worked, and none has followed, the retries have done their work.
+  const isHealed = lastMillis - fault.atMillis >= tolerance.healMillis || (isOver && tolerance.share > 0)
+  if (isHealed || faults < Math.max(tolerance.faults, tolerance.share * calls)) return undefined
+  return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${some(calls, noun)} have failed` }
+}
+
+/** For what has no success that could end it, such as a crash. It fails while it happens `least` times in `recentMillis`. */
+export const recurs = (
+  track: Track | undefined,
+  least: number,
+  words: (count: number) => Omit<Answer, "kind" | "level">
+): Answer | undefined => {
+  const count = sumOf(track?.recent ?? [])?.calls ?? 0
+  return count < least ? undefined : { kind: "failing", level: "warning", ...words(count) }
+}
+
+// Is it overdue? -------------------------------------------------------------------------------------------------------
+
+export const overdue = (message: string, rest?: Partial<Answer>): Answer => ({
+  kind: "overdue",
+  level: "warning",
+  message,
+  ...rest
+})
+
+/** Whether work has waited for too long, or has kept other work waiting. */
+export const isLate = (millis: number, usualMillis = 0): boolean =>
+  millis >= Math.max(minOverdueMillis, 2 * usualMillis)
+
+/** Whether a run takes too long. If none has ended yet, it has `firstMillis`. */
+export const isLong = (millis: number, usualMillis: number | undefined, firstMillis = hourMillis): boolean =>
+  millis >= (usualMillis === undefined ? firstMillis : Math.max(minOverdueMillis, 10 * usualMillis))
+
+export const usually = (millis: number | undefined): string =>
+  millis === undefined ? "None has ended yet" : `Others took at most ${roughly(millis)}`
+
+/** A process that still runs a call has said so within this time. */
+const heardMillis = 30_000
+
+/** A call that does not end. Its process may have been killed for that, so it counts until another call has ended. */
+export const hangs = (
+  track: Track | undefined,
+  noun: string,
+  nowMillis: number,
+  firstMillis?: number
+): Answer | undefined => {
+  const { course, running } = track?.total ?? {}
+  if (running === undefined || !isLong(running.millis, usualRun(track), firstMillis)) return undefined
+  const isRunning = nowMillis - running.atMillis < heardMillis
+  if (!isRunning && running.atMillis < (course?.lastMillis ?? 0)) return undefined
+  const message = `a ${noun} ${isRunning ? "has run for" : "was cut off after"} ${minutes(running.millis)}`
+  return overdue(message, { detail: `In ${running.process}. ${usually(usualRun(track))}` })
+}
+
+/** Calls are slow if their median is `millis`, and `times` what most earlier ones took. */
+const slow = { calls: 5, millis: 1_000, times: 10 }
+
+export const isSlow = ({ recent, total }: Track, nowMillis: number): Answer | undefined => {
+  const latest = sumOf(recent.filter(({ course }) => nowMillis - (course?.lastMillis ?? 0) <= minOverdueMillis))
+  if (latest === undefined || latest.calls < slow.calls) return undefined
+  const median = Histogram.percentile(latest.times, 0.5) ?? 0
+  const before = Histogram.percentile(total.times, 0.75 * (1 - latest.calls / total.calls)) ?? 0
+  if (median < Math.max(slow.millis, slow.times * before)) return undefined
+  return overdue(`calls take ${roughly(median)}`, { detail: `Most earlier ones took at most ${roughly(before)}` })
+}
+
+/** Something is regular if its longest gaps agree on so many days, and on most. */
+const regular = { days: 3, deviation: 0.05 }
+
+const weekendMillis = 3 * dayMillis + 2 * hourMillis
+
+/** Something that ran regularly, and has stopped, as when a cron job outside of Weft is lost. */
+export const isSilent = (track: Track | undefined, nowMillis: number): Answer | undefined => {
+  if (track?.total.course === undefined) return undefined
+  const { firstMillis, gapMillis, lastMillis } = track.total.course
+  const gaps = gapsOf(track).toSorted((a, b) => a - b)
+  const median = gaps[gaps.length >> 1]!
+  const alike = gaps.filter((gap) => Math.abs(gap - median) <= Math.max(minOverdueMillis, regular.deviation * median))
+  if (alike.length < Math.max(regular.days, gaps.length / 2)) return undefined
+  // Until it has run on six days, it may be one that rests at weekends.
+  const leastMillis = lastMillis - firstMillis < 5 * dayMillis ? weekendMillis : hourMillis
+  if (nowMillis - lastMillis < Math.max(leastMillis, gapMillis + median / 2)) return undefined
+  const detail = `It used to run at least every ${roughly(median)}. Check what starts it`
+  return overdue(`has not run for ${minutes(nowMillis - lastMillis)}`, { detail })
+}

@@ -1,0 +1,90 @@
+/** Asks the two questions of what only reports show: transactions, work under locks, keys, clocks and servers. */
+import * as Effect from "effect/Effect"
+import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
+import { minOverdueMillis } from "@weft/domain/core/reports/Course"
+import { otherNames } from "@weft/domain/core/reports/Stats"
+import { InspectCollections } from "@weft/domain/internal"
+import type { Problem } from "../../protocol/AdminAnswers.ts"
+import { hotKeysOf } from "../reports.ts"
+import { minutes, some } from "../words.ts"
+import type { Look } from "./Look.ts"
+import { dayMillis, recentMillis, type Track } from "./Past.ts"
+import { about, fails, hangs, isSilent, isSlow, lastFault, recurs, tolerances } from "./questions.ts"
+
+/** With fewer losses or refusals, it may be chance. */
+const least = { losses: 50, refusals: 10 }
+
+/** Most problems of each subject and kind. */
+const maxListed = 20
+
+const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: Look) {
+  if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < least.losses) return []
+  return hotKeysOf(recent, yield* InspectCollections.kinds).flatMap(({ collection, key, losers }) => {
+    const worst = losers.filter(({ share }) => share > 0.5)
+    if (worst.reduce((all, { lost }) => all + lost, 0) < least.losses) return []
+    const shares = worst.slice(0, 3).map(({ name, share }) => `${name} loses ${Math.round(100 * share)} %`)
+    return about(
+      { subject: "key", collection, name: key },
+      { kind: "failing", level: "warning", message: "most attempts lose a conflict", detail: shares.join(", ") }
+    )
+  })
+})
+
+const ofTrack = ({ nowMillis, past }: Look, track: Track): ReadonlyArray<Problem> => {
+  const { course, detail, kind, name } = track.total
+  switch (kind) {
+    case "transaction":
+      return about(
+        { subject: "transaction", name },
+        fails(track, tolerances.transaction, nowMillis),
+        hangs(track, "call", nowMillis, minOverdueMillis),
+        isSlow(track, nowMillis),
+        isSilent(track, nowMillis)
+      )
+    case "unnamed": {
+      // Nothing counts its successes. So a fault stays for a day, in which a nightly run would repeat it.
+      if (course?.fault === undefined || nowMillis - course.fault.atMillis > dayMillis) return []
+      const message = `has failed ${some(course.faults, "time")}`
+      return about(
+        { subject: "transaction", name },
+        { kind: "failing", level: "warning", message, ...lastFault(track, nowMillis) }
+      )
+    }
+    case "lock": {
+      // A leader is meant to lose its lock some day.
+      if (name.startsWith(`${electionTree}/`)) return []
+      const isSkipped =
+        (past.of("skip", name)?.total.course?.lastMillis ?? 0) > (course?.lastMillis ?? 0) + recentMillis
+      return about(
+        { subject: "lock", name },
+        fails(track, tolerances.lock, nowMillis),
+        !isSkipped && isSilent(track, nowMillis)
+      )
+    }
+    case "refusal":
+      return about(
+        { subject: "store" },
+        recurs(track, least.refusals, (calls) => ({
+          message: `Servers have refused ${some(calls, "call")} in ${minutes(recentMillis)} (${name})`,
+          detail: `${detail === "" ? "" : `The last was of ${detail}. `}The log of the server says why`
+        }))
+      )
+    case "clock":
+      return about(
+        { subject: "process", name },
+        recurs(track, 1, () => ({
+          message: `its clock is ${detail} the store's`,
+          detail: "Weft uses the store's clock. Find out which of the two is wrong, and synchronize it"
+        }))
+      )
+    default:
+      return []
+  }
+}
+
+/** Only for administrators. */
+export const reportedProblems = Effect.fnUntraced(function* (look: Look) {
+  const found = look.past.all.flatMap((track) => (track.total.name === otherNames ? [] : ofTrack(look, track)))
+  const alike = Map.groupBy(found, ({ kind, level, subject }) => `${kind} ${level} ${subject}`)
+  return [...[...alike.values()].flatMap((all) => all.slice(0, maxListed)), ...(yield* hotKeys(look))]
+})

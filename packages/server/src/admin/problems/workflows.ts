@@ -1,0 +1,88 @@
+/** Asks the two questions of a workflow. A dead job of its queue is a failed execution, and a failing job a stalled one. */
+import * as Effect from "effect/Effect"
+import * as Workflows from "@weft/domain/internal/Workflows"
+import { minutes, some } from "../words.ts"
+import { type JobFacts, longRun, ofQueue } from "./jobs.ts"
+import { dayMillis, usualRun } from "./Past.ts"
+import { about, type Answer, causeOf, isLong, isSilent, overdue, usually } from "./questions.ts"
+
+type Summary = Effect.Success<ReturnType<typeof Workflows.summaryOf>>
+
+/** The backoffs before this attempt have taken about a minute. An earlier stall may be a short outage. */
+const lateAttempt = 9
+
+/** People answer signals, at very different speeds. Until so many waits have ended, one may take a long weekend. */
+const signals = { least: 5, firstMillis: 3 * dayMillis }
+
+/** An execution that waits without a time limit, and for far longer than others did. */
+const longWait = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, found: Workflows.Found) {
+  const track = past.of("signal", queue.name)
+  const usual = (track?.total.calls ?? 0) < signals.least ? undefined : usualRun(track)
+  const endless = sample.delayed.filter(({ record }) => record.ready > Number.MAX_SAFE_INTEGER)
+  const [job] = endless.toSorted((a, b) => a.record.added - b.record.added)
+  if (job === undefined || !isLong(nowMillis - job.record.added, usual, signals.firstMillis)) return undefined
+  // A child may sleep for a month. If it is stuck, its own workflow says so.
+  const waits = (yield* Workflows.waitsFor(found, job.id)).filter(({ kind }) => kind !== "child")
+  if (waits.length === 0) return undefined
+  const what = waits.map(({ kind, name }) => `${kind} ${JSON.stringify(name)}`).join(", ")
+  return overdue(`an execution has waited ${minutes(nowMillis - job.record.added)} for ${what}`, {
+    list: "suspended",
+    detail: `Execution ${job.id}. ${usual === undefined ? "It has no time limit" : usually(usual)}`
+  })
+})
+
+const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, firstFailed, worstStall }: Summary) {
+  const [left, defects] = [yield* Workflows.neverUndone(found), yield* Workflows.recentDefects(found)]
+  const answers: ReadonlyArray<Omit<Answer, "kind"> | undefined> = [
+    firstFailed && {
+      level: "error",
+      list: "failed",
+      message: some(counts.failed, "failed execution"),
+      ...causeOf(Workflows.whyFailed(firstFailed))
+    },
+    worstStall && {
+      level: worstStall.attempts >= lateAttempt ? "error" : "warning",
+      list: "stalled",
+      message: `${counts.stalled === Workflows.maxStalled ? "at least " : ""}${some(counts.stalled, "stalled execution")}`,
+      ...causeOf(Workflows.whyFailed(worstStall))
+    },
+    left && {
+      level: "warning",
+      list: "ended",
+      message: `${some(left.count, "execution")} of the last day could not undo everything`,
+      detail: `Execution ${left.id} has left ${left.what}. Undo that by hand, and put withCompensation directly around each step`
+    },
+    defects && {
+      level: "warning",
+      list: "ended",
+      cause: defects.last,
+      message: `${some(defects.count, "execution")} of the last ${defects.among} ended with a defect`,
+      detail: `Execution ${defects.id}. The log of its worker has the stack`
+    }
+  ]
+  return answers.map((answer): Answer | undefined => answer && { kind: "failing", ...answer })
+})
+
+export const workflowProblems = Effect.fnUntraced(function* (
+  facts: JobFacts,
+  found: Workflows.Found,
+  summary: Summary
+) {
+  const { nowMillis, past, queue, sample } = facts
+  const subject = { subject: "workflow", collection: queue.name, name: found.name } as const
+  const unsettled = yield* Workflows.overdue(found)
+  const ofExecutions = [
+    ...(yield* failures(found, summary)),
+    unsettled &&
+      overdue(`${some(unsettled.count, "execution")} with work that does not end`, {
+        level: "error",
+        detail: `Execution ${unsettled.id} has waited for ${unsettled.what} for longer than settleTime. Nothing is undone until that ends`
+      }),
+    yield* longRun(facts, sample.active, "execution"),
+    yield* longWait(facts, found)
+  ]
+  return [
+    ...about(subject, ...(yield* ofQueue(facts, "execution")), isSilent(past.of("queue", queue.name), nowMillis)),
+    ...ofExecutions.flatMap((answer) => about(subject, answer))
+  ]
+})

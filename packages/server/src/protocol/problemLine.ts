@@ -1,0 +1,15 @@
+/** Words a problem, alike for the web page and for `weft problems`. */
+import type { Problem } from "./AdminAnswers.ts"
+
+const nouns: Partial<Record<Problem["subject"], string>> = { job: "jobs", space: "tuples", subscription: "subscriber" }
+
+/** Says what is wrong with what: `mails: 2 dead jobs`, or `backups, schedule "nightly": has skipped 3 times`. */
+export const headline = ({ collection, message, name, subject }: Problem): string => {
+  // The names of these two say their collection.
+  const place = subject === "key" || subject === "workflow" ? undefined : collection
+  const what = [place ?? [], name === undefined ? [] : `${nouns[subject] ?? subject} ${JSON.stringify(name)}`].flat()
+  return what.length === 0 ? message : `${what.join(", ")}: ${message}`
+}
+
+export const problemLine = (problem: Problem): string =>
+  [problem.cause, headline(problem), problem.detail].filter((part) => part !== undefined).join(" · ")

@@ -1,0 +1,328 @@
+/**
+ * Everything that has a name is a problem if it fails or is overdue, and nothing is in a healthy week. The work runs once a
+ * night, in processes that are gone when somebody looks, unless they hang. In simulated time.
+ */
+import { hostname } from "node:os"
+import { Array, Clock, Data, Duration, Effect, Layer, Logger, Random, Schedule, Schema } from "effect"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
+import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
+import { describe, expect, it } from "vitest"
+import { Backend, DJobs, DMap, DQueue, DTopic, Lock, Sessions, Tx } from "@weft/domain"
+import * as Catalog from "@weft/domain/Catalog"
+import * as Coordination from "@weft/domain/Coordination"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { openProcess, remote } from "@weft/domain/testing/FarStore"
+import { isFullScale } from "@weft/domain/testing/scale"
+import { Sim } from "@weft/domain/testing/Sim"
+import { StoreTupleSpace } from "@weft/tuplespace"
+import { any } from "@weft/tuplespace/TupleSpace"
+import { statusOf } from "../../src/admin/status.ts"
+import { administrator } from "../../src/admin/Viewer.ts"
+import { problemLine } from "../../src/protocol/problemLine.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+
+type Any = Effect.Effect<unknown, unknown, any>
+type Body = Effect.Effect<void>
+
+const simulate = (program: Any) =>
+  new Sim({ seed: 1, idleTurns: 1 }).run(
+    // The cast is right, because each process provides its store.
+    Effect.scoped(program).pipe(
+      Effect.provideService(Backend, MemoryBackend.make()),
+      Effect.provideService(Sessions.Lease, "4 hours"),
+      Effect.provide(Logger.layer([]))
+    ) as Effect.Effect<void, unknown>
+  )
+
+const inProcess = <A, E>(self: Effect.Effect<A, E, any>) =>
+  Effect.scoped(
+    Effect.flatMap(
+      Effect.flatMap(Backend, (server) => openProcess(remote(server))),
+      ({ run }) => run(self)
+    )
+  )
+
+/** Starts a process, which ends with its work. */
+const start = (self: Any) => Effect.forkScoped(inProcess(self))
+
+const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
+const problems = inProcess(Effect.flatMap(Catalog.list, (all) => statusOf(administrator, all, [], noneLost))).pipe(
+  Effect.map((status) => status.problems)
+)
+const lines = Effect.map(problems, (all) => all.map(problemLine))
+
+const nextNight = Effect.flatMap(Clock.currentTimeMillis, (now) =>
+  Effect.sleep(86_400_000 - (now % 86_400_000) + 1_000)
+)
+
+const Mail = Schema.Union([Schema.TaggedStruct("Digest", {}), Schema.TaggedStruct("Welcome", {})])
+const mails = DJobs.make("mails", { value: Mail })
+const backups = DJobs.make("backups", { value: Schema.String })
+const uploads = DQueue.make("uploads", { value: Schema.Int })
+const news = DTopic.make("news", { value: Schema.Int })
+const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+const space = StoreTupleSpace.make("render", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+const Payout = Workflow.make("Payout", { payload: { at: Schema.Number }, idempotencyKey: ({ at }) => String(at) })
+
+const payOut = (body: Effect.Effect<void, never, any>, discard = false) =>
+  Effect.flatMap(Clock.currentTimeMillis, (at) =>
+    WorkflowEngine.use((engine) => engine.execute(Payout, { executionId: String(at), payload: { at }, discard }))
+  ).pipe(
+    Effect.andThen(Effect.sleep("1 second")),
+    Effect.provide(
+      Layer.provideMerge(
+        Payout.toLayer(() => body),
+        WeftWorkflow.layer({ grace: 0 })
+      )
+    )
+  )
+
+const served = (body: Body) => ({ payload: {}, success: Schema.Void, run: () => body })
+const tasks = (count: number, name = "task") => Effect.forEach(Array.range(1, count), (n) => space.out([name, n]))
+const nightly = backups.repeat("nightly", "1 day", "all", { maxAttempts: 1 })
+
+/** One night's work of each kind, under the words by which a problem must name it. */
+const kinds: Record<string, (body: Body) => Any> = {
+  'transaction "close"': (body) => Tx.transactWith(body, { label: "close" }),
+  'transaction "function"': (body) => ServerFunction.make("function", served(body))({}),
+  'transaction "query"': (body) => ServerQuery.make("query", served(body))({}),
+  'mails, jobs "Digest"': (body) =>
+    Effect.andThen(
+      mails.add({ _tag: "Digest" }, { maxAttempts: 1 }),
+      mails.process(() => body)
+    ),
+  "nightly@": (body) =>
+    Effect.andThen(
+      nightly,
+      backups.process(() => body)
+    ),
+  "uploads:": (body) =>
+    Effect.andThen(
+      uploads.offer(1),
+      uploads.process(() => body)
+    ),
+  'news, subscriber "archive"': (body) =>
+    Effect.flatMap(news.subscribe("archive"), (reader) =>
+      Effect.andThen(
+        news.publish(1),
+        reader.process(() => body)
+      )
+    ),
+  "render:": (body) =>
+    Effect.scoped(
+      Effect.flatMap(Effect.andThen(tasks(1), space.takeLeased(["task", any])), ({ done }) =>
+        Effect.andThen(body, done)
+      )
+    ),
+  'lock "cron/export"': (body) => Lock.write("/cron/export").withLockIfFree(body),
+  'printers"': (body) => Coordination.semaphore("printers", { permits: 1 }).take().withLock(body),
+  'workflow "Payout"': (body) => payOut(Activity.make({ name: "transfer", execute: body }))
+}
+
+const works = Effect.sleep("2 seconds")
+const breaks = Effect.die(new Error("The export has failed", { cause: new RangeError("disk full") }))
+const thisProcess = `${hostname()} pid ${process.pid}`
+
+describe.each(Object.keys(kinds))("%s", (words) => {
+  const night = (body: Body) => Effect.andThen(nextNight, start(kinds[words]!(body)))
+  const begin = Effect.andThen(words === "nightly@" ? inProcess(nightly) : Effect.void, night(works))
+
+  it("fails, and the morning's line begins with the innermost cause", () =>
+    simulate(
+      Effect.gen(function* () {
+        yield* Effect.all([begin, night(breaks), Effect.sleep("9 hours")])
+        const found = (yield* problems).filter(({ kind }) => kind === "failing").map(problemLine)
+        expect(found).toEqual([expect.stringMatching(/^RangeError: disk full · /)])
+        expect(found[0]).toContain(words)
+        if (!words.startsWith("workflow")) expect(found[0]).toContain(thisProcess)
+      })
+    ))
+
+  it("is overdue if it hangs", () =>
+    simulate(
+      Effect.gen(function* () {
+        yield* Effect.all([begin, night(Effect.never), Effect.sleep("30 seconds")])
+        expect(yield* lines).toEqual([])
+        const found = yield* Effect.delay(problems, "2 minutes")
+        expect(found).toMatchObject([{ kind: "overdue", detail: expect.stringContaining(thisProcess) }])
+        expect(problemLine(found[0]!)).toContain(words)
+      })
+    ))
+})
+
+const close = (body: Any) => Effect.exit(Tx.transactWith(body, { label: "close" }))
+const every = (interval: Duration.Input, self: Any) => Effect.repeat(Effect.exit(self), Schedule.spaced(interval))
+const left = (self: Any, time: Duration.Input = "9 hours") =>
+  Effect.andThen(inProcess(Effect.exit(self)), Effect.sleep(time))
+const running = (self: Any, time: Duration.Input = "3 minutes") => Effect.andThen(start(self), Effect.sleep(time))
+const nights = (count: number, self: Any) => Effect.replicateEffect(Effect.andThen(nextNight, inProcess(self)), count)
+const cron = (body: Body) => Lock.write("/cron").withLockIfFree(body)
+
+const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp]> = {
+  "the first run of a schedule hangs": [
+    [
+      running(
+        Effect.andThen(
+          nightly,
+          backups.worker(() => Effect.never, { grace: 0 })
+        ),
+        "49 hours"
+      )
+    ],
+    /^backups, schedule "nightly": has skipped 1 time · Job "nightly@.*" has run for 1d .* pid/
+  ],
+  "a schedule has no worker": [[left(nightly, "33 hours")], /^backups, schedule "nightly": was due 9h ago/],
+  "a queue has no consumer": [[left(uploads.offer(1))], /^uploads: items are 9h late · Nobody/],
+  "a queue has lost its consumer, while offers go on": [
+    [nights(3, kinds["uploads:"]!(works)), running(every("1 minute", uploads.offer(1)), "31 minutes")],
+    /^uploads: items are [23]\dm late/
+  ],
+  "tuples pile up": [
+    [left(Effect.all([tasks(60, "setting"), tasks(12), space.take(["task", any])]))],
+    /^render, tuples "task": tuples are 9h late/
+  ],
+  "a subscriber is gone": [
+    [left(Effect.andThen(news.subscribe("a"), news.publish(1)))],
+    /subscriber "a": is 9h behind/
+  ],
+  "a cron job is lost": [
+    [nights(7, close(works)), Effect.sleep("37 hours")],
+    /^transaction "close": has not run for 1d 13h/
+  ],
+  "a cron job was killed while it hung": [
+    [left(Effect.timeout(close(Effect.never), "5 minutes"))],
+    /was cut off after [45]m/
+  ],
+  "a few calls of a night have a defect": [
+    [left(Effect.forEach(Array.range(1, 99), (n) => close(n % 20 === 0 ? breaks : Effect.void)))],
+    /^RangeError: disk full · transaction "close": 4 of 99 calls have failed/
+  ],
+  "calls have become slow": [
+    [left(Effect.replicateEffect(close(Effect.sleep(5)), 200)), running(Effect.forever(close(works)), "1 minute")],
+    /^transaction "close": calls take \ds/
+  ],
+  "a value does not decode": [
+    [
+      left(stock.set("tea", 1), 0),
+      left(
+        DMap.make("stock", { key: Schema.String, value: Schema.Union([Schema.Int, Schema.String]) }).set("tea", "none"),
+        0
+      ),
+      left(stock.get("tea"))
+    ],
+    /^Undecodable: The value of "stock: tea" .* transaction "stock.get": has failed 1 time/
+  ],
+  "no worker can read a job": [
+    [
+      running(
+        backups.worker(() => works, { grace: 0 }),
+        0
+      ),
+      left(backups.add("all"), "1 second"),
+      left(DJobs.make("backups", { value: Schema.Union([Schema.String, Schema.Int]) }).add(1), "10 minutes")
+    ],
+    /backups: workers can't read some jobs/
+  ],
+  "one name of jobs fails among many": [
+    [
+      start(every("5 seconds", mails.add({ _tag: "Welcome" }))),
+      start(mails.add({ _tag: "Digest" })),
+      running(mails.worker(({ _tag }) => (_tag === "Digest" ? breaks : Effect.void), { grace: 0 }))
+    ],
+    /^RangeError: disk full · mails, jobs "Digest": 1 job keeps failing/
+  ],
+  "a job puts itself off for ever": [
+    [
+      start(backups.add("all", { id: "a" })),
+      running(
+        backups.worker((_, run) => run.postpone("5 minutes")),
+        "62 minutes"
+      )
+    ],
+    /^backups: job "a" was put off 13 times/
+  ],
+  "a group stays paused": [
+    [left(Effect.andThen(backups.group("ada").pause, backups.add("all", { group: "ada" })))],
+    /1 paused group: "ada"/
+  ],
+  "the first holder of a lock hangs, and others skip": [
+    [running(cron(Effect.never), "1 hour"), left(cron(works))],
+    /^lock "cron": is held for .*, and others skip their work/
+  ],
+  "a signal never comes": [
+    [left(payOut(DurableDeferred.await(DurableDeferred.make("approval")), true), "73 hours")],
+    /^workflow "Payout": an execution has waited 3d 1h for signal "approval"/
+  ]
+}
+
+it.each(Object.entries(troubles))("it is one problem if %s", (_, [plant, line]) =>
+  simulate(
+    Effect.map(Effect.andThen(Effect.all(plant), lines), (found) =>
+      expect(found).toEqual([expect.stringMatching(line)])
+    )
+  )
+)
+
+it("a failure stays until a later night has worked", () =>
+  simulate(
+    Effect.gen(function* () {
+      yield* left(close(breaks), "6 days")
+      expect(yield* problems).toMatchObject([{ level: "error" }])
+      yield* left(close(works))
+      expect(yield* lines).toEqual([])
+    })
+  ))
+
+class SoldOut extends Data.TaggedError("SoldOut") {}
+
+it("work that is done once a night may wait for that, when it is usual", () =>
+  simulate(
+    Effect.gen(function* () {
+      const reader = yield* inProcess(news.subscribe("archive"))
+      const produce = Effect.all([uploads.offer(1), news.publish(1), backups.add("all")])
+      const consume = Effect.all([uploads.take, reader.take, backups.process(() => works)])
+      for (let day = 0; day < 4; day++) {
+        yield* Effect.delay(left(produce), "9 hours")
+        if (day > 1) expect(yield* lines).toEqual([])
+        yield* nights(1, consume)
+      }
+      yield* left(produce, "49 hours")
+      expect((yield* problems).map(({ collection }) => collection)).toEqual(["backups", "news", "uploads"])
+    })
+  ))
+
+it("a healthy week has no problem", { timeout: 3_600_000 }, () =>
+  simulate(
+    Effect.gen(function* () {
+      const [days, pace, looks] = isFullScale
+        ? ([7, "3 minutes", "7 minutes"] as const)
+        : ([2, "3 hours", "121 minutes"] as const)
+      const varies = Effect.flatMap(Random.next, (random) => Effect.sleep(20_000 * random ** 4))
+      const flaky = (attempts: number) => (attempts === 1 ? breaks : varies)
+      const visit = Effect.all([
+        mails.add({ _tag: "Welcome" }),
+        Effect.ignore(Tx.transactWith(new SoldOut(), { label: "buy" })),
+        Effect.ignore(Lock.write("/orders/17").withLock(new SoldOut())),
+        ...Object.entries(kinds).flatMap(([words, work]) => (/mails|nightly/.test(words) ? [] : [work(varies)]))
+      ])
+      const isOpen = Effect.map(
+        Clock.currentTimeMillis,
+        (now) => new Date(now).getUTCDay() % 6 > 0 && new Date(now).getUTCHours() >= 8
+      )
+      yield* inProcess(Effect.all([nightly, tasks(20, "setting"), mails.add({ _tag: "Digest" }, { delay: "30 days" })]))
+      yield* start(mails.worker((_, { attempts }) => flaky(attempts), { grace: 0, concurrency: 4 }))
+      yield* start(backups.worker(() => Effect.sleep("40 minutes"), { grace: 0 }))
+      yield* start(Lock.write("/singleton").withLock(Effect.never))
+      yield* start(Tx.transactWith(Effect.flatMap(stock.has("plums"), Tx.check), { label: "await plums" }))
+      const visits = Effect.repeat(Effect.when(inProcess(visit), isOpen), Schedule.spaced(pace))
+      const look = Effect.map(lines, (found) => expect(found).toEqual([]))
+      yield* Effect.raceAllFirst([
+        visits,
+        Effect.repeat(look, Schedule.spaced(looks)),
+        Effect.sleep(Duration.days(days))
+      ])
+    })
+  )
+)
