@@ -7,10 +7,11 @@ import { Array, Clock, Data, Duration, Effect, Layer, Logger, Random, Schedule, 
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import { describe, expect, it } from "vitest"
-import { Backend, DJobs, DMap, DQueue, DTopic, Lock, Sessions, Tx } from "@weft/domain"
+import { Backend, DJobs, DMap, DQueue, DTopic, Lock, Migrations, Sessions, Store, Tx } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import * as Coordination from "@weft/domain/Coordination"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import { endSession, InspectProcesses } from "@weft/domain/internal"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { openProcess, remote } from "@weft/domain/testing/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -160,6 +161,11 @@ const running = (self: Any, time: Duration.Input = "3 minutes") => Effect.andThe
 const nights = (count: number, self: Any) => Effect.replicateEffect(Effect.andThen(nextNight, inProcess(self)), count)
 const cron = (body: Body) => Lock.write("/cron").withLockIfFree(body)
 
+const endSessions = Effect.flatMap(
+  InspectProcesses.sessions,
+  Effect.forEach(({ session }) => endSession(Store, session))
+)
+
 const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp]> = {
   "the first run of a schedule hangs": [
     [
@@ -203,11 +209,35 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     [left(Effect.replicateEffect(close(Effect.sleep(5)), 200)), running(Effect.forever(close(works)), "1 minute")],
     /^transaction "close": calls take \ds/
   ],
+  "the Schema of a release does not fit the store": [
+    [left(stock.set("tea", 1), 0), left(DMap.make("stock", { key: Schema.String, value: Schema.String }).get("tea"))],
+    /^SchemaMismatch: Collection "stock" .* transaction "stock.get"/
+  ],
+  "workers keep dying": [
+    [
+      left(backups.addMany(Array.makeBy(3, (i) => ({ value: "all", id: `b${i}` }))), 0),
+      ...[0, 1, 2].flatMap((i) => [
+        running(
+          Effect.timeout(
+            backups.process(() => Effect.never),
+            "2 seconds"
+          ),
+          "1 second"
+        ),
+        left(Effect.andThen(endSessions, backups.remove(`b${i}`)), "2 seconds")
+      ])
+    ],
+    /^backups: workers have died 3 times/
+  ],
   "a value does not decode": [
     [
       left(stock.set("tea", 1), 0),
       left(
-        DMap.make("stock", { key: Schema.String, value: Schema.Union([Schema.Int, Schema.String]) }).set("tea", "none"),
+        DMap.make("stock", {
+          key: Schema.String,
+          value: Schema.String,
+          migrations: [Migrations.migration(Schema.Int, String)]
+        }).set("tea", "none"),
         0
       ),
       left(stock.get("tea"))
@@ -221,7 +251,10 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
         0
       ),
       left(backups.add("all"), "1 second"),
-      left(DJobs.make("backups", { value: Schema.Union([Schema.String, Schema.Int]) }).add(1), "10 minutes")
+      left(
+        DJobs.make("backups", { value: Schema.Int, migrations: [Migrations.migration(Schema.String, Number)] }).add(1),
+        "10 minutes"
+      )
     ],
     /backups: workers can't read some jobs/
   ],

@@ -1,14 +1,11 @@
 /** Looks at the first items of a queue or a tuple space, without their Schema. The reads stay out of the read set. */
 import type * as Effect from "effect/Effect"
-import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { isExpiredNow } from "../../collections/base/Collection.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom } from "../../core/keys/KeyDecode.ts"
-import { tupleName } from "../../core/reports/Stats.ts"
-import { codecBytes, decodeString } from "../../core/values/ValueCodec.ts"
-import { failureOf, withoutMetadata } from "../../core/values/ValueMetadata.ts"
+import { failureOf } from "../../core/values/ValueMetadata.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
@@ -17,11 +14,9 @@ import { Store } from "../../transaction/Store.ts"
 export interface Found {
   /** The version of the commit that has added it. */
   readonly version: number
-  /** Only of a tuple: as `tupleName` gives it. */
-  readonly name?: string | undefined
   /** Only of a delayed item. */
   readonly dueMillis?: number | undefined
-  readonly failure: string | undefined
+  readonly failure?: string | undefined
 }
 
 export interface Items {
@@ -32,7 +27,7 @@ export interface Items {
 
 type Read = Effect.Effect<Items, StoreError, Store>
 
-/** Most dead letters that are read, and most tuples at each end of a space. */
+/** Most dead letters that are read. */
 export const maxItems = 50
 
 const first = (start: Key, limit: number) => ({ start, end: prefixEnd(start), limit })
@@ -65,21 +60,14 @@ export const ofQueue = (name: string): Read =>
     })
   )
 
-const nameOf = ({ value }: Item): string | undefined =>
-  Result.getOrUndefined(
-    Result.try(() => tupleName(JSON.parse(decodeString(withoutMetadata(value.bytes), codecBytes.json))))
-  )
-
-/** The oldest tuples may be data that stays, so this also reads the newest. */
+/** `waiting` has only the oldest tuple. */
 export const ofSpace = (keys: { readonly tuples: Key; readonly inFlight: Key; readonly dead: Key }): Read =>
   inSmallSteps(maxItems, (limit) =>
     Operation.make(Store, "inspect.tuples", (tx) => {
-      const [oldest, inFlight, dead] = [first(keys.tuples, limit), first(keys.inFlight, 1), first(keys.dead, limit)]
-      const newest = { ...oldest, reverse: true }
-      tx.prefetch([], [oldest, newest, inFlight, dead])
-      const tuples = new Map([...tx.peek(oldest), ...tx.peek(newest).toReversed()].map((item) => [item.key, item]))
+      const [oldest, inFlight, dead] = [first(keys.tuples, 1), first(keys.inFlight, 1), first(keys.dead, limit)]
+      tx.prefetch([], [oldest, inFlight, dead])
       return {
-        waiting: unexpired(tx, [...tuples.values()]).map((item) => ({ ...foundOf(item), name: nameOf(item) })),
+        waiting: tx.peek(oldest).map(foundOf),
         inFlight: tx.peek(inFlight).map(foundOf),
         dead: tx.peek(dead).map(foundOf)
       }

@@ -5,6 +5,7 @@
  * A report is a commit of its own that reads nothing. So it can't conflict, and a store that refuses it refuses nothing
  * else. It is a best effort: one that fails is dropped.
  */
+import type * as Cause from "effect/Cause"
 import * as Config from "effect/Config"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -21,6 +22,7 @@ import * as Stats from "../../core/reports/Stats.ts"
 import { newReportsOf } from "../../core/reports/ReportCells.ts"
 import { inBackground } from "../engine/timers.ts"
 import { bytesWithin, type Engine, rollUp } from "./rollUp.ts"
+import { isFaultWithoutName } from "./faults.ts"
 import { Owner } from "./ProcessName.ts"
 import { Tally } from "./Tally.ts"
 
@@ -71,6 +73,11 @@ export class Reporter {
   /** Returns the tally of a named transaction. */
   transaction(name: string): Tally {
     return this.transactions.get(name) ?? this.tally("transaction", name)
+  }
+
+  /** Counts the failure of an operation that has no tally, if it is a fault. */
+  failed(operation: string, cause: Cause.Cause<unknown>): void {
+    if (isFaultWithoutName(cause)) this.tally("unnamed", operation).call(cause)
   }
 
   /** Returns the tally of a part of a collection (`Stats.job`). Beyond `maxNames`, it counts for the collection itself. */

@@ -37,9 +37,11 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
  * Opens the operation's collection, and then runs the operation. The opening is outside the current transaction, so
  * that a failure of that transaction does not undo it.
  */
-const openThenRun = <A>(self: Effect.Effect<A, StoreError, any>, opening: Opening<any>, engine: Engine) => {
+const openThenRun = <A>(self: OperationEffect<A>, opening: Opening<any>, engine: Engine) => {
   const { opened } = engine
-  return Effect.flatMap(outsideTransactions(opening.open), () => {
+  // A release whose Schema does not fit the store fails here, before any transaction could count that.
+  const open = Effect.onError(opening.open, (cause) => Effect.sync(() => engine.reporter?.failed(labelOf(self), cause)))
+  return Effect.flatMap(outsideTransactions(open), () => {
     // If the store has begun a new epoch meanwhile, the opening may be lost. It is not recorded then, so the operation
     // opens the collection again.
     if (engine.opened === opened) engine.markOpened(opening)

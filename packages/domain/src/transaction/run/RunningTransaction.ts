@@ -24,7 +24,6 @@ import { noteStoreUser } from "../sharing/sharedWork.ts"
 import type { Progress } from "./timeLimit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
-import { isFaultWithoutName } from "../reports/faults.ts"
 import type { Tally } from "../reports/Tally.ts"
 import { monotonicMillis } from "../../backend/StoreClock.ts"
 import { IsPatient } from "../../backend/Outages.ts"
@@ -187,9 +186,8 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     this.endAttempt()
     this.releaseAll()
     this.leaveLine()
-    if (exit._tag === "Failure" && this.options.isOwn !== true && isFaultWithoutName(exit.cause))
-      this.tally ??= this.engine.reporter?.tally("unnamed", this.label ?? "(no name)")
     if (this.tally !== undefined) this.endTally(this.tally, exit)
+    else if (exit._tag === "Failure") this.engine.reporter?.failed(this.label ?? "(no name)", exit.cause)
   }
 
   /** Takes the fiber out of the attempt, so that what follows is outside the transaction. */
@@ -360,7 +358,7 @@ const reportDefects = (effect: Effect.Effect<unknown>, transaction: RunningTrans
   Effect.matchCauseEffect(effect, {
     onSuccess: () => Effect.void,
     onFailure: (cause) => {
-      transaction.engine.reporter?.tally("unnamed", `onCommit of ${transaction.label ?? "(no name)"}`).call(cause)
+      transaction.engine.reporter?.failed(`onCommit of ${transaction.label ?? "(no name)"}`, cause)
       return Effect.logError(
         "An effect given to Tx.onCommit failed; the transaction has committed",
         Cause.squash(cause)

@@ -14,7 +14,6 @@ import { RunningTransaction } from "./RunningTransaction.ts"
 import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { isInEffectTx } from "../sharing/effectTx.ts"
-import { isFaultWithoutName } from "../reports/faults.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
@@ -49,7 +48,7 @@ export const runInOneStep = <A>(
     if (thrown === retry || thrown === restart || thrown === suspend) return undefined
     if (!StoreError.is(thrown)) throw thrown
     const cause = Cause.fail(thrown)
-    if (isFaultWithoutName(cause)) engine.reporter?.tally("unnamed", transaction.label!).call(cause)
+    engine.reporter?.failed(transaction.label!, cause)
     return Exit.failCause(cause)
   } finally {
     transaction.endAttempt()

@@ -92,8 +92,14 @@ const ofHandlers = Effect.fnUntraced(function* (
   ]
 })
 
-const lateItems = Effect.fnUntraced(function* (look: Look, collection: string, item: InspectItems.Found, noun: string) {
-  const [offers, takes] = [look.past.of("offer", collection, item.name), look.past.of("take", collection, item.name)]
+const lateItems = Effect.fnUntraced(function* (
+  look: Look,
+  collection: string,
+  item: InspectItems.Found,
+  noun: string,
+  name?: string
+) {
+  const [offers, takes] = [look.past.of("offer", collection, name), look.past.of("take", collection, name)]
   const millis = yield* ageOf(look, collection, item)
   if (!isLate(millis, usualItemWait(offers, takes))) return undefined
   const isIdle = isLate(look.nowMillis - (takes?.total.course?.lastMillis ?? -Infinity))
@@ -115,16 +121,15 @@ export const spaceProblems = Effect.fnUntraced(function* (look: Look, collection
   const problems = [
     ...about({ subject: "space", collection }, ...(yield* ofHandlers(look, collection, items, "tuple")))
   ]
-  for (const [name, tuples] of Map.groupBy(items.waiting, (tuple) => tuple.name)) {
-    if (tuples.length < manyTuples) continue
-    const isWork =
-      look.past.parts("take", collection).length > 0
-        ? look.past.of("take", collection, name) !== undefined
-        : (yield* SpaceStatus.get(collection)).takers.length > 0
-    if (isWork)
-      problems.push(
-        ...about({ subject: "space", collection, name }, yield* lateItems(look, collection, tuples[0]!, "tuple"))
-      )
+  const offers = items.waiting.length === 0 ? [] : look.past.parts("offer", collection)
+  const isStarved =
+    offers.length > 0 && look.past.parts("take", collection).length === 0 && (yield* SpaceStatus.hasTakers(collection))
+  for (const { total } of offers) {
+    if (!isStarved && look.past.of("take", collection, total.job) === undefined) continue
+    const versions = yield* SpaceStatus.versionsOf(collection, offers.length > 1 ? total.job : undefined, manyTuples)
+    if (versions.length < manyTuples) continue
+    const late = yield* lateItems(look, collection, { version: versions[0]! }, "tuple", total.job)
+    problems.push(...about({ subject: "space", collection, name: total.job || undefined }, late))
   }
   return problems
 })
