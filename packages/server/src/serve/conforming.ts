@@ -9,6 +9,7 @@ import { JsonCodec } from "@weft/domain/internal"
 import type { Member, Operation } from "../collections/Kind.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
+import { countFailure } from "./errors/countFailure.ts"
 
 type Check = (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
 
@@ -21,8 +22,10 @@ const checkOf = (what: string, schema: Schema.Constraint) => {
 }
 
 /** Collections have decoded their values with the same Schemas, and need no check. */
-export const conforming = ({ need }: Member, { error, success }: Operation): Check => {
-  if (need !== "function") return identity
+export const conforming = (member: Member, { error, mode, success }: Operation): Check => {
+  if (member.need !== "function") return identity
   const [result, failure] = [checkOf("result", success), checkOf("error", failuresOf(error))]
-  return (run) => Effect.tap(Effect.tapError(run, failure), result)
+  // A function is checked within its transaction, which counts the defect.
+  const counted = (value: unknown) => Effect.tapCause(result(value), (cause) => countFailure(member, cause))
+  return (run) => Effect.tap(Effect.tapError(run, failure), mode === "write" ? result : counted)
 }

@@ -1,6 +1,7 @@
 /** The problems and stats that come from the reports of processes, and what a user may report. */
 import { assert, it } from "@effect/vitest"
-import { Array, Clock, ConfigProvider, Effect, Fiber, Layer, Logger, Redacted, Schedule, Schema } from "effect"
+import { Array, Clock, ConfigProvider, Effect, Fiber, Layer, Logger, Redacted, Schedule, Schema, Stream } from "effect"
+import { SocketServer } from "effect/socket/SocketServer"
 import { TestClock } from "effect/testing"
 import { Backend, DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
 import { StoreClock } from "@weft/domain/BackendKit"
@@ -23,6 +24,11 @@ import * as RemoteStore from "../../src/RemoteStore.ts"
 import { serve } from "../support/served.ts"
 import { client, served } from "./servedPage.ts"
 import { problemLine } from "../../src/protocol/problemLine.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
 
 const mails = DJobs.make("mails", { value: Schema.Int, retry: Schedule.forever })
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
@@ -209,6 +215,44 @@ it.live("a server reports the calls that it refuses, and takes the reports of us
     const found = (yield* admin["Admin.status"]()).problems.map(({ message }) => message)
     assert.deepStrictEqual(found, ["Servers have refused 10 calls in 5m (Denied)"])
   }).pipe(Effect.scoped, Effect.provide(served()))
+)
+
+it.live(
+  "the functions and queries of clients are problems if they have a defect, also in a live query or a result",
+  () =>
+    Effect.gen(function* () {
+      const by = (result: Effect.Effect<number, string>) => ({
+        payload: {},
+        success: Schema.Int,
+        error: Schema.String,
+        run: () => result
+      })
+      const app = {
+        buy: ServerFunction.make("buy", by(Effect.fail("sold out"))),
+        pay: ServerFunction.make("pay", by(Effect.die("a bug"))),
+        find: ServerQuery.make("find", by(Effect.fail("not found"))),
+        board: ServerQuery.make("board", by(Effect.die("a bug"))),
+        mean: ServerQuery.make("mean", by(Effect.succeed(0.5)))
+      }
+      const { board, buy, find, mean, pay } = Collections.remote(app)
+      const calls = [buy({}), pay({}), mean({}), ...[find, board, mean].map(({ live }) => Stream.runHead(live({})))]
+      yield* Effect.gen(function* () {
+        const { address } = yield* SocketServer
+        const connection = Client.layer(app, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)
+        yield* Effect.provide(
+          Effect.forEach(calls, (call) => Effect.exit<unknown, unknown, Collections.Remote>(call)),
+          connection
+        )
+      }).pipe(Effect.provide(StoreServer.layerWith(app, { port: 0 })))
+      assert.sameMembers(
+        (yield* problems).map((line) => line.split(" · ")[1]),
+        [
+          'transaction "pay.call": the last call has failed',
+          'transaction "board": the last call has failed',
+          'transaction "mean": the last 2 calls have failed'
+        ]
+      )
+    }).pipe(Effect.provide(onMemory()))
 )
 
 it("a user reports only under its own name, and only of its own queues and keys", () => {

@@ -174,7 +174,10 @@ it("a refund that fails is a problem until it is resumed, and then the defect th
       const { bank, call } = yield* openShop(backend, {})
       yield* call(Effect.andThen(Return.execute({ order: "A17" }, { discard: true }), reaches("A17", "failed", Return)))
       const detail = 'A compensation is not done. The step "refund" has failed'
-      expect(yield* json("problems")).toMatchObject([3, { list: "failed", level: "error", cause: "The bank is closed", detail }])
+      expect(yield* json("problems")).toMatchObject([
+        3,
+        { list: "failed", level: "error", cause: "The bank is closed", detail }
+      ])
       bank.isMended = true
       expect(yield* json("workflow resume Return --failed")).toEqual([0, 1])
       yield* call(reaches("A17", "ended", Return))

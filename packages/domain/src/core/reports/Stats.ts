@@ -191,17 +191,15 @@ const withFewJobs = (sorted: ReadonlyArray<Stats>): Array<Stats> => {
 export const toValue = ({ atMillis, stats }: Report, bytes: number): Value => {
   const sorted = withFewJobs(sumByName(stats).sort(byInterest))
   for (let kept = sorted.length; ; kept = Math.floor(kept * 0.9)) {
-    const others = sorted
-      .slice(kept)
-      .map((each) => ({
-        ...each,
-        name: otherNames,
-        job: "",
-        lost: [],
-        detail: "",
-        course: undefined,
-        running: undefined
-      }))
+    const others = sorted.slice(kept).map((each) => ({
+      ...each,
+      name: otherNames,
+      job: "",
+      lost: [],
+      detail: "",
+      course: undefined,
+      running: undefined
+    }))
     const value = jsonValue([atMillis, ...sumByName([...sorted.slice(0, kept), ...others]).map(rowOf)])
     if (value.size <= bytes || kept === 0) return value
   }

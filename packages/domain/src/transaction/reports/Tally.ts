@@ -41,6 +41,8 @@ export class Tally {
   private errors = 0
   private faults = 0
   private streak = 0
+  /** The streak before the last call, if that has succeeded. */
+  private streakBefore: number | undefined = undefined
   private fault: unknown = undefined
   private waitMillis = 0
   /** The timed calls that run, the oldest first. */
@@ -73,6 +75,7 @@ export class Tally {
     if (!this.isActive) this.activate()
     this.calls++
     this.roundTrips += roundTrips
+    this.streakBefore = cause === undefined ? this.streak : undefined
     if (cause === undefined) return void (this.streak = 0)
     const error = Cause.squash(cause)
     this.errors++
@@ -83,6 +86,15 @@ export class Tally {
     this.faults++
     this.streak++
     this.fault = error
+  }
+
+  /** Counts the last call as failed, although its transaction has succeeded. */
+  failAfterAll(cause: Cause.Cause<unknown>): void {
+    if (this.streakBefore !== undefined) {
+      this.calls--
+      this.streak = this.streakBefore
+    }
+    this.call(cause)
   }
 
   /** Until `leave`, reports tell if this call runs for long. A call that hangs would otherwise be in none. */
@@ -144,7 +156,7 @@ export class Tally {
     const { buckets = [], calls, conflicts, detail, errors, kind, lost = [], name, roundTrips } = this
     this.begun = this.calls = this.errors = this.conflicts = this.roundTrips = 0
     this.faults = this.streak = this.waitMillis = 0
-    this.buckets = this.lost = this.fault = undefined
+    this.buckets = this.lost = this.fault = this.streakBefore = undefined
     this.detail = ""
     this.isActive = false
     if (calls + conflicts === 0 && running === undefined) return undefined

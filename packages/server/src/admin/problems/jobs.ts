@@ -73,7 +73,9 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
     const level = times >= manyFailures ? "error" : "warning"
     answers.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
   }
-  const reported = fails(past.of("queue", queue.name, name), tolerances.job, nowMillis)
+  // Many dead jobs of other names may have pushed its own out of the sample.
+  const tolerance = queue.counts.dead > sample.dead.length ? tolerances.item : tolerances.job
+  const reported = fails(past.of("queue", queue.name, name), tolerance, nowMillis)
   if (answers.length > 0 || reported === undefined) return answers
   const failed = [...failing, ...named([sample.next ?? [], sample.active].flat(), name)].find(
     ({ record }) => record.failure

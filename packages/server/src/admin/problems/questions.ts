@@ -113,7 +113,7 @@ export const isLong = (millis: number, usualMillis: number | undefined, firstMil
   millis >= (usualMillis === undefined ? firstMillis : Math.max(minOverdueMillis, 10 * usualMillis))
 
 export const usually = (millis: number | undefined): string =>
-  millis === undefined ? "None has ended yet" : `Others took at most ${roughly(millis)}`
+  millis === undefined ? "Its usual time is not known yet" : `Others took at most ${roughly(millis)}`
 
 /** A process that still runs a call has said so within this time. */
 const heardMillis = 30_000

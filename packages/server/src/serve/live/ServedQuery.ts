@@ -14,6 +14,7 @@ import { errorMark, valueMark } from "../../protocol/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
 import { wire } from "../../protocol/Wire.ts"
+import { countFailure } from "../errors/countFailure.ts"
 import { closedAsUnavailable, reportingDefects } from "../errors/defects.ts"
 import { redactErrors } from "../errors/redactErrors.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
@@ -78,7 +79,7 @@ export class ServedQuery {
 
   /** Returns `undefined` for a query that would wait. Logs a defect. `earlier` is an earlier text of this query. */
   textOf(outcome: Outcome, earlier: ResultText | undefined): Effect.Effect<ResultText | undefined> {
-    const encoded = Exit.isSuccess(outcome)
+    const encoded: Effect.Effect<ResultText | undefined> = Exit.isSuccess(outcome)
       ? Option.match(outcome.value, {
           onNone: () => Effect.undefined,
           onSome: (value) => this.#valueText(value, earlier)
@@ -86,11 +87,16 @@ export class ServedQuery {
       : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
         ? this.#errorText(Cause.squash(outcome.cause))
         : Effect.die(Cause.squash(outcome.cause))
-    return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, encoded), {
+    const count = (cause: Cause.Cause<unknown>) => countFailure(this.#query, cause)
+    const counted = Exit.isFailure(outcome)
+      ? Effect.andThen(count(outcome.cause), encoded)
+      : Effect.tapCause(encoded, count)
+    const refuse = (error: StoreError) => Effect.andThen(count(Cause.fail(error)), failureText(error))
+    return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, counted), {
       onFailure: failureText,
       onSuccess: (result) =>
         result !== undefined && result.length > maxTextLength
-          ? failureText(tooLong(this.label, result.length))
+          ? refuse(tooLong(this.label, result.length))
           : Effect.succeed(result)
     })
   }
