@@ -183,6 +183,14 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
     this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
     this.#cancels = new CancelWatch(this.#label, cancellations)
+    this.forClients = this.#makeForClients(provider, cancellations)
+  }
+
+  #makeForClients(
+    provider: ItemProvider<ActiveJob<A>>,
+    cancellations: (session: Sessions.Session, seen: number) => Effect.Effect<Cancellations, StoreError, any>
+  ): JobsForClients<A, B> {
+    const { base, cells } = this.#queue
     const leases = new ClientLeases<ActiveJob<A>, B>({
       provider,
       handlers: this.#handlers,
@@ -200,7 +208,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
         if (Exit.isFailure(exit)) settings.onDead?.stepAfter(tx)
       }
     })
-    this.forClients = {
+    return {
       take: (id) =>
         Effect.map(
           this.#maintenance.during(() => leases.take(id)),

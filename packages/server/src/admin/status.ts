@@ -33,7 +33,7 @@ import type { Look } from "./problems/Look.ts"
 import { Past } from "./problems/Past.ts"
 import { reportedProblems } from "./problems/reported.ts"
 import { workflowProblems } from "./problems/workflows.ts"
-import { type EntryOf, mayRead, mayWrite, type Read, type Viewer } from "./Viewer.ts"
+import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
 /** Unread messages that are counted for each subscription. Each is read. */
 const maxUnread = 500

@@ -22,10 +22,10 @@ const checkOf = (what: string, schema: Schema.Constraint) => {
 }
 
 /** Collections have decoded their values with the same Schemas, and need no check. */
-export const conforming = (member: Member, { error, mode, success }: Operation): Check => {
-  if (member.need !== "function") return identity
+export const conforming = ({ name, need, store }: Member, { error, mode, success }: Operation): Check => {
+  if (need !== "function") return identity
   const [result, failure] = [checkOf("result", success), checkOf("error", failuresOf(error))]
   // A function is checked within its transaction, which counts the defect.
-  const counted = (value: unknown) => Effect.tapCause(result(value), (cause) => countFailure(member, cause))
+  const counted = (value: unknown) => Effect.tapCause(result(value), (cause) => countFailure(store!, name, cause))
   return (run) => Effect.tap(Effect.tapError(run, failure), mode === "write" ? result : counted)
 }

@@ -6,12 +6,8 @@ import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { StoreKey } from "@weft/domain/extension"
-import { Store } from "@weft/domain/Store"
 
-export const countFailure = (
-  { name, store = Store }: { readonly name: string; readonly store?: StoreKey<any> | undefined },
-  cause: Cause.Cause<unknown>
-): Effect.Effect<void> =>
+export const countFailure = (store: StoreKey<any>, name: string, cause: Cause.Cause<unknown>): Effect.Effect<void> =>
   Effect.map(Effect.serviceOption(store), (found) =>
     Option.getOrUndefined(found)?.engine.reporter?.transaction(name).failAfterAll(cause)
   )

@@ -4,6 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type { StoreKey } from "@weft/domain/extension"
 import { JsonCodec, readOnly } from "@weft/domain/internal"
 import { isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
@@ -78,7 +79,11 @@ export class ServedQuery {
   }
 
   /** Returns `undefined` for a query that would wait. Logs a defect. `earlier` is an earlier text of this query. */
-  textOf(outcome: Outcome, earlier: ResultText | undefined): Effect.Effect<ResultText | undefined> {
+  textOf(
+    outcome: Outcome,
+    earlier: ResultText | undefined,
+    store: StoreKey<any>
+  ): Effect.Effect<ResultText | undefined> {
     const encoded: Effect.Effect<ResultText | undefined> = Exit.isSuccess(outcome)
       ? Option.match(outcome.value, {
           onNone: () => Effect.undefined,
@@ -87,7 +92,7 @@ export class ServedQuery {
       : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
         ? this.#errorText(Cause.squash(outcome.cause))
         : Effect.die(Cause.squash(outcome.cause))
-    const count = (cause: Cause.Cause<unknown>) => countFailure(this.#query, cause)
+    const count = (cause: Cause.Cause<unknown>) => countFailure(store, this.name, cause)
     const counted = Exit.isFailure(outcome)
       ? Effect.andThen(count(outcome.cause), encoded)
       : Effect.tapCause(encoded, count)

@@ -154,7 +154,7 @@ export class SharedQuery {
   textOf(outcome: Outcome): Effect.Effect<ResultText | undefined> {
     return this.readsIdentity
       ? Effect.undefined
-      : Effect.provideContext(this.served.textOf(outcome, this.result?.text), this.#identity)
+      : Effect.provideContext(this.served.textOf(outcome, this.result?.text, this.setting.store), this.#identity)
   }
 
   /** Called when the last reader has left. */
