@@ -205,7 +205,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause)),
       onEnd: (tx, job, exit) => {
         countRunOfClient(base, tx, job, exit)
-        if (Exit.isFailure(exit)) settings.onDead?.stepAfter(tx)
+        if (Exit.isFailure(exit)) this.#settings.onDead?.stepAfter(tx)
       }
     })
     return {

@@ -95,7 +95,7 @@ export class ServedQuery {
     const count = (cause: Cause.Cause<unknown>) => countFailure(store, this.name, cause)
     const counted = Exit.isFailure(outcome)
       ? Effect.andThen(count(outcome.cause), encoded)
-      : Effect.tapCause(encoded, count)
+      : Effect.onError(encoded, (cause) => count(cause))
     const refuse = (error: StoreError) => Effect.andThen(count(Cause.fail(error)), failureText(error))
     return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, counted), {
       onFailure: failureText,
