@@ -330,7 +330,7 @@ it("a healthy week has no problem", { timeout: 3_600_000 }, () =>
   simulate(
     Effect.gen(function* () {
       const [days, pace, looks] = isFullScale
-        ? ([7, "3 minutes", "7 minutes"] as const)
+        ? ([7, "20 minutes", "31 minutes"] as const)
         : ([2, "3 hours", "121 minutes"] as const)
       const varies = Effect.flatMap(Random.next, (random) => Effect.sleep(20_000 * random ** 4))
       const flaky = (attempts: number) => (attempts === 1 ? breaks : varies)

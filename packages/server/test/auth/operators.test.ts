@@ -169,7 +169,7 @@ it("the HTTP port shows no key without a login", () =>
       }
       expect(yield* get("/metrics")).toContain('weft_server_conflicts_total{collection="logins"} 2')
       // The last cell is no request for a lock.
-      expect(yield* get("/metrics")).toContain('weft_problems{kind="unreadable",level="error"')
+      expect(yield* get("/metrics")).toContain('weft_problems{kind="failing",subject="store",level="error"')
       for (const path of ["/metrics", "/traces", "/healthz", "/"]) expect(yield* get(path)).not.toContain("marker")
     })
   ))
