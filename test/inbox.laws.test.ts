@@ -29,18 +29,23 @@ onPostgres("the inbox", ({ url }) => {
       yield* add("default", "mails", '"waits"')
       const { problems } = yield* (yield* client)["Admin.status"]()
       assert.deepStrictEqual(
-        problems.map(({ collection, message }) => `${collection}: ${message}`),
-        ["mails: has refused 1 job from SQL", "mials: SQL has added jobs for an unknown queue"]
+        problems.map(({ collection = "store", message }) => `${collection}: ${message}`),
+        [
+          "mails: has refused 1 job from SQL",
+          "mials: SQL has added jobs for an unknown queue",
+          "store: The store's server has unsafe settings"
+        ]
       )
       const { exitCode, printed } = yield* weft("problems")
       assert.strictEqual(exitCode, 3)
-      assert.match(printed, /mails +has refused 1 job.*Expected string.*\n.*mials .*unknown queue/s)
+      assert.match(printed, /Expected string.*mails: has refused 1 job.*\n.*mials: .*unknown queue/s)
       assert.match((yield* weft("inbox", "list")).printed, /mails .*Expected string.*\nmails .* waits\nmials .* a$/)
 
       assert.strictEqual((yield* weft("inbox", "remove", "mails")).exitCode, 1)
       assert.strictEqual((yield* weft("inbox", "remove", "mails", "--id", "none")).exitCode, 2)
       yield* Effect.all([weft("inbox", "remove", "mails", "--refused"), weft("inbox", "remove", "mials", "--all")])
-      assert.include((yield* weft("problems")).errors, "Nothing is wrong")
+      // The server of the tests does not sync.
+      assert.match((yield* weft("problems")).printed, /^warning .* has fsync off.*$/)
       assert.strictEqual(yield* mails.process(Effect.succeed), "waits")
     }).pipe(Effect.scoped, Effect.provide(served({}, storeAt("default"))))
   )

@@ -118,8 +118,8 @@ export const problems = Command.make(
       return { found: status.problems, isEmpty: entries.length === 0 }
     })
     const { found, isEmpty } = yield* onStore(options, read)
-    if (found.length === 0)
-      return yield* Console.error(isEmpty ? `The store has no collections. ${checkAddress}` : "Nothing is wrong.")
+    if (isEmpty) yield* Console.error(`The store has no collections. ${checkAddress}`)
+    else if (found.length === 0) yield* Console.error("Nothing is wrong.")
     // A table would cut the lines to the terminal, and a long cause would hide what has failed.
     for (const problem of found)
       yield* printLine(json, json ? problem : `${problem.level.padEnd(9)}${problemLine(problem)}`)
