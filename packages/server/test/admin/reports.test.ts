@@ -1,6 +1,7 @@
 /** The problems and stats that come from the reports of processes, and what a user may report. */
 import { assert, it } from "@effect/vitest"
-import { Array, Clock, ConfigProvider, Effect, Fiber, Layer, Logger, Redacted, Schedule, Schema } from "effect"
+import { Array, Clock, ConfigProvider, Effect, Fiber, Layer, Logger, Redacted, Schedule, Schema, Stream } from "effect"
+import { SocketServer } from "effect/socket/SocketServer"
 import { TestClock } from "effect/testing"
 import { Backend, DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
 import { StoreClock } from "@weft/domain/BackendKit"
@@ -22,6 +23,12 @@ import { rights } from "../../src/auth/Rights.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { serve } from "../support/served.ts"
 import { client, served } from "./servedPage.ts"
+import { problemLine } from "../../src/protocol/problemLine.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
 
 const mails = DJobs.make("mails", { value: Schema.Int, retry: Schedule.forever })
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
@@ -38,7 +45,7 @@ const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })
 
 const problemsFor = (viewer: Viewer) =>
   Effect.flatMap(Catalog.list, (entries) => statusOf(viewer, entries, [], noneLost)).pipe(
-    Effect.map(({ problems }) => problems.map(({ detail, message }) => `${message}: ${detail}`))
+    Effect.map(({ problems }) => problems.map((each) => problemLine(each).replace(/ · Last in .*/, "")))
   )
 
 const problems = problemsFor(administrator)
@@ -62,7 +69,7 @@ it.effect("a key that most attempts lose on is a problem, with its transactions,
     yield* Effect.replicateEffect(Effect.all([losing(1, "restock"), losing(0, "restock"), losing(1)]), 60)
     assert.deepStrictEqual(yield* afterReport, [])
     yield* Effect.replicateEffect(losing(2, "buy"), 40)
-    assert.deepStrictEqual(yield* afterReport, ['most attempts lose on "stock: apples": buy loses 67 %'])
+    assert.deepStrictEqual(yield* afterReport, ['key "stock: apples": most attempts lose a conflict · buy loses 67 %'])
     assert.deepStrictEqual(yield* problemsFor(stranger), [])
     yield* TestClock.adjust("5 minutes")
     assert.deepStrictEqual(yield* problems, [])
@@ -84,7 +91,7 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
     for (let minute = 0; minute < 3; minute++)
       yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 minute"))
     yield* run(Effect.fail({ _tag: "Declined" }))
-    assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
+    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · mails: the last 40 runs have failed'])
     yield* Effect.andThen(add, run(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
     const [row] = statsOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
@@ -98,7 +105,7 @@ it.effect("jobs that fail slowly are a problem, although no report has ten runs"
     const timeOut = Effect.andThen(run(Effect.fail({ _tag: "Timeout" })), afterReport)
     yield* mails.addMany([{ value: 1 }, { value: 2 }])
     assert.deepStrictEqual((yield* Effect.replicateEffect(timeOut, 9)).flat(), [])
-    assert.deepStrictEqual(yield* timeOut, ["100 % of the runs fail: Timeout"])
+    assert.deepStrictEqual(yield* timeOut, ['{"_tag":"Timeout"} · mails: the last 10 runs have failed'])
     assert.deepStrictEqual(yield* Effect.andThen(run(Effect.void), afterReport), [])
   }).pipe(Effect.provide(onMemory()))
 )
@@ -109,7 +116,7 @@ it.effect("runs that fail are a problem also if only the application knows the S
     const sums = DJobs.make("sums", { value: own, retry: Schedule.forever })
     yield* sums.add(1)
     yield* Effect.replicateEffect(Effect.ignore(sums.process(() => Effect.fail({ _tag: "Declined" }))), 10)
-    assert.deepStrictEqual(yield* afterReport, ["100 % of the runs fail: Declined"])
+    assert.deepStrictEqual(yield* afterReport, ['{"_tag":"Declined"} · sums: the last 10 runs have failed'])
     const { collections, queues } = yield* statusOf(administrator, yield* Catalog.list, [], noneLost)
     assert.deepStrictEqual([collections.length, queues.length], [1, 0])
   }).pipe(Effect.provide(onMemory()))
@@ -142,10 +149,7 @@ it.effect("a job that runs far longer than its kind is a problem, but not one wh
     yield* TestClock.adjust("2 minutes")
     assert.deepStrictEqual(yield* problems, [])
     yield* TestClock.adjust("3 minutes")
-    assert.match(
-      (yield* problems).join(),
-      /^job "m\d+" has run for 5m: 99 % of the runs of the last day took at most 2\ds/
-    )
+    assert.match((yield* problems).join(), /^mails: job "m\d+" has run for 5m · In .* Others took at most 2\ds/)
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
@@ -156,10 +160,7 @@ it.effect("a lock is a problem if others have waited for a minute, for those who
     yield* Effect.forkScoped(Lock.read("/reports/2026").withLock(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
     yield* TestClock.adjust("1 minute")
-    assert.match(
-      (yield* problems).join(),
-      /^The lock "reports\/2026" has kept 1 request waiting for up to 1m: archiver/
-    )
+    assert.match((yield* problems).join(), /^lock "reports\/2026": has kept 1 request waiting for up to 1m · archiver/)
     assert.deepStrictEqual(yield* problemsFor(stranger), [])
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
@@ -170,7 +171,7 @@ it.effect("the problem of a lock names a holder that keeps the request waiting",
     yield* Effect.provideService(Lock.write("/reports/2026").scoped, Sessions.Owner, "writer")
     yield* Effect.forkScoped(Lock.read("/reports").withLock(Effect.void))
     yield* Effect.andThen(afterReport, TestClock.adjust("1 minute"))
-    assert.match((yield* problems).join(), /^The lock "reports" has kept 1 request waiting for up to 1m: writer/)
+    assert.match((yield* problems).join(), /^lock "reports": has kept 1 request waiting for up to 1m · writer/)
   }).pipe(Effect.scoped, Effect.provide(onMemory()))
 )
 
@@ -182,7 +183,7 @@ it.live("a process whose clock is off is a problem", () =>
       Effect.provide(reporting({ ...backend, capabilities: { ...backend.capabilities, clock } })),
       Effect.provideService(Sessions.Owner, "billing 3")
     )
-    assert.match((yield* problems).join(), /^The clock of process "billing 3" is [\dms ]+ ahead of the store's/)
+    assert.match((yield* problems).join(), /^process "billing 3": its clock is [\dms ]+ ahead of the store's/)
   }).pipe(Effect.provide(onMemory()))
 )
 
@@ -216,6 +217,44 @@ it.live("a server reports the calls that it refuses, and takes the reports of us
   }).pipe(Effect.scoped, Effect.provide(served()))
 )
 
+it.live(
+  "the functions and queries of clients are problems if they have a defect, also in a live query or a result",
+  () =>
+    Effect.gen(function* () {
+      const by = (result: Effect.Effect<number, string>) => ({
+        payload: {},
+        success: Schema.Int,
+        error: Schema.String,
+        run: () => result
+      })
+      const app = {
+        buy: ServerFunction.make("buy", by(Effect.fail("sold out"))),
+        pay: ServerFunction.make("pay", by(Effect.die("a bug"))),
+        find: ServerQuery.make("find", by(Effect.fail("not found"))),
+        board: ServerQuery.make("board", by(Effect.die("a bug"))),
+        mean: ServerQuery.make("mean", by(Effect.succeed(0.5)))
+      }
+      const { board, buy, find, mean, pay } = Collections.remote(app)
+      const calls = [buy({}), pay({}), mean({}), ...[find, board, mean].map(({ live }) => Stream.runHead(live({})))]
+      yield* Effect.gen(function* () {
+        const { address } = yield* SocketServer
+        const connection = Client.layer(app, `weft://127.0.0.1:${"port" in address ? address.port : 0}`)
+        yield* Effect.provide(
+          Effect.forEach(calls, (call) => Effect.exit<unknown, unknown, Collections.Remote>(call)),
+          connection
+        )
+      }).pipe(Effect.provide(StoreServer.layerWith(app, { port: 0 })))
+      assert.sameMembers(
+        (yield* problems).map((line) => line.split(" · ")[1]),
+        [
+          'transaction "pay.call": the last call has failed',
+          'transaction "board": the last call has failed',
+          'transaction "mean": the last 2 calls have failed'
+        ]
+      )
+    }).pipe(Effect.provide(onMemory()))
+)
+
 it("a user reports only under its own name, and only of its own queues and keys", () => {
   const access = new Access("ada", { write: ["mails"], read: ["stock"] })
   const plain = { kind: "transaction", name: "buy", job: "", calls: 1, errors: 0, conflicts: 1, roundTrips: 0 } as const
@@ -232,6 +271,7 @@ it("a user reports only under its own name, and only of its own queues and keys"
   const forbidden: typeof allowed = [
     { kind: "queue", name: "stock" },
     { lost: [[encode(["pay", true]), 1]] },
+    { kind: "handler", name: "stock" },
     { kind: "refusal" }
   ]
   for (const stats of allowed)

@@ -47,6 +47,8 @@ export interface JobRecord {
   readonly crashes?: number | undefined
   /** How often a handler of the job was interrupted since its last new checkpoint. `undefined` means 0. */
   readonly interruptions?: number | undefined
+  /** The same for how often a handler has put it off. */
+  readonly postponements?: number | undefined
   readonly failure?: string | undefined
   /** How many failures the job has logged, including those before a `retry` (`FailureLog.ts`). */
   readonly logged?: number | undefined
@@ -76,7 +78,7 @@ export interface JobRecord {
   readonly schedule?: StoredSchedule | undefined
   /** The time for which a schedule has added this job. */
   readonly scheduled?: number | undefined
-  /** Set if the next time of the job's schedule has come. The job is dead if its handler fails again. */
+  /** Set if the next time of the job's schedule has come. The job is dead if it fails or crashes again. */
   readonly isLastAttempt?: boolean | undefined
   /** The job's deadline, and the time beyond which no debounce delays it (`deadlines.ts`). */
   readonly startBy?: number | undefined

@@ -1,4 +1,5 @@
 /** Runs a single operation on a store in memory without the run loop, and so without a new context. */
+import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { itemsTakenBy } from "../../core/commits/TakenItems.ts"
@@ -45,8 +46,10 @@ export const runInOneStep = <A>(
     return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
   } catch (thrown) {
     if (thrown === retry || thrown === restart || thrown === suspend) return undefined
-    if (StoreError.is(thrown)) return Exit.fail(thrown)
-    throw thrown
+    if (!StoreError.is(thrown)) throw thrown
+    const cause = Cause.fail(thrown)
+    engine.reporter?.failed(transaction.label!, cause)
+    return Exit.failCause(cause)
   } finally {
     transaction.endAttempt()
   }

@@ -5,6 +5,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { readOnly } from "@weft/domain/internal"
+import type { StoreKey } from "@weft/domain/extension"
 import { isStoreFailure, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -14,6 +15,7 @@ import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
 import { errorMark, valueMark } from "../../protocol/liveFrames.ts"
 import { maxFrameBytes } from "../../protocol/messageSize.ts"
 import { failuresOf, protocolError } from "../../protocol/protocolError.ts"
+import { countFailure } from "../errors/countFailure.ts"
 import { closedAsUnavailable, reportingDefects } from "../errors/defects.ts"
 import { redactErrors } from "../errors/redactErrors.ts"
 import { type Encoder, encoderOf } from "./encodeResult.ts"
@@ -86,8 +88,12 @@ export class ServedQuery {
   }
 
   /** Returns `undefined` for a query that would wait. Logs a defect. `earlier` is an earlier text of this query. */
-  textOf(outcome: Outcome, earlier: ResultText | undefined): Effect.Effect<ResultText | undefined> {
-    const encoded = Exit.isSuccess(outcome)
+  textOf(
+    outcome: Outcome,
+    earlier: ResultText | undefined,
+    store: StoreKey<any>
+  ): Effect.Effect<ResultText | undefined> {
+    const encoded: Effect.Effect<ResultText | undefined> = Exit.isSuccess(outcome)
       ? Option.match(outcome.value, {
           onNone: () => Effect.undefined,
           onSome: (value) => this.#valueText(value, earlier)
@@ -95,11 +101,16 @@ export class ServedQuery {
       : Cause.hasFails(outcome.cause) && !Cause.hasDies(outcome.cause)
         ? this.#errorText(Cause.squash(outcome.cause))
         : Effect.die(Cause.squash(outcome.cause))
-    return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, encoded), {
+    const count = (cause: Cause.Cause<unknown>) => countFailure(store, this.name, cause)
+    const counted = Exit.isFailure(outcome)
+      ? Effect.andThen(count(outcome.cause), encoded)
+      : Effect.onError(encoded, (cause) => count(cause))
+    const refuse = (error: StoreError) => Effect.andThen(count(Cause.fail(error)), failureText(error))
+    return Effect.matchEffect(reportingDefects<ResultText | undefined, never, never>(this.label, counted), {
       onFailure: failureText,
       onSuccess: (result) =>
         result !== undefined && result.length > maxTextLength
-          ? failureText(tooLong(this.label, result.length))
+          ? refuse(tooLong(this.label, result.length))
           : Effect.succeed(result)
     })
   }
