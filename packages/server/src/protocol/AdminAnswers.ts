@@ -131,8 +131,8 @@ export type Status = typeof Status.Type
 export const Job = Struct({
   id: Text,
   state: JobState,
-  /** A list shows only its beginning. */
   name: optional(Text),
+  /** A list shows only its beginning. */
   value: Json,
   attempts: Num,
   failure: optional(Text),
