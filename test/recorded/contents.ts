@@ -31,6 +31,7 @@ const ada = { email: "ada@example.org", born: new Date(-4_861_728_000_000), tags
 
 const ref = DRef.make("ref", { value: Schema.BigInt, initial: 0n })
 const counter = DCounter.make("counter")
+const counters = DCounter.byKey("counters", { key: Text })
 const struct = DStruct.make("struct", { fields: { a: Int, b: Text }, initial: { a: 0, b: "" } })
 const map = DMap.make("map", { key: Schema.Tuple([Text, Int]), value: Schema.Finite, timeToLive: century })
 const users = DMap.indexed("users", {
@@ -48,10 +49,25 @@ const topic = DTopic.make("topic", { value: Text, timeToLive: century })
 const jobs = DJobs.make("jobs", { value: Text, result: Int })
 const tuples = StoreTupleSpace.make("tuples", { tuple: Schema.Tuple([Text, Int]) })
 
-export const collections = [ref, counter, struct, map, users, set, list, doc, bytes, queue, ranked, topic, jobs]
+export const collections = [
+  ref,
+  counter,
+  counters,
+  struct,
+  map,
+  users,
+  set,
+  list,
+  doc,
+  bytes,
+  queue,
+  ranked,
+  topic,
+  jobs
+]
 
 const fillJobs = Effect.gen(function* () {
-  yield* jobs.add("dead", { id: "dead", maxAttempts: 1 })
+  yield* jobs.add("dead", { id: "dead", name: "Welcome", maxAttempts: 1 })
   yield* Effect.exit(jobs.process(() => Effect.fail("no such address")))
   yield* jobs.add("delayed", { delay: century })
   yield* Tx.transact(Effect.flatMap(jobs.add("child"), (id) => jobs.add("parent", { children: [jobs.ref(id)] })))
@@ -62,6 +78,8 @@ const fillJobs = Effect.gen(function* () {
 export const fill = Effect.gen(function* () {
   yield* ref.set(2n ** 70n)
   yield* counter.add(-7)
+  yield* counters.add("expiring", 3, { timeToLive: century })
+  yield* counters.add("lasting", -4)
   yield* struct.patch({ a: 1, b: "two" })
   yield* map.set(["a", -1], 0.5)
   yield* users.set("ada", ada)
@@ -88,6 +106,10 @@ const checkJobs = Effect.gen(function* () {
   const { blocked, dead, waiting } = yield* jobs.counts
   assert.deepEqual({ blocked, dead, waiting }, { blocked: 1, dead: 1, waiting: 1 })
   assert.ok((yield* jobs.list("delayed")).some(({ value }) => Option.contains(value, "delayed")))
+  assert.deepEqual(
+    (yield* jobs.list({ state: "dead", name: "Welcome" })).map(({ id }) => id),
+    ["dead"]
+  )
   assert.match(JSON.stringify(yield* jobs.failures("dead")), /no such address/)
   assert.equal((yield* jobs.schedules()).length, 1)
   yield* has(
@@ -104,6 +126,11 @@ const checkJobs = Effect.gen(function* () {
 export const checkCollections = Effect.gen(function* () {
   yield* has(ref.get, 2n ** 70n)
   yield* has(counter.addAndGet(1), -6)
+  yield* has(counters.addAndGet("expiring", 1), 4)
+  yield* has(counters.entries(), [
+    ["expiring", 4],
+    ["lasting", -4]
+  ])
   yield* has(struct.get, { a: 1, b: "two" })
   yield* has(map.entries(), [[["a", -1], 0.5]])
   yield* has(users.get("ada"), Option.some(ada))
