@@ -3,25 +3,18 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import * as Result from "effect/Result"
 import * as Struct from "effect/Struct"
 import type { StoreError } from "../backend/StoreError.ts"
-import type { Cell, Entry } from "../core/commits/Commit.ts"
 import type { RequestId } from "../sessions/ClientRequests.ts"
 import * as Sessions from "../sessions/Sessions.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
 import { isInTransaction } from "../transaction/run/runTransaction.ts"
-import type { Item, TxView } from "../transaction/run/TxView.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
 import type * as Changes from "../collections/base/Changes.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
-import {
-  type ItemProvider,
-  LeasedHandlers,
-  type Prepared,
-  type Unreadable
-} from "../collections/queue/leases/LeasedHandlers.ts"
+import { type ItemProvider, LeasedHandlers } from "../collections/queue/leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../collections/queue/leases/leasedRuns.ts"
 import { ClientLeases } from "../collections/queue/leases/ClientLeases.ts"
 import { type ActiveJob, observedOf, type Succeeded } from "./worker/ActiveJob.ts"
@@ -31,16 +24,15 @@ import type { QueueControls } from "./types/ControlTypes.ts"
 import { withTimeLimit } from "./worker/timeLimit.ts"
 import { Batches } from "./worker/Batches.ts"
 import { Dispatcher } from "./worker/Dispatcher.ts"
+import { JobTaker, type TakeSettings } from "./worker/JobTaker.ts"
 import { attemptsOf, isDecided, isDone, isLastAttempt } from "./stored/JobCells.ts"
 import { firstPosition } from "./stored/generatedIds.ts"
 import type { StoredJob } from "./stored/JobKeys.ts"
 import type { Completion, JobStates } from "./stored/JobStates.ts"
 import type { JobLimits } from "./stored/JobLimits.ts"
 import type * as JobTypes from "./types/JobTypes.ts"
-import type { JobRecord } from "./stored/JobValue.ts"
 import { optionOf, outputOf, type Outputs } from "./stored/Outputs.ts"
-import { unreadableCheckpoint } from "./stored/checkpoints.ts"
-import { invalidJobInput, startMillis } from "./stored/newJob.ts"
+import { invalidJobInput } from "./stored/newJob.ts"
 import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
 import type { AddOptions, NewJob } from "./types/AddTypes.ts"
 import { bulkStep } from "./operations/bulk.ts"
@@ -49,12 +41,11 @@ import type { RequireQueues } from "./operations/wholeFlow.ts"
 import { awaitResult } from "./operations/awaitResult.ts"
 import { type ChildPage, listChildren } from "./operations/childrenOf.ts"
 import type { KeepCounts } from "./worker/keepCounts.ts"
-import { decodeValue, findAddedJob, findJob, type JobQueue, noteValueRemoval } from "./operations/JobQueue.ts"
+import { findAddedJob, findJob, type JobQueue, noteValueRemoval } from "./operations/JobQueue.ts"
 import { jobGroup } from "./operations/jobGroup.ts"
 import { declareSchedules } from "./operations/declaredSchedules.ts"
 import { keepDeclared, type Look, type Standing } from "./operations/keepDeclared.ts"
 import { listSchedules, planSchedule, putSchedule } from "./operations/repeat.ts"
-import { missesDeadline } from "./stored/deadlines.ts"
 import type { DeclaredSchedule } from "./types/ScheduleTypes.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
@@ -81,9 +72,7 @@ import { isStoreFailure } from "../backend/errors.ts"
 import { storeIn } from "../transaction/engine/StoreKey.ts"
 import { unlessUndefined } from "../backend/selections.ts"
 
-const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
-
-export interface Settings<A, B> {
+export interface Settings<A, B> extends TakeSettings {
   readonly backoffs: Backoffs<A>
   readonly onDead: OnDead<A> | undefined
   readonly rows: RowCodec<A>
@@ -93,10 +82,8 @@ export interface Settings<A, B> {
   readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
   /** How many finished jobs are kept, for each state that has such a limit. */
   readonly keepCounts: KeepCounts
-  readonly timeoutMillis: number | undefined
   /** Converts results to JSON and back. `undefined`: results are not kept. */
   readonly result: Outputs<B> | undefined
-  readonly checkpoint: Outputs<any> | undefined
 }
 
 /** What a server does for the workers of its clients (`ClientLeases.ts`). */
@@ -149,6 +136,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
   readonly #cells: JobStates
   readonly #limits: JobLimits
   readonly #settings: Settings<A, B>
+  readonly #taker: JobTaker<A>
   readonly #handlers: LeasedHandlers<ActiveJob<A>>
   /** The queue's name in messages, such as `Job queue "mails"`. */
   readonly #label: string
@@ -167,13 +155,14 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     this.#cells = cells
     this.#limits = limits
     this.#settings = settings
+    this.#taker = new JobTaker(this.#queue, limits, settings)
     this.#observer = new RunObserver(base.name, countRun(base))
     this.#label = `Job queue ${JSON.stringify(base.name)}`
     const provider: ItemProvider<ActiveJob<A>> = {
       base,
       label: this.#label,
       keys: [limits.controls],
-      take: (tx, count, session) => this.#take(tx, count, session),
+      take: (tx, count, session) => this.#taker.take(tx, count, session),
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.undoTake(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
@@ -190,18 +179,12 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     provider: ItemProvider<ActiveJob<A>>,
     cancellations: (session: Sessions.Session, seen: number) => Effect.Effect<Cancellations, StoreError, any>
   ): JobsForClients<A, B> {
-    const { base, cells } = this.#queue
+    const { base } = this.#queue
     const leases = new ClientLeases<ActiveJob<A>, B>({
       provider,
       handlers: this.#handlers,
       referenceOf: ({ key }) => key,
-      heldAt: (tx, key, session) => {
-        const stored = cells.jobWithKey(tx, key)
-        return (
-          stored &&
-          this.#activeJob(tx, stored, Result.getOrThrow(decodeValue(this.#queue, tx, stored)), session, undefined)
-        )
-      },
+      heldAt: (tx, key, session) => this.#taker.heldAt(tx, key, session),
       end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause)),
       onEnd: (tx, job, exit) => {
         countRunOfClient(base, tx, job, exit)
@@ -296,113 +279,6 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     })
 
   // Running ----------------------------------------------------------------------------------------------------------
-
-  #take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
-    const cells = this.#cells
-    const { due, jobs } = this.catchUp.before(tx, () => {
-      const made = cells.makeDueJobsReady(tx)
-      const limit = this.#limits.countStartable(tx, count)
-      return { due: made.count, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
-    })
-    if (jobs.length === 0) {
-      // No job can start now, but this transaction has moved due jobs, for example into the wait queue of their group.
-      // A wait would undo that, and more jobs may be due behind them. So the take commits, and the caller takes again.
-      if (due > 0) return [{ isPrepared: true }]
-      const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
-      if (next !== undefined) tx.wakeAt(next)
-      tx.waitInQueue(cells)
-    }
-    const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
-    if (late.length > 0) {
-      cells.endLate(tx, late)
-      return [{ isPrepared: true }]
-    }
-    const activeList = cells.lists.active
-    if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
-      Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.name })
-    }
-    tx.prefetch(cells.valueKeys(jobs), [])
-    // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
-    // are decoded before any job is made active.
-    const values = this.#base.values.convertAll(jobs, (job) => this.#valueToRun(tx, job))
-    this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
-    return jobs.map((job, i) => {
-      const read = values[i]!
-      if (read._tag === "Failure") return this.#leaveUnreadable(tx, job, read.failure)
-      const record: JobRecord = { ...job.record, state: "active", session: session.id, started: startMillis(tx) }
-      cells.move(tx, job, record)
-      return this.#activeJob(tx, { ...job, record }, read.success, session, undefined)
-    })
-  }
-
-  /**
-   * Decodes the jobs that a worker's round has taken, from their entries in the active list. Leaves out the jobs that
-   * were removed since, or have missed their deadline. A job that this process can't decode is delayed for another process.
-   */
-  #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
-    const cells = this.#cells
-    const taken = entries.map((entry) => {
-      const [key, cell] = [entry.key, "cell" in entry ? entry.cell : undefined]
-      const job = cells.jobAt("cell" in entry ? { key, value: entry.cell.value } : entry)
-      return { key, cell, job, isKnown: cell !== undefined && job.value !== undefined }
-    })
-    // A small value came with its entry. A large one is read now, and its job may be gone by then. So the entry is read
-    // with it.
-    const unknown = taken.filter(({ isKnown }) => !isKnown)
-    if (unknown.length > 0)
-      tx.prefetch([...unknown.map(({ key }) => key), ...cells.valueKeys(unknown.map(({ job }) => job))], [])
-    const found = taken.flatMap((each) => {
-      const job = each.isKnown ? each.job : cells.jobWithKey(tx, each.key)
-      return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
-    })
-    const values = this.#base.values.convertAll(found, ({ job }) => this.#valueToRun(tx, job))
-    // No rate limit has counted a job that was late at its take. So that job must not start if the clock has gone back.
-    const isLate = ({ record }: StoredJob) => missesDeadline(record, Math.max(tx.nowMillis(), record.started ?? 0))
-    const late = found.map(({ job }) => job).filter(isLate)
-    if (late.length > 0) cells.endLate(tx, late)
-    const opened = found.map(({ cell, job, key }, i) => {
-      if (late.includes(job)) return undefined
-      const read = values[i]!
-      if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
-      const stored = cells.jobWithKey(tx, key)
-      return stored && this.#leaveUnreadable(tx, stored, read.failure)
-    })
-    return opened.filter((each) => each !== undefined)
-  }
-
-  #valueToRun(tx: TxView, job: StoredJob): Result.Result<A, StoreError> {
-    const error = unreadableCheckpoint(tx, this.#settings.checkpoint, job)
-    return error === undefined ? decodeValue(this.#queue, tx, job) : Result.fail(error)
-  }
-
-  #leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
-    this.#cells.delayUnreadable(tx, job)
-    return { unreadable: labelOf(job.id), why: error.message }
-  }
-
-  #activeJob(
-    tx: TxView,
-    { id, record }: StoredJob,
-    value: A,
-    session: Sessions.Session,
-    entry: Cell | undefined,
-    key = this.#cells.listKey(id, record)
-  ): ActiveJob<A> {
-    return {
-      id,
-      label: labelOf(id),
-      session,
-      sinceMillis: tx.nowMillis(),
-      started: record.started!,
-      timeoutMillis: record.timeout ?? this.#settings.timeoutMillis,
-      value,
-      record,
-      key,
-      entry,
-      isCompleted: false,
-      isPostponed: false
-    }
-  }
 
   /**
    * Calls `end` with the stored job, if the job still belongs to this run. Returns whether it does. The key of the
@@ -566,7 +442,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
             handlers: this.#handlers,
             slots: options?.slots,
             handler,
-            open: (tx, entries, session) => this.#open(tx, entries, session),
+            open: (tx, entries, session) => this.#taker.open(tx, entries, session),
             complete: (tx, succeeded) => this.#completeIn(tx, succeeded),
             end: this.#endRun
           },

@@ -1,0 +1,151 @@
+/** Takes waiting jobs, and decodes them for their handlers. */
+import * as Result from "effect/Result"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Prepared, Unreadable } from "../../collections/queue/leases/LeasedHandlers.ts"
+import type { Cell, Entry } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { decodeValue, type JobQueue } from "../operations/JobQueue.ts"
+import { unreadableCheckpoint } from "../stored/checkpoints.ts"
+import { missesDeadline } from "../stored/deadlines.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+import type { JobLimits } from "../stored/JobLimits.ts"
+import type { JobRecord } from "../stored/JobValue.ts"
+import { startMillis } from "../stored/newJob.ts"
+import type { Outputs } from "../stored/Outputs.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
+
+const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
+
+export interface TakeSettings {
+  readonly timeoutMillis: number | undefined
+  readonly checkpoint: Outputs<any> | undefined
+}
+
+export class JobTaker<A> {
+  readonly #queue: JobQueue<A>
+  readonly #limits: JobLimits
+  readonly #settings: TakeSettings
+
+  constructor(queue: JobQueue<A>, limits: JobLimits, settings: TakeSettings) {
+    this.#queue = queue
+    this.#limits = limits
+    this.#settings = settings
+  }
+
+  /** Makes up to `count` jobs active, or lets the transaction wait for one. */
+  take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
+    const { cells } = this.#queue
+    const { due, jobs } = this.#queue.catchUp.before(tx, () => {
+      const made = cells.makeDueJobsReady(tx)
+      const limit = this.#limits.countStartable(tx, count)
+      return { due: made.count, jobs: limit === 0 ? [] : cells.listJobs(tx, "waiting", { limit }) }
+    })
+    if (jobs.length === 0) {
+      // No job can start now, but this transaction has moved due jobs, for example into the wait queue of their group.
+      // A wait would undo that, and more jobs may be due behind them. So the take commits, and the caller takes again.
+      if (due > 0) return [{ isPrepared: true }]
+      const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
+      if (next !== undefined) tx.wakeAt(next)
+      tx.waitInQueue(cells)
+    }
+    const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
+    if (late.length > 0) {
+      cells.endLate(tx, late)
+      return [{ isPrepared: true }]
+    }
+    const activeList = cells.lists.active
+    if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
+      Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.#queue.base.name })
+    }
+    tx.prefetch(cells.valueKeys(jobs), [])
+    // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
+    // are decoded before any job is made active.
+    const values = this.#queue.base.values.convertAll(jobs, (job) => this.#valueToRun(tx, job))
+    this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
+    return jobs.map((job, i) => {
+      const read = values[i]!
+      if (read._tag === "Failure") return this.#leaveUnreadable(tx, job, read.failure)
+      const record: JobRecord = { ...job.record, state: "active", session: session.id, started: startMillis(tx) }
+      cells.move(tx, job, record)
+      return this.#activeJob(tx, { ...job, record }, read.success, session, undefined)
+    })
+  }
+
+  /**
+   * Decodes the jobs that a worker's round has taken, from their entries in the active list. Leaves out the jobs that
+   * were removed since, or have missed their deadline. A job that this process can't decode is delayed for another process.
+   */
+  open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
+    const { cells } = this.#queue
+    const taken = entries.map((entry) => {
+      const [key, cell] = [entry.key, "cell" in entry ? entry.cell : undefined]
+      const job = cells.jobAt("cell" in entry ? { key, value: entry.cell.value } : entry)
+      return { key, cell, job, isKnown: cell !== undefined && job.value !== undefined }
+    })
+    // A small value came with its entry. A large one is read now, and its job may be gone by then. So the entry is read
+    // with it.
+    const unknown = taken.filter(({ isKnown }) => !isKnown)
+    if (unknown.length > 0)
+      tx.prefetch([...unknown.map(({ key }) => key), ...cells.valueKeys(unknown.map(({ job }) => job))], [])
+    const found = taken.flatMap((each) => {
+      const job = each.isKnown ? each.job : cells.jobWithKey(tx, each.key)
+      return job === undefined ? [] : [job === each.job ? each : { ...each, job }]
+    })
+    const values = this.#queue.base.values.convertAll(found, ({ job }) => this.#valueToRun(tx, job))
+    // No rate limit has counted a job that was late at its take. So that job must not start if the clock has gone back.
+    const isLate = ({ record }: StoredJob) => missesDeadline(record, Math.max(tx.nowMillis(), record.started ?? 0))
+    const late = found.map(({ job }) => job).filter(isLate)
+    if (late.length > 0) cells.endLate(tx, late)
+    const opened = found.map(({ cell, job, key }, i) => {
+      if (late.includes(job)) return undefined
+      const read = values[i]!
+      if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
+      const stored = cells.jobWithKey(tx, key)
+      return stored && this.#leaveUnreadable(tx, stored, read.failure)
+    })
+    return opened.filter((each) => each !== undefined)
+  }
+
+  /** Returns the job whose entry in the active list has this key, or `undefined` if that run has ended. */
+  heldAt(tx: TxView, key: Key, session: Sessions.Session): ActiveJob<A> | undefined {
+    const stored = this.#queue.cells.jobWithKey(tx, key)
+    if (stored === undefined) return undefined
+    return this.#activeJob(tx, stored, Result.getOrThrow(decodeValue(this.#queue, tx, stored)), session, undefined)
+  }
+
+  #valueToRun(tx: TxView, job: StoredJob): Result.Result<A, StoreError> {
+    const error = unreadableCheckpoint(tx, this.#settings.checkpoint, job)
+    return error === undefined ? decodeValue(this.#queue, tx, job) : Result.fail(error)
+  }
+
+  #leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
+    this.#queue.cells.delayUnreadable(tx, job)
+    return { unreadable: labelOf(job.id), why: error.message }
+  }
+
+  #activeJob(
+    tx: TxView,
+    { id, record }: StoredJob,
+    value: A,
+    session: Sessions.Session,
+    entry: Cell | undefined,
+    key = this.#queue.cells.listKey(id, record)
+  ): ActiveJob<A> {
+    return {
+      id,
+      label: labelOf(id),
+      session,
+      sinceMillis: tx.nowMillis(),
+      started: record.started!,
+      timeoutMillis: record.timeout ?? this.#settings.timeoutMillis,
+      value,
+      record,
+      key,
+      entry,
+      isCompleted: false,
+      isPostponed: false
+    }
+  }
+}
