@@ -146,7 +146,7 @@ test("after an import, the due parent of a child that was being cancelled does n
     yield* jobs.add("", { id: "child" })
     yield* jobs.add("", { id: "parent", delay: "1 second", children: [jobs.ref("child")] })
     let text = ""
-    const exported = Effect.map(exportText([jobs]), (all) => void (text = all))
+    const exported = Effect.map(exportText([jobs]), (all) => (text = all))
     // The cancel would interrupt an export that takes many round trips.
     yield* Effect.exit(jobs.process(() => Effect.uninterruptible(Effect.andThen(jobs.cancel("child"), exported))))
     yield* Effect.sleep("2 seconds")
