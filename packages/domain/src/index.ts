@@ -32,6 +32,7 @@ export * as RetryPolicy from "./transaction/RetryPolicy.ts"
 export type { Conflict } from "./transaction/RetryPolicy.ts"
 export * as Migrations from "./admin/migrate/Migrations.ts"
 export type { Migration } from "./schema/SchemaRegistry.ts"
+export * as Move from "./admin/move/Move.ts"
 export * as Sessions from "./public/Sessions.ts"
 export { SessionLost } from "./public/Sessions.ts"
 export {

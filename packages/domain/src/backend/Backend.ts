@@ -81,6 +81,11 @@ export interface Capabilities {
    * follow that clock. Without it, each process uses its own.
    */
   readonly clock?: StoreClock | undefined
+  /**
+   * Whether the backend obeys the fence of a move and follows the store, as a server does for its clients. Leave it out in
+   * a store of your own: `Store.layer` then does both.
+   */
+  readonly followsMoves?: boolean | undefined
 }
 
 export type { ChangesRequest, Limits, ReadReply, ReadRequest }
@@ -156,6 +161,13 @@ export interface ExternalTransactions {
    * and so would survive a rollback of that transaction.
    */
   readonly refuseWrite: (context: Context.Context<never>) => StoreError | undefined
+  /** Whether the application has ever written to the store in such a transaction. The store then moves only if forced. */
+  readonly isInUse: Effect.Effect<boolean, StoreError>
+  /**
+   * A mover calls this after it has set or deleted `MoveCells.sqlFence`. If the cell exists, it waits until no such
+   * transaction can add a job any more.
+   */
+  readonly awaitOpen: Effect.Effect<void, StoreError>
 }
 
 /** Offered by a store in which any SQL transaction can add a job. That inserts a cell without a commit (`core/InboxCells.ts`). */

@@ -15,6 +15,7 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
   message: Schema.String,
   /**
    * - `Restoring`: a restore of the store is not complete.
+   * - `Moved`: the store has moved to a place that this process can't open.
    * - `Resetting`: `Migrations.reset` has removed only a part of the collection so far.
    * - `Contended`: the store answers, but other writers have used up the tries of this call.
    * - `StoreMissing`: the tables of the store are gone from its database.
@@ -26,6 +27,7 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
   code: Schema.optionalKey(
     Schema.Literals([
       "Restoring",
+      "Moved",
       "Resetting",
       "Contended",
       "StoreMissing",
@@ -151,8 +153,9 @@ export class InvalidInput extends Schema.TaggedError<InvalidInput>()("InvalidInp
   /**
    * - `IdempotencyKeyReused`: an earlier call had the same key and another payload.
    * - `NotEmpty`: a restore needs `replace`, because the store has data.
+   * - `NeedsForce`: a move is refused unless it is forced.
    */
-  code: Schema.optionalKey(Schema.Literals(["IdempotencyKeyReused", "NotEmpty"])),
+  code: Schema.optionalKey(Schema.Literals(["IdempotencyKeyReused", "NotEmpty", "NeedsForce"])),
   cause: Schema.optionalKey(Schema.Defect()),
   key: Schema.optionalKey(Schema.String)
 }) {

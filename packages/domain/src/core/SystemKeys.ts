@@ -39,5 +39,8 @@ export const restoreMarker: Key = prefix("restore")
 /** This cell says which partition a store is. Every user may read it, and only an administrator write it. */
 export const partitionMarker: Key = prefix("partition")
 
+/** The prefix of the cells of moves (`MoveCells.ts`). Only an administrator reaches them. */
+export const moves: Key = prefix("move")
+
 /** The name of the topic in which a server records who has changed what. */
 export const auditLog = "weft.audit"

@@ -68,6 +68,7 @@ export const make = Effect.fnUntraced(function* <E, R>(
     const partition = slot.partition ?? (yield* open(index))
     const { opened } = partition.store.engine
     yield* Markers.verify(partition, set)
+    Markers.guard(partition, set)
     slot.verifiedIn = opened
     return partition.store
   })
@@ -118,6 +119,7 @@ const start = Effect.fnUntraced(function* <E>(
       found.map(({ partition }) => partition),
       found.map(({ marker }) => marker)
     )
+    for (const { partition } of found) Markers.guard(partition, set)
     for (const slot of slots) slot.verifiedIn = slot.partition!.store.engine.opened
     return set
   }

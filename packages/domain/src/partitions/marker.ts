@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { hasData } from "../admin/backup/Restorer.ts"
-import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
+import { partitionChecks, refuseDuringRestore } from "../transaction/restoreMarker.ts"
 import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
@@ -38,12 +38,16 @@ export interface Partition {
 const refusal = ({ label }: Partition, problem: string, advice: string): StoreError =>
   invalidInput(`The store for ${label} ${problem}. Its data was not used. ${advice}`)
 
-const markerIn = (tx: TxView): Marker | undefined => {
-  tx.prefetch([restoreMarker, partitionMarker], [])
-  refuseDuringRestore(tx)
+const storedMarker = (tx: TxView): Marker | undefined => {
   const value = tx.get(partitionMarker)
   // Only this module writes the cell.
   return value && (jsonOf(value) as Marker)
+}
+
+const markerIn = (tx: TxView): Marker | undefined => {
+  tx.prefetch([restoreMarker, partitionMarker], [])
+  refuseDuringRestore(tx)
+  return storedMarker(tx)
 }
 
 const run = <A>({ store }: Partition, step: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
@@ -70,6 +74,16 @@ const check = (partition: Partition, marker: Marker | undefined, set: string | u
 /** Fails with `InvalidInput` unless the store is this partition of `set`. */
 export const verify = (partition: Partition, set: string | undefined): Effect.Effect<Marker, StoreError> =>
   run(partition, (tx) => check(partition, markerIn(tx), set))
+
+/**
+ * A deleted store comes back empty, in a new epoch, and a transaction may be the first to notice. It then opens its
+ * collections again. This makes each such opening check the marker.
+ */
+export const guard = (partition: Partition, set: string): void => {
+  const { engine } = partition.store
+  const { epoch } = engine
+  partitionChecks.set(engine, (tx) => void (tx.epoch > epoch && check(partition, storedMarker(tx), set)))
+}
 
 /** Like `verify`, but accepts a store without a marker. */
 export const read = (partition: Partition): Effect.Effect<Marker | undefined, StoreError> =>

@@ -13,6 +13,7 @@ import type { Change, CommitId, Outcome, Range } from "../core/commits/Commit.ts
 import type { Version } from "../core/commits/Version.ts"
 import { startChanges } from "./run/startChanges.ts"
 import * as Engine from "./engine/Engine.ts"
+import { forwarding } from "./moves/Forwarding.ts"
 import { startReports } from "./reports/Reporter.ts"
 import { transact } from "./run/runTransaction.ts"
 import { type EngineOptions, withDefaults } from "./engine/StoreClient.ts"
@@ -292,11 +293,16 @@ const layerOnContext = <Id>(key: StoreKey<Id>, given: StoreOptions | undefined):
 
 const makeShape = (options: EngineOptions) =>
   Effect.gen(function* () {
-    const backend = yield* Backend
+    const backend = yield* forwarding(yield* Backend)
     const engine = yield* Engine.make(backend, options)
     yield* Effect.addFinalizer(() => engine.dueWork.close)
     yield* startReports(engine)
-    const shape: StoreShape = { capabilities: backend.capabilities, engine }
+    const shape: StoreShape = {
+      get capabilities() {
+        return backend.capabilities
+      },
+      engine
+    }
     return shape
   })
 

@@ -2,6 +2,7 @@
  * Keeps processes away from a store that is being restored, or whose restore was killed. Such a store has the cell
  * `restoreMarker`. A process reads it before it uses a collection or opens a session, and again in each new epoch.
  */
+import { descriptionsOf } from "../backend/copies.ts"
 import { hasCode, unavailable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Range } from "../core/commits/Commit.ts"
@@ -16,9 +17,13 @@ export const restoreNotComplete = (): StoreError => unavailable(notComplete, { c
 
 export const isRestoreNotComplete = (error: StoreError): boolean => hasCode(error, "Restoring")
 
-/** Throws `StoreError` (`Unavailable`) unless the store is complete. */
+/** For the engine of each partition, a function that throws if the store is no longer that partition. */
+export const partitionChecks = /* @__PURE__ */ descriptionsOf<(tx: TxView) => void>("partition's check")
+
+/** Throws `StoreError` (`Unavailable`) unless the store is complete, and `InvalidInput` in a deleted partition. */
 export const refuseDuringRestore = (tx: TxView): void => {
   if (tx.get(restoreMarker) !== undefined) throw restoreNotComplete()
+  partitionChecks.get(tx.store)?.(tx)
 }
 
 /** Like `refuseDuringRestore`, and reads a range in the same round trip. */

@@ -97,7 +97,8 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis(), clock } as const
 
   const backend = Backend.of({
-    capabilities,
+    // The server checks the fence for its clients, which have neither the right to read it nor the next address.
+    capabilities: { ...capabilities, followsMoves: true },
     read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
     commit: committer(connection, (requests, sent) => seen.noteCommits(sendCommits(requests, sent))),

@@ -13,19 +13,16 @@ import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
-import { corrupt, limitExceeded, unavailable } from "../../backend/errors.ts"
+import { corrupt, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
-import type { Limits } from "../../core/commits/Limits.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { format } from "../../core/keys/KeyDecode.ts"
 import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Fences } from "../../transaction/run/LockFences.ts"
 import { withOwnCommits } from "../../transaction/run/ownCommits.ts"
 import { Store } from "../../transaction/Store.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
-import { isBackedUp, Restorer, stagedKey, withoutEpochs } from "./Restorer.ts"
+import { checkLimits, isBackedUp, Restorer, withoutEpochs } from "./Restorer.ts"
 import { writeAtomically } from "./writeAtomically.ts"
 
 /** Describes a complete backup. */
@@ -61,6 +58,8 @@ export interface RestoreOptions<Id> extends Options<Id> {
 }
 
 const storeOf = <Id>({ store }: Pick<Options<Id>, "store">): StoreKey<Id> => store ?? (Store as StoreKey<any>)
+
+const recordsOf = (frame: Frame) => (frame._tag === "Records" ? frame.records : [])
 
 const withoutTransient = (frame: Frame): Frame =>
   frame._tag === "End" ? frame : { ...frame, records: frame.records.filter(({ key }) => isBackedUp(key)) }
@@ -173,17 +172,17 @@ export const restore = <E, R, Id = Store>(
     const steps = new Restorer(storeOf(options), engine)
     yield* steps.check(replace)
     const summary = yield* readFrames(backup, (frame) =>
-      Effect.andThen(checkLimits(frame, engine.limits), onProgress({ phase: "verify", bytes: frame.endBytes }))
+      Effect.andThen(
+        checkLimits(recordsOf(frame), engine.limits),
+        onProgress({ phase: "verify", bytes: frame.endBytes })
+      )
     )
     yield* steps.begin(summary.version, replace)
     const replaceCells = Effect.gen(function* () {
       yield* onProgress({ phase: "clear", bytes: 0 })
       yield* steps.clear
       const written = yield* readFrames(backup, (frame) =>
-        Effect.andThen(
-          steps.write(frame._tag === "Records" ? frame.records : []),
-          onProgress({ phase: "write", bytes: frame.endBytes })
-        )
+        Effect.andThen(steps.write(recordsOf(frame)), onProgress({ phase: "write", bytes: frame.endBytes }))
       )
       if (written.checksum !== summary.checksum) return yield* backupHasChanged()
       yield* steps.finish
@@ -208,26 +207,6 @@ export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {})
     const { version } = yield* backend.read({ keys: [], ranges: [] })
     yield* backend.raiseEpoch?.(version) ?? withoutEpochs()
   })
-
-/** What a request needs besides the cell that it writes, in bytes. */
-const requestOverheadBytes = 64
-
-const checkLimits = (frame: Frame, limits: Limits): Effect.Effect<void, StoreError> => {
-  for (const { key, value } of frame._tag === "Records" ? frame.records : []) {
-    const [keyBytes, valueBytes] = [stagedKey(key).length, value?.size ?? 0]
-    if (keyBytes > limits.keyBytes) return tooLarge(key, "keyBytes", limits, keyBytes)
-    if (valueBytes > limits.valueBytes) return tooLarge(key, "valueBytes", limits, valueBytes)
-    const requestBytes = keyBytes + valueBytes + requestOverheadBytes
-    if (requestBytes > limits.requestBytes) return tooLarge(key, "requestBytes", limits, requestBytes)
-  }
-  return Effect.void
-}
-
-const tooLarge = (key: Key, limit: keyof Limits, limits: Limits, actual: number) => {
-  const max = limits[limit]
-  const message = `${format(key)} in the backup is too large for this store: ${actual} bytes, and ${limit} is ${max}. Nothing was changed. Raise the limit, or use another store`
-  return Effect.fail(limitExceeded(message, { limit, max, actual, key: format(key) }))
-}
 
 const backupHasChanged = (): StoreError => corrupt("The backup had other bytes when it was read a second time")
 

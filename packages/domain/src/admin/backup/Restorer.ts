@@ -9,14 +9,17 @@
  * 5. It runs the cleanup actions, as if all processes of the backup had died. Then it deletes the marker.
  */
 import * as Effect from "effect/Effect"
-import { invalidInput, isTooLarge, unavailable } from "../../backend/errors.ts"
+import { invalidInput, isTooLarge, limitExceeded, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range } from "../../core/commits/Commit.ts"
+import type { Limits } from "../../core/commits/Limits.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { format } from "../../core/keys/KeyDecode.ts"
+import { claimOf } from "../../core/MoveCells.ts"
 import { cleanupPrefix, prefixes, sidOf } from "../../core/sessions/SessionCells.ts"
-import { auditLog, perCollection, restoreMarker, shared } from "../../core/SystemKeys.ts"
+import { auditLog, moves, perCollection, restoreMarker, shared } from "../../core/SystemKeys.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
@@ -33,8 +36,8 @@ const maxStepBytes = 1024 * 1024
 /** Most cells that one transaction reads and deletes. They may be large. */
 const maxDeletedCells = 256
 
-/** Cells that mean nothing without the processes that wrote them. */
-const transient = [prefixes.exists, prefixes.heartbeat, shared.priority, restoreMarker]
+/** Cells that mean nothing without the processes that wrote them, or in another place. */
+const transient = [prefixes.exists, prefixes.heartbeat, shared.priority, restoreMarker, moves]
 
 /** Whether a key belongs into a backup. */
 export const isBackedUp = (key: Key): boolean => !transient.some((prefix) => key.startsWith(prefix))
@@ -50,16 +53,21 @@ const allKeysExcept = (excluded: ReadonlyArray<Key>): ReadonlyArray<Range> => {
   return ["", ...sorted.map(prefixEnd)].map((start, i) => ({ start, end: sorted[i] ?? prefixEnd("") }))
 }
 
-const staged: Range = { start: successor(restoreMarker), end: prefixEnd(restoreMarker) }
+export const staged: Range = { start: successor(restoreMarker), end: prefixEnd(restoreMarker) }
 
 /** A restore must not erase the record of who changed the store. The server also goes on writing it. */
 const auditPrefixes = [encodePart(auditLog), perCollection.schemas + encodePart(auditLog)]
 
 /** Sessions come first. Otherwise their processes could take locks that nothing would release. */
-const deletedRanges = [keysBelow(prefixes.exists), staged, ...allKeysExcept([restoreMarker, ...auditPrefixes])]
+export const deletedRanges = [
+  keysBelow(prefixes.exists),
+  staged,
+  ...allKeysExcept([restoreMarker, moves, ...auditPrefixes])
+]
 
 /** A store is empty if it has no cell here. Idle processes and servers write the others. */
-const dataRanges = allKeysExcept([
+export const dataRanges = allKeysExcept([
+  moves,
   restoreMarker,
   shared.sessions,
   shared.priority,
@@ -68,12 +76,52 @@ const dataRanges = allKeysExcept([
   ...auditPrefixes
 ])
 
-const firstCells = dataRanges.map((range) => ({ ...range, limit: 1 }))
+export const firstCells = dataRanges.map((range) => ({ ...range, limit: 1 }))
 
 /** Whether a store is not empty. Only an administrator may read all of these ranges. */
 export const hasData = (tx: TxView): boolean => {
   tx.prefetch([restoreMarker], firstCells)
   return firstCells.some((range) => tx.range(range).length > 0)
+}
+
+/** What a request needs besides the cell that it writes, in bytes. */
+const requestOverheadBytes = 64
+
+/** Fails with `LimitExceeded` if a record is too large for a store. */
+export const checkLimits = (records: ReadonlyArray<BackupRecord>, limits: Limits): Effect.Effect<void, StoreError> => {
+  for (const { key, value } of records) {
+    const [keyBytes, valueBytes] = [stagedKey(key).length, value?.size ?? 0]
+    if (keyBytes > limits.keyBytes) return tooLarge(key, "keyBytes", limits, keyBytes)
+    if (valueBytes > limits.valueBytes) return tooLarge(key, "valueBytes", limits, valueBytes)
+    const requestBytes = keyBytes + valueBytes + requestOverheadBytes
+    if (requestBytes > limits.requestBytes) return tooLarge(key, "requestBytes", limits, requestBytes)
+  }
+  return Effect.void
+}
+
+const tooLarge = (key: Key, limit: keyof Limits, limits: Limits, actual: number) => {
+  const max = limits[limit]
+  const message = `${format(key)} is too large for the store that it is copied to: ${actual} bytes, and ${limit} is ${max}. Nothing was changed. Raise the limit, or use another store`
+  return Effect.fail(limitExceeded(message, { limit, max, actual, key: format(key) }))
+}
+
+/** Calls `write` with groups of records that fit into a commit. */
+export const inSteps = <R>(
+  records: ReadonlyArray<BackupRecord>,
+  { requestBytes, requestWrites }: Limits,
+  write: (group: ReadonlyArray<BackupRecord>) => Effect.Effect<void, StoreError, R>
+): Effect.Effect<void, StoreError, R> => {
+  const writeOrSplit: typeof write = (group) => {
+    const half = Math.ceil(group.length / 2)
+    return Effect.catchIf(
+      write(group),
+      (error) => isTooLarge(error) && group.length > 1,
+      () => Effect.andThen(writeOrSplit(group.slice(0, half)), writeOrSplit(group.slice(half)))
+    )
+  }
+  // A server may add its audit record to each request.
+  const groups = inGroups(records, Math.min(maxStepBytes, requestBytes / 2), Math.min(maxStepCells, requestWrites / 2))
+  return Effect.forEach(groups, writeOrSplit, { discard: true })
 }
 
 export class Restorer {
@@ -96,7 +144,10 @@ export class Restorer {
   #check(tx: TxView, replace: boolean): boolean {
     if (this.#engine.backend.raiseEpoch === undefined) throw withoutEpochs()
     const isUsed = hasData(tx)
-    const isUnfinished = tx.get(restoreMarker) !== undefined
+    const marker = tx.get(restoreMarker)
+    const isUnfinished = marker !== undefined
+    // The target of a move may be the only place to which its store can still go.
+    if (!replace && claimOf(marker && { value: marker }) !== undefined) throw notEmpty()
     if (!replace && !isUnfinished && isUsed) throw notEmpty()
     return isUnfinished
   }
@@ -124,28 +175,13 @@ export class Restorer {
 
   /** Step 4, for some records. */
   write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError, any> {
-    const { requestBytes, requestWrites } = this.#engine.limits
-    // A server may add its audit record to each request.
-    const groups = inGroups(
-      records,
-      Math.min(maxStepBytes, requestBytes / 2),
-      Math.min(maxStepCells, requestWrites / 2)
-    )
-    return Effect.forEach(groups, (group) => this.#writeGroup(group), { discard: true })
-  }
-
-  #writeGroup(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError, any> {
-    const write = this.#step("write", (tx) => {
-      for (const { key, value } of records) {
-        if (value === undefined) tx.delete(stagedKey(key))
-        else tx.set(stagedKey(key), value)
-      }
-    })
-    const half = Math.ceil(records.length / 2)
-    return Effect.catchIf(
-      write,
-      (error) => isTooLarge(error) && records.length > 1,
-      () => Effect.andThen(this.#writeGroup(records.slice(0, half)), this.#writeGroup(records.slice(half)))
+    return inSteps(records, this.#engine.limits, (group) =>
+      this.#step("write", (tx) => {
+        for (const { key, value } of group) {
+          if (value === undefined) tx.delete(stagedKey(key))
+          else tx.set(stagedKey(key), value)
+        }
+      })
     )
   }
 

@@ -21,7 +21,7 @@ import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/storeTime.ts"
 import { scan } from "../../transaction/scan.ts"
-import type { Change } from "../../core/commits/Commit.ts"
+import type { Change, Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -30,7 +30,7 @@ import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restoreNotComplete } from "../../transaction/restoreMarker.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 
-const allKeys = { start: "", end: prefixEnd("") }
+export const allKeys = { start: "", end: prefixEnd("") }
 
 /** Pages begin short. They grow to `maxPageCells` while they have fewer than `pageBytes` bytes. */
 const maxPageCells = 512
@@ -48,12 +48,12 @@ export const fellBehind = unavailable(
     "Try again, write the backup to a faster disk, or let the store keep more commits (the limit recentCommits)"
 )
 
-const newEpoch = unavailable(
+export const newEpoch = unavailable(
   "The store began a new epoch during the backup, so it may have lost commits. No backup was made. Try again"
 )
 
 /** Follows the change stream, and keeps the latest change of each key until it is taken. */
-class ChangeBuffer {
+export class ChangeBuffer {
   /** All changes up to this version have come. */
   version: Version
   #changes = new Map<Key, BackupRecord>()
@@ -109,7 +109,7 @@ class ChangeBuffer {
   }
 
   /** Returns the changes of the keys before `end`, and the version that they reach. Forgets all changes. */
-  take(end: Key): { readonly records: ReadonlyArray<BackupRecord>; readonly version: Version } {
+  take(end: Key = allKeys.end): { readonly records: ReadonlyArray<BackupRecord>; readonly version: Version } {
     const taken = { records: [...this.#changes.values()].filter(({ key }) => key < end), version: this.version }
     this.#changes = new Map()
     this.#bytes = 0
@@ -118,8 +118,9 @@ class ChangeBuffer {
   }
 }
 
-/** Cells up to the key `end`, which is excluded. */
-interface Page {
+/** Cells from `start` up to the key `end`, which is excluded. */
+export interface Page {
+  readonly start: Key
   readonly records: ReadonlyArray<BackupRecord>
   readonly end: Key
   readonly version: Version
@@ -132,19 +133,18 @@ interface Position {
   readonly page?: Page | undefined
 }
 
-/** Returns a function that reads the page at a position. */
-const pageReader = (backend: Backend["Service"]) => {
-  let wanted = 16
+/** Returns a function that reads the page at a position, up to `last`. The first page has up to `wanted` cells. */
+const pageReader = (backend: Backend["Service"], last = allKeys.end, wanted = 16) => {
   const read = (position: Position): Effect.Effect<Page, StoreError> => {
     const page = inSmallSteps(wanted, (limit) =>
       Effect.map(
-        backend.read({ keys: [], ranges: [{ start: position.from, end: allKeys.end, limit }] }),
+        backend.read({ keys: [], ranges: [{ start: position.from, end: last, limit }] }),
         ({ ranges, version }) => {
           const records = ranges[0]!.map(({ cell, key }) => ({ key, value: cell.value }))
-          const end = records.length < limit ? allKeys.end : successor(records.at(-1)!.key)
+          const end = records.length < limit ? last : successor(records.at(-1)!.key)
           const bytes = records.reduce((sum, record) => sum + bytesOf(record), 1)
           wanted = Math.min(maxPageCells, 2 * limit, Math.ceil((limit * pageBytes) / bytes))
-          return { records, end, version }
+          return { start: position.from, records, end, version }
         }
       )
     )
@@ -158,6 +158,21 @@ const pageReader = (backend: Backend["Service"]) => {
   return read
 }
 
+/** Reads a range in pages, each at the store's current version, and not before `minVersion`. */
+export const forEachPage = Effect.fnUntraced(function* (
+  backend: Backend["Service"],
+  { end, start }: Range,
+  use: (page: Page) => Effect.Effect<unknown, StoreError>,
+  options: { readonly firstCells?: number; readonly minVersion?: () => Version } = {}
+) {
+  const read = pageReader(backend, end, options.firstCells)
+  for (let from = start; from < end;) {
+    const page = yield* read({ from, version: options.minVersion?.() ?? 0 })
+    yield* use(page)
+    from = page.end
+  }
+})
+
 const outsideInbox = (records: ReadonlyArray<BackupRecord>): Frame => ({
   _tag: "Records",
   records: records.filter(({ key }) => !key.startsWith(InboxCells.all.start))
@@ -170,7 +185,7 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
   const changesUpTo = (version: Version) =>
     Stream.paginate(version, () =>
       Effect.map(Effect.andThen(Deferred.succeed(last, version), buffer.waitFor(version)), () => {
-        const taken = buffer.take(allKeys.end)
+        const taken = buffer.take()
         return [[outsideInbox(taken.records)], taken.version < version ? Option.some(version) : Option.none()] as const
       })
     )

@@ -70,7 +70,6 @@ export class StoreClient {
   readonly backend: Backend["Service"]
   /** Synchronous access, if the store is in memory. */
   readonly sync: SyncLane | undefined
-  readonly limits: Limits
   /** `Capabilities.user`. */
   readonly user: string | undefined
   readonly options: EngineOptions
@@ -145,7 +144,6 @@ export class StoreClient {
     this.outages = new Outages({ log, isClosed: () => this.isClosed, closedError: () => this.closedError() })
     this.patient = patientReads(backend, this.outages, Deferred.await(this.closed))
     this.sync = backend.sync
-    this.limits = backend.capabilities.limits
     this.user = backend.capabilities.user
     this.options = options
     this.scope = scope
@@ -154,6 +152,11 @@ export class StoreClient {
     this.clock = Context.get(context, Clock.Clock)
     this.clientId = clientId
     this.metrics = new EngineMetrics(this.stats, context, (effect) => this.fork(inBackground(effect), true))
+  }
+
+  /** They change when the store moves. */
+  get limits(): Limits {
+    return this.backend.capabilities.limits
   }
 
   /** Returns the store's time for a fiber with `clock`, without a round trip. */

@@ -20,6 +20,7 @@ import type { Engine } from "../engine/Engine.ts"
 import { checksOf, PendingCommit, type Stale, unknownCommit } from "../engine/PendingCommit.ts"
 import { restartExit } from "../engine/signals.ts"
 import { checkWriteFences } from "../engine/writeFences.ts"
+import { sendFenced } from "../moves/Forwarding.ts"
 import type { Attempt } from "../run/Attempt.ts"
 import { awaitDependencies } from "../run/commitAsync.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
@@ -137,7 +138,8 @@ export class ExternalCommit {
       const { id, resolvedBelow } = this.ids.next()
       const atMillis = this.attempt.engine.nowMillis(this.attempt.transaction.clock())
       this.attempt.transaction.roundTrips++
-      const sent = send({ id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! })
+      const request = { id, resolvedBelow, base: this.base(), atMillis, ...this.prepared! }
+      const sent = sendFenced(this.engine.backend, request, send)
       return Effect.onExit(this.settle(id, sent), () =>
         Effect.sync(() => this.failure === undefined && this.ids.resolve(id))
       )

@@ -1,0 +1,224 @@
+/**
+ * Moves a store to another backend while its processes run, for example from a file to PostgreSQL. Writes pause for a
+ * moment. As in a failover, holders lose their locks, and running jobs repeat. docs/internals/MOVES.md has the protocol.
+ */
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Clock from "effect/Clock"
+import { Backend } from "../../backend/Backend.ts"
+import { invalidInput, unavailable } from "../../backend/errors.ts"
+import { monotonicMillis } from "../../backend/StoreClock.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
+import { copy, Mirror, type OnCells } from "./Mirror.ts"
+import { awaitRollCall, refuseIfObjected, refuseStrandedRows, refuseUnfit } from "./refusals.ts"
+import { Source } from "./Source.ts"
+import { raiseEpoch, Target } from "./Target.ts"
+
+export { Places } from "../../transaction/moves/Places.ts"
+
+/** How far a move has come. Writes wait during `fence` and `handOver`. From `handOver` on, the move can't be cancelled. */
+export interface Progress {
+  readonly phase: "check" | "copy" | "compare" | "follow" | "fence" | "handOver"
+  /** Cells that are done in this phase. */
+  readonly cells: number
+}
+
+export interface Options<E, R> {
+  /** The backend in which the store is. */
+  readonly from: Layer.Layer<Backend, E, R>
+  /** An empty backend, or one that this store has left before. */
+  readonly to: Layer.Layer<Backend, E, R>
+  /** The name by which processes find `to` in their `Places`. It is stored, so it must have no secret. */
+  readonly name: string
+  /** Moves the store although processes could not follow, or although it shares transactions with your SQL. */
+  readonly force?: boolean | undefined
+  /** Runs when a phase begins, and after each of its steps. The mover waits for it. */
+  readonly onProgress?: ((progress: Progress) => Effect.Effect<void>) | undefined
+}
+
+/** Describes a move. Both numbers are 0 if an earlier run has done that part. */
+export interface Summary {
+  /** Cells of data that were copied and compared. */
+  readonly cells: number
+  /** How long no process could write, in milliseconds. */
+  readonly pauseMillis: number
+}
+
+/** The fence goes up once the mover catches up in this time, in milliseconds, or after so many tries. */
+const maxLagMillis = 200
+const maxCatchUps = 20
+
+/** The mover lifts its fence if it has not copied the last commits in this time, in milliseconds. */
+const maxFencedMillis = 10_000
+
+/** How long a mover that fails or is interrupted tries to lift its fence, in milliseconds. */
+const liftMillis = 5_000
+
+const open = Effect.fnUntraced(function* <E, R>(layer: Layer.Layer<Backend, E, R>) {
+  const given = Context.get(yield* Layer.build(layer), Backend)
+  const backend: Backend["Service"] = { ...given, read: (request) => withRetries(() => given.read(request)) }
+  return [backend, yield* DirectWriter.make(backend)] as const
+})
+
+interface Mover {
+  readonly source: Source
+  readonly target: Target
+  readonly force: boolean
+  /** Reports that a phase begins. */
+  readonly begin: (phase: Progress["phase"]) => Effect.Effect<OnCells>
+}
+
+/**
+ * Moves a store: copies it, follows its changes, compares the copy, fences the old place, and hands over. Processes go on
+ * at the place that their `Places` has under `name`. The old place never again acknowledges a write or returns data. Keep
+ * it until no process has its address.
+ *
+ * If the move fails or is interrupted before `handOver`, the store stays where it is. Run it again to resume it, also after
+ * the mover was killed. A second mover takes over from the first. Running a finished move again does nothing.
+ *
+ * - Errors: `InvalidInput` if the target is in use or unfit, with the code `NeedsForce` if `force` would help.
+ *   `LimitExceeded` if a cell is too large for the target. `Corrupt` if the copy differs. `Denied` unless you are an
+ *   administrator. `Unavailable` if it can't finish. Also those of the Layers.
+ * - Conflicts: running transactions start again, and all sessions end.
+ * - Cost: reads each cell twice, or three times if the target has smaller limits. Writes it once, and reads it back.
+ */
+export const run = <E, R>(options: Options<E, R>): Effect.Effect<Summary, StoreError | E, R> =>
+  Effect.gen(function* () {
+    const { force = false, name, onProgress = () => Effect.void } = options
+    const source = new Source(...(yield* open(options.from)))
+    const target = new Target(...(yield* open(options.to)))
+    const done = { check: 0, copy: 0, compare: 0, follow: 0, fence: 0, handOver: 0 }
+    const begin: Mover["begin"] = (phase) => {
+      const onCells: OnCells = (cells) => onProgress({ phase, cells: (done[phase] += cells) })
+      return Effect.as(onCells(0), onCells)
+    }
+    const mover = { source, target, force, begin }
+    if ((yield* source.refresh)?.state === "moved") return yield* Effect.as(resume(mover), { cells: 0, pauseMillis: 0 })
+    const fencedMillis = yield* Effect.onError(leave(mover, name), () => lift(source))
+    yield* handOver(mover)
+    return { cells: done.compare, pauseMillis: Math.round(monotonicMillis(yield* Clock.Clock) - fencedMillis) }
+  }).pipe(Effect.scoped)
+
+/** Takes all steps up to the point of no return. Returns when the fence went up. */
+const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
+  const { begin, force, source, target } = mover
+  // Writers may wait at the fence of a dead mover, so this precedes the checks.
+  if (source.fence !== undefined) yield* source.takeOver(name)
+  const onChecked = yield* begin("check")
+  yield* target.refuseIfInUse(source)
+  yield* refuseUnfit(source.backend, target.backend, force, onChecked)
+  if (source.fence === undefined) yield* Effect.andThen(source.confirm, source.takeOver(name))
+  yield* target.refuseIfInUse(source)
+  yield* target.claim(source)
+  yield* source.enter("copying")
+  yield* awaitRollCall(source)
+  if (!force) yield* refuseIfObjected(source, force)
+
+  const mirror = yield* Mirror.make(source, target, yield* copy(source, target, yield* begin("copy")))
+  yield* mirror.compare(yield* begin("compare"))
+  const onFollowed = yield* begin("follow")
+  yield* closeInbox(mover, mirror)
+  yield* mirror.during(refuseIfObjected(source, force))
+  yield* Effect.timed(Effect.flatMap(mirror.catchUp, ({ size }) => onFollowed(size))).pipe(
+    Effect.repeat({ until: ([lag]) => Duration.toMillis(lag) <= maxLagMillis, times: maxCatchUps })
+  )
+
+  const fencedMillis = monotonicMillis(yield* Clock.Clock)
+  yield* source.enter("fenced")
+  yield* begin("fence")
+  yield* Effect.andThen(mirror.advanceTo(source.fenceVersion), target.complete(source.fence!)).pipe(
+    Effect.timeoutOrElse({ duration: maxFencedMillis, orElse: () => Effect.fail(tooSlow()) })
+  )
+  yield* Effect.mapError(source.enter("moved"), unfinished)
+  return fencedMillis
+}, Effect.scoped)
+
+/** `add_job` takes no lock, so a SQL transaction that is open when the inbox closes may still add a row. */
+const closeInbox = Effect.fnUntraced(function* ({ source, target }: Mover, mirror: Mirror) {
+  if (source.backend.external === undefined) return
+  yield* source.closeInbox
+  yield* mirror.during(Effect.andThen(source.tellSql, refuseStrandedRows(source.backend, target.backend)))
+  yield* mirror.copyInbox
+})
+
+/** Lets writers go on after a mover has given up. The reply to its last commit may be lost, so it reads the fence. */
+const lift = (source: Source): Effect.Effect<void> =>
+  Effect.flatMap(source.refresh, (fence) =>
+    fence?.mover === source.mover && fence.state !== "moved" ? source.takeOver(fence.name) : Effect.void
+  ).pipe(
+    Effect.retry({ times: 1 }),
+    Effect.timeout(liftMillis),
+    Effect.catch(() => Effect.logWarning("Writers may still wait for this move. Run it again, or cancel it"))
+  )
+
+/** The new epoch of the old place stops its readers and streams. Only then may the new place take a write. */
+const handOver = Effect.fnUntraced(
+  function* ({ begin, source, target }: Mover) {
+    yield* begin("handOver")
+    const last = yield* raiseEpoch(source.backend, source.fenceVersion)
+    yield* target.open(yield* source.arrivals, last)
+    yield* target.tellSql
+  },
+  Effect.mapError((error: StoreError) => unfinished(error))
+)
+
+/** Goes on after the point of no return. */
+const resume = Effect.fnUntraced(function* (mover: Mover) {
+  const { begin, source, target } = mover
+  const fence = source.fence!
+  const { claim, hasArrived } = yield* target.inspect(fence.mover)
+  if (hasArrived) return yield* target.tellSql
+  if (claim?.mover !== fence.mover)
+    return yield* invalidInput(
+      `The store has moved to "${fence.name}", which is not this target. Nothing was changed. Name that place as the target to finish the move, or as the source to move on`
+    )
+  // The target has lost its last commits in a failover. The old place still has everything.
+  if (!claim.isComplete) {
+    yield* target.claim(source)
+    yield* copy(source, target, yield* begin("copy"))
+    yield* target.complete(fence)
+  }
+  yield* handOver(mover)
+})
+
+/**
+ * Cancels a move, whether its mover runs or not, and leaves the store as it was. With `to`, it also deletes the copy.
+ * Returns `false` if no move has begun.
+ *
+ * - Errors: `InvalidInput` if the move has reached `handOver`. `Unavailable` or `Denied` if a store does not answer or
+ *   refuses. Also those of the Layers.
+ * - Conflicts: the next commit of each process runs again. Sessions go on.
+ * - Cost: 2 commits, and it deletes each copied cell.
+ */
+export const cancel = <E, R>(options: {
+  readonly from: Layer.Layer<Backend, E, R>
+  readonly to?: Layer.Layer<Backend, E, R> | undefined
+}): Effect.Effect<boolean, StoreError | E, R> =>
+  Effect.gen(function* () {
+    const source = new Source(...(yield* open(options.from)))
+    const fence = yield* source.refresh
+    if (fence === undefined) return false
+    if (fence.state === "moved")
+      return yield* invalidInput(
+        `The store has moved to "${fence.name}", so it is too late to cancel. Nothing was changed. If the mover was stopped, run it again. You can then move the store back`
+      )
+    yield* source.takeOver(fence.name)
+    const target = options.to && new Target(...(yield* open(options.to)))
+    if (target !== undefined && (yield* target.inspect(source.mover)).claim?.move === fence.move)
+      yield* Effect.andThen(target.claim(source), target.release)
+    return yield* Effect.as(source.forget, true)
+  }).pipe(Effect.scoped)
+
+const tooSlow = (): StoreError =>
+  unavailable(
+    `The mover could not copy the last commits in ${maxFencedMillis} ms, while writers waited. The store stays where it is. Check the target, and run the move again`
+  )
+
+const unfinished = (cause: StoreError): StoreError =>
+  unavailable(
+    `The move is not complete, and processes may wait for it. No data is lost. Run it again when this is solved: ${cause.reason.message}`,
+    { cause }
+  )

@@ -1,0 +1,107 @@
+/** The place that a store leaves. The mover that has written its fence last owns the move, so two movers never both go on. */
+import * as Effect from "effect/Effect"
+import type { Backend } from "../../backend/Backend.ts"
+import { unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Write } from "../../core/commits/Commit.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import * as Cells from "../../core/MoveCells.ts"
+import { jsonValue } from "../../core/values/JsonValue.ts"
+import { fromCounter } from "../../core/values/Value.ts"
+import type { DirectWriter } from "../../transaction/moves/DirectWriter.ts"
+
+export const overtaken = (): StoreError =>
+  unavailable(
+    "The move has stopped, because another mover has taken it over or cancelled it, or a store has begun a new epoch. " +
+      "No data is lost. If no other mover runs, run the move again"
+  )
+
+export class Source {
+  readonly backend: Backend["Service"]
+  /** The fence as this mover has last read or written it, and its version. */
+  fence: Cells.Fence | undefined
+  fenceVersion: Version = 0
+  /** The store's version at that time. It is the base of the next commit, which so fails in a new epoch. */
+  version: Version = 0
+  readonly #writer: DirectWriter
+
+  constructor(backend: Backend["Service"], writer: DirectWriter) {
+    this.backend = backend
+    this.#writer = writer
+  }
+
+  get mover(): string {
+    return this.#writer.client
+  }
+
+  get #read() {
+    return this.backend.read({ keys: [Cells.fence], ranges: [] })
+  }
+
+  get refresh(): Effect.Effect<Cells.Fence | undefined, StoreError> {
+    return Effect.map(this.#read, ({ cells: [cell], version }) => {
+      this.version = version
+      this.fenceVersion = cell?.version ?? 0
+      return (this.fence = Cells.fenceOf(cell))
+    })
+  }
+
+  /** Returns the store's version. Fails if the fence or the epoch has changed. */
+  get confirm(): Effect.Effect<Version, StoreError> {
+    // A server with local reads may be behind.
+    const read = Effect.repeat(this.#read, { until: ({ version }) => version >= this.version })
+    return Effect.flatMap(read, ({ cells: [cell], version }) => {
+      const isSame = (cell?.version ?? 0) === this.fenceVersion && epochOf(version) === epochOf(this.version)
+      return isSame ? Effect.succeed((this.version = version)) : Effect.fail(overtaken())
+    })
+  }
+
+  /** Returns the keys of the arrivals of this move and of all earlier ones. */
+  get arrivals(): Effect.Effect<ReadonlyArray<Key>, StoreError> {
+    return Effect.map(this.backend.read({ keys: [Cells.fence], ranges: [Cells.arrivals] }), ({ ranges }) => [
+      ...ranges[0]!.map(({ key }) => key),
+      Cells.arrivalKey(this.fence!.mover)
+    ])
+  }
+
+  /** Becomes the owner of the move, and lifts the fence of an earlier mover. */
+  takeOver(name: string): Effect.Effect<void, StoreError> {
+    const { fence, mover } = this
+    const idle: Cells.Fence = { move: fence?.move ?? mover, mover, name, state: "idle" }
+    return Effect.andThen(this.#set(idle, [{ _tag: "Delete", key: Cells.sqlFence }]), this.tellSql)
+  }
+
+  /** Applies the fence of SQL. If that stands, waits for the SQL transactions that are open. */
+  get tellSql(): Effect.Effect<void, StoreError> {
+    return this.backend.external?.awaitOpen ?? Effect.void
+  }
+
+  enter(state: Exclude<Cells.Fence["state"], "idle">): Effect.Effect<void, StoreError> {
+    return this.#set({ ...this.fence!, state }, [])
+  }
+
+  get closeInbox(): Effect.Effect<void, StoreError> {
+    return this.#commit([{ _tag: "Set", key: Cells.sqlFence, value: fromCounter(1) }])
+  }
+
+  /** Removes the last trace of an idle move. */
+  get forget(): Effect.Effect<void, StoreError> {
+    return this.#commit([{ _tag: "Delete", key: Cells.fence }])
+  }
+
+  #set(fence: Cells.Fence, others: ReadonlyArray<Write>): Effect.Effect<void, StoreError> {
+    const set: Write = { _tag: "Set", key: Cells.fence, value: jsonValue(fence) }
+    return Effect.map(this.#commit([set, { _tag: "DeleteRange", ...Cells.objections }, ...others]), () => {
+      this.fence = fence
+      this.fenceVersion = this.version
+    })
+  }
+
+  #commit(writes: ReadonlyArray<Write>): Effect.Effect<void, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const reads = [{ key: Cells.fence, version: this.fenceVersion }]
+      this.version = (yield* this.#writer.commit({ base: this.version, reads, writes })) ?? (yield* overtaken())
+    })
+  }
+}

@@ -1,0 +1,158 @@
+/**
+ * The place to which a store moves. As in a restore, the marker keeps processes away, and each step checks that the marker
+ * is still its own. Unlike a restore, a move keeps the sessions. So a lock stays with its holder until that has stopped.
+ */
+import * as Effect from "effect/Effect"
+import type { Backend } from "../../backend/Backend.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range, Write } from "../../core/commits/Commit.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import * as Cells from "../../core/MoveCells.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
+import { jsonValue } from "../../core/values/JsonValue.ts"
+import { fromCounter } from "../../core/values/Value.ts"
+import { type DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
+import type { BackupRecord } from "../backup/backupFormat.ts"
+import { forEachPage } from "../backup/copyStore.ts"
+import { deletedRanges, firstCells, inSteps, staged } from "../backup/Restorer.ts"
+import { overtaken, type Source } from "./Source.ts"
+
+const writeOf = ({ key, value }: BackupRecord): Write =>
+  value === undefined ? { _tag: "Delete", key } : { _tag: "Set", key, value }
+
+const inUse = (what: string): StoreError =>
+  invalidInput(`The target of the move ${what}. Nothing was copied. Name an empty store`)
+
+export class Target {
+  readonly backend: Backend["Service"]
+  readonly #writer: DirectWriter
+  #markerVersion: Version = 0
+  #fenceVersion: Version = 0
+  /** The base of the next commit. If the target loses commits, it begins a new epoch, and that commit fails. */
+  #version: Version = 0
+
+  constructor(backend: Backend["Service"], writer: DirectWriter) {
+    this.backend = backend
+    this.#writer = writer
+  }
+
+  /** Reads what the target has. The next commit fails if its marker or its fence changes. */
+  inspect(mover: string) {
+    const keys = [Cells.fence, restoreMarker, Cells.arrivalKey(mover)]
+    const read = this.backend.read({ keys, ranges: [...firstCells, { ...Cells.arrivals, limit: 1 }] })
+    return Effect.map(read, ({ cells: [fence, marker, arrival], ranges, version }) => {
+      this.#fenceVersion = fence?.version ?? 0
+      this.#markerVersion = marker?.version ?? 0
+      this.#version = version
+      return {
+        fence: Cells.fenceOf(fence),
+        claim: Cells.claimOf(marker),
+        hasMarker: marker !== undefined,
+        hasArrived: arrival !== undefined,
+        hasData: ranges.some((entries) => entries.length > 0)
+      }
+    })
+  }
+
+  /** Fails unless the target is empty, has only a copy that this move has begun, or is a place that this store has left. */
+  refuseIfInUse(source: Source): Effect.Effect<void, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const { claim, fence, hasData, hasMarker } = yield* this.inspect(source.mover)
+      if (fence?.state === "moved") {
+        const { cells } = yield* source.backend.read({ keys: [Cells.arrivalKey(fence.mover)], ranges: [] })
+        if (cells[0] === undefined) return yield* inUse("is the old place of another store")
+      } else if (fence !== undefined) return yield* inUse("is being moved itself")
+      else if (claim !== undefined && claim.move === source.fence?.move) return
+      else if (hasMarker) return yield* inUse("has a part of a backup, or of another move")
+      else if (hasData) return yield* inUse("has data")
+    })
+  }
+
+  /**
+   * Takes the inspected target, and empties it. An older mover may get here late, and must not delete the copy of a newer
+   * one. So it confirms its fence between reading the marker and replacing it.
+   */
+  claim(source: Source): Effect.Effect<void, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      yield* source.confirm
+      yield* this.#mark(source.fence!, false)
+      // Each copied cell gets a version above all of the source. Otherwise a saved version could match a newer value.
+      yield* this.#raiseEpoch(Math.max(source.version, this.#version))
+      for (const range of deletedRanges) yield* this.#clear(range)
+    })
+  }
+
+  #clear(range: Range): Effect.Effect<void, StoreError> {
+    return forEachPage(this.backend, range, ({ records }) =>
+      this.write(records.map(({ key }) => ({ key, value: undefined })))
+    )
+  }
+
+  write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
+    return inSteps(records, this.backend.capabilities.limits, (group) => this.#commit(group))
+  }
+
+  /** Puts the cleanup actions of sessions in their place, and records that the target has everything. */
+  complete(ids: Cells.Ids): Effect.Effect<void, StoreError> {
+    const unstage = ({ key, value }: BackupRecord) => [
+      { key, value: undefined },
+      { key: key.slice(restoreMarker.length), value }
+    ]
+    return Effect.andThen(
+      forEachPage(this.backend, staged, ({ records }) => this.write(records.flatMap(unstage))),
+      this.#mark(ids, true)
+    )
+  }
+
+  /** Lets processes in, in an epoch above that of the copy and that of `above`. So all copied sessions are outdated. */
+  open(arrivals: ReadonlyArray<Key>, above: Version): Effect.Effect<void, StoreError> {
+    return Effect.andThen(
+      this.#raiseEpoch(Math.max(above, this.#markerVersion)),
+      this.#commit([
+        ...arrivals.map((key) => ({ key, value: fromCounter(1) })),
+        ...[restoreMarker, Cells.fence, Cells.sqlFence].map((key) => ({ key, value: undefined }))
+      ])
+    )
+  }
+
+  /** Lets SQL add jobs again in a place to which the store has come back. */
+  get tellSql(): Effect.Effect<void, StoreError> {
+    return this.backend.external?.awaitOpen ?? Effect.void
+  }
+
+  /** Gives up a claimed target. */
+  get release(): Effect.Effect<void, StoreError> {
+    return this.#commit([{ key: restoreMarker, value: undefined }])
+  }
+
+  #mark({ move, mover }: Cells.Ids, isComplete: boolean): Effect.Effect<void, StoreError> {
+    const marked = this.#commit([{ key: restoreMarker, value: jsonValue({ move, mover, isComplete }) }])
+    return Effect.map(marked, () => void (this.#markerVersion = this.#version))
+  }
+
+  #raiseEpoch(above: Version): Effect.Effect<void, StoreError> {
+    return Effect.map(raiseEpoch(this.backend, above), (version) => void (this.#version = version))
+  }
+
+  #commit(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const reads = [
+        { key: restoreMarker, version: this.#markerVersion },
+        { key: Cells.fence, version: this.#fenceVersion }
+      ]
+      const version = yield* this.#writer.commit({ base: this.#version, reads, writes: records.map(writeOf) })
+      this.#version = version ?? (yield* overtaken())
+    })
+  }
+}
+
+/** Returns a version of a place in an epoch after that of `above`. */
+export const raiseEpoch = (backend: Backend["Service"], above: Version): Effect.Effect<Version, StoreError> =>
+  withRetries(() => backend.raiseEpoch!(above)).pipe(
+    Effect.andThen(backend.read({ keys: [Cells.fence], ranges: [] })),
+    Effect.map(({ version }) => version),
+    // A server with local reads may be behind.
+    Effect.repeat({ until: (version) => epochOf(version) > epochOf(above) })
+  )

@@ -1,0 +1,101 @@
+/** The reasons to refuse a move. `Target.ts` refuses a target that is in use. */
+import * as Effect from "effect/Effect"
+import type { Backend } from "../../backend/Backend.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as InboxCells from "../../core/InboxCells.ts"
+import * as Cells from "../../core/MoveCells.ts"
+import * as SessionCells from "../../core/sessions/SessionCells.ts"
+import { isInMemory } from "../../transaction/moves/Forwarding.ts"
+import { allKeys, forEachPage } from "../backup/copyStore.ts"
+import { checkLimits } from "../backup/Restorer.ts"
+import type { OnCells } from "./Mirror.ts"
+import type { Source } from "./Source.ts"
+
+type Service = Backend["Service"]
+
+/** A wait for other processes looks so often, and gives up after the second time, in milliseconds. */
+const pollMillis = 100
+const maxWaitMillis = 10_000
+
+/** A process without a session hears of a move at its next commit. It gets at least this time, in milliseconds. */
+const minRollCallMillis = 1_000
+
+const refusal = (problem: string, advice: string): StoreError =>
+  invalidInput(`${problem}. The store stays where it is. ${advice}`)
+
+const needsForce = (problem: string, advice: string): StoreError =>
+  invalidInput(`${problem}. The store stays where it is. ${advice}`, { code: "NeedsForce" })
+
+/** Returns the first result that is final, or the last one after `maxWaitMillis`. */
+const poll = Effect.fnUntraced(function* <A>(read: Effect.Effect<A, StoreError>, isFinal: (result: A) => boolean) {
+  for (let millis = 0; ; millis += pollMillis) {
+    const result = yield* read
+    if (isFinal(result) || millis >= maxWaitMillis) return result
+    yield* Effect.sleep(pollMillis)
+  }
+})
+
+/** Fails if the target can't take the place of the source. */
+export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Service, force: boolean, onCells: OnCells) {
+  for (const backend of [from, to]) {
+    const store = `The store "${backend.capabilities.name}"`
+    if (isInMemory(backend)) return yield* refusal(`${store} is in memory`, "Use a backup and a restore")
+    if (backend.raiseEpoch === undefined) return yield* refusal(`${store} has no \`raiseEpoch\``, "Use an export")
+  }
+  if (to.capabilities.rules < from.capabilities.rules)
+    return yield* refusal("The target implements an older contract than the store", "Upgrade it")
+  if (from.capabilities.hasInbox === true && from.external === undefined)
+    return yield* refusal("A server can't wait for the SQL transactions of its database", "Name the database itself")
+  if (!force && (yield* from.external?.isInUse ?? Effect.succeed(false)))
+    return yield* needsForce(
+      "The store shares transactions with your SQL (PostgresTx or add_job), and your tables would stay behind",
+      "Force the move if these calls may fail from then on"
+    )
+  yield* refuseStrandedRows(from, to)
+  const { limits } = to.capabilities
+  const smaller = (["keyBytes", "valueBytes", "requestBytes", "requestWrites", "deleteRangeKeys"] as const)
+    .filter((name) => limits[name] < from.capabilities.limits[name])
+    .map((name) => `${name} is ${limits[name]}`)
+  if (smaller.length === 0) return
+  // Each kind of store has other defaults, so a smaller limit is a reason only if a cell exceeds it.
+  yield* forEachPage(from, allKeys, ({ records }) =>
+    Effect.flatMap(checkLimits(records, limits), () => onCells(records.length))
+  )
+  yield* Effect.logWarning(`The target has smaller limits: ${smaller.join(", ")}. All that the store has now fits`)
+})
+
+/** Nothing would relay the rows of the inbox in a target that has none. Gives the workers some time to do that here. */
+export const refuseStrandedRows = Effect.fnUntraced(function* (from: Service, to: Service) {
+  if (from.capabilities.hasInbox !== true || to.capabilities.hasInbox === true) return
+  const read = from.read({ keys: [], ranges: [{ ...InboxCells.all, limit: 1 }] })
+  const isEmpty = Effect.map(read, ({ ranges }) => ranges[0]!.length === 0)
+  if (yield* poll(isEmpty, (is) => is)) return
+  return yield* refusal(
+    "The inbox has jobs that SQL has added, and the target has no inbox",
+    "Let workers relay the waiting jobs, and remove the refused ones"
+  )
+})
+
+/** Waits until each session has sent a heartbeat since the copy was announced. One that stays silent counts as dead. */
+export const awaitRollCall = ({ backend, fenceVersion }: Source): Effect.Effect<unknown, StoreError> => {
+  const read = backend.read({ keys: [], ranges: [SessionCells.rangeOf(SessionCells.prefixes.heartbeat, undefined)] })
+  const answered = poll(read, ({ ranges }) => ranges[0]!.every(({ cell }) => cell.version > fenceVersion))
+  return Effect.delay(answered, minRollCallMillis)
+}
+
+/** Names the processes that have not reached the target. Fails unless the move is forced. */
+export const refuseIfObjected = Effect.fnUntraced(function* ({ backend, fence }: Source, force: boolean) {
+  const read = Effect.map(backend.read({ keys: [], ranges: [Cells.objections] }), ({ ranges }) =>
+    ranges[0]!.map(({ cell }) => Cells.objectionOf(cell))
+  )
+  const objections = yield* poll(read, (all) => all.every(({ hasFailed }) => hasFailed))
+  if (objections.length === 0) return
+  const names = [...new Set(objections.map(({ process }) => process))].sort()
+  const problem = `These processes can't open the place "${fence!.name}", so they could not follow: ${names.join(", ")}`
+  if (force) return yield* Effect.logWarning(`${problem}. Restart them with the new address`)
+  return yield* needsForce(
+    problem,
+    "Their logs say why. Configure the place for them, or force the move and restart them"
+  )
+})

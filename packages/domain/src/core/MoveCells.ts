@@ -1,0 +1,66 @@
+/**
+ * The cells by which a store moves to another place (docs/internals/MOVES.md). Pure.
+ *
+ * | key | value |
+ * |---|---|
+ * | `(null, "move", "fence")` | a `Fence`. Each commit checks its version |
+ * | `(null, "move", "sql")` | exists once SQL may add no more jobs |
+ * | `(null, "move", "objection", client)` | an `Objection` of a process that has not reached the target |
+ * | `(null, "move", "arrival", mover)` | exists in each place that has the data which this mover has handed over |
+ * | `(null, "restore")` | in the target, a `Claim` |
+ *
+ * They belong to a place, so a backup leaves them out, and a restore leaves them alone.
+ */
+import type { Cell, Range } from "./commits/Commit.ts"
+import { type Key, prefixEnd } from "./keys/Key.ts"
+import { encodePart } from "./keys/KeyCodec.ts"
+import { moves } from "./SystemKeys.ts"
+import { jsonOf } from "./values/JsonValue.ts"
+import { toCounter } from "./values/Value.ts"
+
+const below = (start: Key): Range => ({ start, end: prefixEnd(start) })
+
+export const fence: Key = moves + encodePart("fence")
+export const sqlFence: Key = moves + encodePart("sql")
+export const objections: Range = below(moves + encodePart("objection"))
+export const arrivals: Range = below(moves + encodePart("arrival"))
+
+export const objectionKey = (client: string): Key => objections.start + encodePart(client)
+export const arrivalKey = (mover: string): Key => arrivals.start + encodePart(mover)
+
+/** Random names. `move` stays when a move is resumed, and `mover` is new for each run. */
+export interface Ids {
+  readonly move: string
+  readonly mover: string
+}
+
+export interface Fence extends Ids {
+  /**
+   * - `idle`: processes ignore the move.
+   * - `copying`: they try to open the target.
+   * - `fenced`: they don't write.
+   * - `moved`: they neither read nor write. No state follows.
+   */
+  readonly state: "idle" | "copying" | "fenced" | "moved"
+  /** What the configuration of the processes calls the target. */
+  readonly name: string
+}
+
+export interface Claim extends Ids {
+  /** Whether the target has every commit up to the fence. */
+  readonly isComplete: boolean
+}
+
+export interface Objection {
+  readonly process: string
+  /** Whether the process has tried to open the target, and failed. The error is not stored, because it may quote a secret. */
+  readonly hasFailed: boolean
+}
+
+// The casts are right, because only movers write these cells as JSON. A restore sets its marker to a counter.
+export const fenceOf = (cell: Cell | undefined): Fence | undefined => cell && (jsonOf(cell.value) as Fence)
+
+export const claimOf = (marker: Pick<Cell, "value"> | undefined): Claim | undefined =>
+  marker === undefined || toCounter(marker.value) !== undefined ? undefined : (jsonOf(marker.value) as Claim)
+
+export const objectionOf = (cell: Cell): Objection => jsonOf(cell.value) as Objection

@@ -1,0 +1,215 @@
+/**
+ * Sends the calls of a process to the place where its store is now (docs/internals/MOVES.md). Two rules keep a process
+ * from using a place that the store has left, and neither costs a round trip:
+ *
+ * - Each commit checks that the fence has not changed since the process has read it.
+ * - The process passes on no reply from an epoch in which it has not read the fence.
+ *
+ * To an engine, a move then looks like a new epoch. A call that names the fence is a mover's, and passes as it is.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import type { Backend, Capabilities, ReadCache } from "../../backend/Backend.ts"
+import { descriptionsOf } from "../../backend/copies.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Change, CommitId, CommitRequest, Outcome, ReadRequest, Reply } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { fence } from "../../core/MoveCells.ts"
+import { type Place, Whereabouts } from "./Whereabouts.ts"
+
+type Service = Backend["Service"]
+type Requests = ReadonlyArray<CommitRequest>
+type Replies = ReadonlyArray<Reply>
+
+const isFence = ({ key }: { readonly key: Key }): boolean => key === fence
+
+const isOfMover = ({ reads }: CommitRequest): boolean => reads.some(isFence)
+
+const isCommitted = ({ _tag }: Reply | Outcome): boolean => _tag === "Committed"
+
+const endOf = (change: Change) => (change._tag === "Gap" ? change.to : change.version)
+
+/** What differs from place to place. `capabilities` may have getters. Clients of a server know the store by its identity. */
+const membersOf = ({ capabilities, external, hasTurn, inbox }: Service, first: Service) => ({
+  capabilities: Object.defineProperties({} as Capabilities, {
+    ...Object.getOwnPropertyDescriptors(capabilities),
+    ...Object.getOwnPropertyDescriptors({ followsMoves: true, identity: first.capabilities.identity })
+  }),
+  external,
+  hasTurn,
+  inbox
+})
+
+class Forwarding {
+  readonly backend: Service
+  readonly #where: Whereabouts
+  /** After a move: for each client, a sequence from which on no earlier place has committed its requests. */
+  readonly #firstSequences = new Map<string, number>()
+  /** Clients of this process that a move has stopped. Their ids are in no place that this process has not been to. */
+  readonly #ownClients = new Set<string>()
+
+  constructor(first: Service, scope: Scope.Scope, context: Context.Context<never>) {
+    const where = (this.#where = new Whereabouts(first, scope, context, () => {
+      Object.assign(this.backend, membersOf(where.place.backend, first))
+      this.#firstSequences.clear()
+    }))
+    this.backend = {
+      ...first,
+      ...membersOf(first, first),
+      read: this.#read,
+      commit: (requests) => this.commit(requests, where.place.backend),
+      changes: this.#changes,
+      outcome: (id) => Effect.suspend(() => this.#outcome(id, where.place)),
+      raiseEpoch: first.raiseEpoch && ((above) => where.place.backend.raiseEpoch!(above)),
+      readCache: readCacheOf(where)
+    }
+  }
+
+  /** Callers may keep the effect and run it again, so it looks for the place each time. */
+  readonly #read: Service["read"] = (request) =>
+    Effect.suspend(() => {
+      const { place } = this.#where
+      const read = place.readableAt < 0 ? readWithFence(place, request) : place.backend.read(request)
+      return Effect.flatMap(read, (reply) => {
+        if (place.isReadable(reply.version) || request.keys[0] === fence) return Effect.succeed(reply)
+        // The store may have left and come back since the reply, so the reply is of no use either way.
+        return Effect.andThen(this.#untilReadable, this.#read(request))
+      })
+    })
+
+  get #untilReadable(): Effect.Effect<void, StoreError> {
+    return this.#where.lookUntil((found) => found !== "moved")
+  }
+
+  commit<E>(
+    requests: Requests,
+    sender: { readonly commit: (requests: Requests) => Effect.Effect<Replies, E> }
+  ): Effect.Effect<Replies, E | StoreError> {
+    const { place } = this.#where
+    if (place.origin !== undefined) this.#noteIds(requests, place.origin.arrivedAt)
+    const checked = requests.map((request) =>
+      request.id === undefined || isOfMover(request) ? request : { ...request, reads: [...request.reads, place.check] }
+    )
+    return Effect.flatMap(sender.commit(checked), (replies) =>
+      replies.every(isCommitted) ? Effect.succeed(replies) : this.#afterRejection(place, requests, replies)
+    )
+  }
+
+  /**
+   * Waits out a move that has made the store reject requests, and answers these with `TooOld`. Their transactions then run
+   * again. An engine that has sent a request before asks for its outcome first.
+   */
+  #afterRejection(place: Place, requests: Requests, replies: Replies): Effect.Effect<Replies, StoreError> {
+    const isDueToMove = replies.map((reply, i) => {
+      if (reply._tag === "Committed" || isOfMover(requests[i]!)) return false
+      // An earlier place with higher limits may have committed the first copy of this request.
+      if (reply._tag === "Refused") return requests[i]!.base < (place.origin?.arrivedAt ?? 0)
+      return !place.isReadable(reply.version) || (reply._tag === "Conflict" && reply.keys.some(isFence))
+    })
+    const last = replies[isDueToMove.lastIndexOf(true)]
+    if (last === undefined) return Effect.succeed(replies)
+    for (const { id, isRelayed } of requests) if (id !== undefined && !isRelayed) this.#ownClients.add(id.client)
+    const where = this.#where
+    const answers = Effect.sync(() => {
+      const tooOld: Reply = { _tag: "TooOld", version: Math.max(where.place.readableAt, 0), versionWatermark: 0 }
+      return replies.map((reply, i) => (isDueToMove[i] ? tooOld : reply))
+    })
+    // An error would say that nothing was applied. The next attempts wait instead.
+    if (replies.some(isCommitted) || last._tag === "Refused") return answers
+    return Effect.andThen(
+      where.lookUntil((found) => found === "open" && where.place.readableAt >= last.version),
+      answers
+    )
+  }
+
+  /** A client that has seen a version of this place makes all further requests after the fence of the last one. */
+  #noteIds(requests: Requests, arrivedAt: number): void {
+    const sequences = this.#firstSequences
+    if (sequences.size > this.backend.capabilities.limits.clients) sequences.clear()
+    for (const { base, id } of requests)
+      if (id !== undefined && base >= arrivedAt && !sequences.has(id.client)) sequences.set(id.client, id.sequence)
+  }
+
+  /** Ids stay in the place that has got them. A place alone would answer `Rejected` for what another has committed. */
+  #outcome(id: CommitId, place: Place): Effect.Effect<Outcome, StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const isOnlyHere = id.sequence >= (this.#firstSequences.get(id.client) ?? Infinity)
+      let outcome = yield* place.backend.outcome(id)
+      for (let at = place.origin; at !== undefined && !isOnlyHere && !isCommitted(outcome); at = at.place.origin) {
+        const earlier = yield* at.place.backend.outcome(id)
+        if (earlier._tag !== "Rejected") outcome = earlier
+      }
+      if (isCommitted(outcome) || this.#ownClients.has(id.client)) return outcome
+      // The id may be that of another process, which has followed a move that this one has not noticed.
+      yield* this.#read({ keys: [], ranges: [] })
+      return this.#where.place === place ? outcome : yield* this.#outcome(id, this.#where.place)
+    })
+  }
+
+  readonly #changes: Service["changes"] = (request) =>
+    Stream.suspend(() => {
+      const { place } = this.#where
+      let { from } = request
+      const untilMoved = Stream.mapArrayEffect(place.backend.changes(request), (changes) => {
+        const end = endOf(changes.at(-1)!)
+        const passOn = () => {
+          if (this.#where.place !== place || !place.isReadable(end)) return Effect.fail("moved" as const)
+          from = end
+          return Effect.succeed(changes)
+        }
+        return place.isReadable(end) ? passOn() : Effect.flatMap(this.#untilReadable, passOn)
+      })
+      return Stream.catch(untilMoved, (error) =>
+        error === "moved" ? this.#changes({ ...request, from }) : Stream.fail(error)
+      )
+    })
+}
+
+/** The first read of a process also reads the fence, which saves a short process a round trip. */
+const readWithFence = (place: Place, request: ReadRequest) =>
+  Effect.map(place.backend.read({ ...request, keys: [...request.keys, fence] }), (reply) => {
+    if (reply.cells.at(-1) === undefined && place.readableAt < 0) place.readableAt = reply.version
+    return { ...reply, cells: reply.cells.slice(0, -1) }
+  })
+
+/** The cache of a file reads from the file, so it may reach a new epoch before any reply does. */
+const readCacheOf = (where: Whereabouts): ReadCache => {
+  const cache = () => where.place.backend.readCache
+  return {
+    version: () => {
+      const version = cache()?.version() ?? -1
+      return where.place.isReadable(version) ? version : -1
+    },
+    cell: (key) => (cache() === undefined ? "unknown" : cache()!.cell(key)),
+    range: (range) => cache()?.range(range),
+    confirmations: () => cache()?.confirmations?.() ?? 0,
+    recentKeys: (from, to, channels) => cache()?.recentKeys?.(from, to, channels) ?? [],
+    willHear: (channels) => cache()?.willHear?.(channels) ?? true
+  }
+}
+
+const forwardings = /* @__PURE__ */ descriptionsOf<Forwarding>("backend's forwarding")
+
+/** Whether a store's data ends with its processes. Such a store can't move, so it needs no fence. */
+export const isInMemory = ({ capabilities, sync }: Service): boolean =>
+  sync !== undefined || (capabilities.durability === "memory" && capabilities.identity !== undefined)
+
+/** Returns a backend that follows its store, or `backend` if that needs nothing. Later places close with the scope. */
+export const forwarding = Effect.fnUntraced(function* (backend: Service) {
+  if (backend.capabilities.followsMoves === true || isInMemory(backend)) return backend
+  const made = new Forwarding(backend, yield* Scope.fork(yield* Effect.scope), yield* Effect.context<never>())
+  return forwardings.set(made.backend, made)
+})
+
+/** Fences a request that `send` takes to the store past `backend.commit`. */
+export const sendFenced = <E>(
+  backend: Service,
+  request: CommitRequest,
+  send: (request: CommitRequest) => Effect.Effect<Reply, E>
+): Effect.Effect<Reply, E | StoreError> => {
+  const sender = { commit: (requests: Requests) => Effect.forEach(requests, (each) => send(each)) }
+  const sent = forwardings.get(backend)?.commit([request], sender) ?? sender.commit([request])
+  return Effect.map(sent, ([reply]) => reply!)
+}
