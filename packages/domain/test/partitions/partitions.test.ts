@@ -52,6 +52,20 @@ it("a process with another count, another order or a wrong store is refused, and
     })
   ))
 
+for (const operation of ["get", "set"])
+  it(`a deleted partition refuses the first ${operation} of a running process`, () =>
+    simulate(
+      Effect.gen(function* () {
+        const servers = new Servers()
+        const Shards = servers.partitions(1)
+        const store = yield* Layer.build(Layer.provide(Shards.get(1), Shards.layer))
+        yield* Effect.provide(balances.set(1, 7), store)
+        yield* servers.drop("0")
+        const call = operation === "get" ? Effect.asVoid(balances.get(1)) : balances.set(1, 8)
+        assert.include((yield* Effect.flip(Effect.provide(call, store))).message, "is no partition")
+      })
+    ))
+
 it("a partition moves with its backup, and a running process notices the backup of another one", () =>
   simulate(
     Effect.gen(function* () {

@@ -4,6 +4,8 @@ import { Backend, Partitions, type StoreError, Unavailable } from "../../src/ind
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError } from "../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
+import { allKeys } from "../../src/admin/backup/copyStore.ts"
+import { DirectWriter } from "../../src/transaction/moves/DirectWriter.ts"
 import { Sim } from "../../testing/Sim.ts"
 import * as FarStore from "../../testing/FarStore.ts"
 
@@ -30,6 +32,17 @@ export class Servers {
           : Effect.succeed(this.#stores.get(name) ?? this.#stores.set(name, this.#make(name)).get(name)!)
       )
     )
+  }
+
+  /** Empties a store, which comes back in a new epoch, as a dropped store of PostgreSQL does. */
+  drop(name: string): Effect.Effect<void, StoreError> {
+    const store = this.#stores.get(name)!
+    return Effect.gen(function* () {
+      const { version: base } = yield* store.read({ keys: [], ranges: [] })
+      const writer = yield* DirectWriter.make(store)
+      yield* writer.commit({ base, reads: [], writes: [{ _tag: "DeleteRange", ...allKeys }] })
+      yield* store.raiseEpoch!(base)
+    })
   }
 
   /** The service for `count` partitions. By default, partition 3 is the store "3". */

@@ -13,7 +13,7 @@ import { monotonicMillis } from "../../backend/StoreClock.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { DirectWriter, withRetries } from "../../transaction/moves/DirectWriter.ts"
 import { copy, Mirror, type OnCells } from "./Mirror.ts"
-import { awaitRollCall, refuseIfObjected, refuseStrandedRows, refuseUnfit } from "./refusals.ts"
+import { awaitRollCall, refuseIfObjected, refuseUnfit } from "./refusals.ts"
 import { Source } from "./Source.ts"
 import { raiseEpoch, Target } from "./Target.ts"
 
@@ -120,7 +120,7 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
   const mirror = yield* Mirror.make(source, target, yield* copy(source, target, yield* begin("copy")))
   yield* mirror.compare(yield* begin("compare"))
   const onFollowed = yield* begin("follow")
-  yield* closeInbox(mover, mirror)
+  yield* closeInbox(source, mirror)
   yield* mirror.during(refuseIfObjected(source, force))
   yield* Effect.timed(Effect.flatMap(mirror.catchUp, ({ size }) => onFollowed(size))).pipe(
     Effect.repeat({ until: ([lag]) => Duration.toMillis(lag) <= maxLagMillis, times: maxCatchUps })
@@ -137,10 +137,10 @@ const leave = Effect.fnUntraced(function* (mover: Mover, name: string) {
 }, Effect.scoped)
 
 /** `add_job` takes no lock, so a SQL transaction that is open when the inbox closes may still add a row. */
-const closeInbox = Effect.fnUntraced(function* ({ source, target }: Mover, mirror: Mirror) {
+const closeInbox = Effect.fnUntraced(function* (source: Source, mirror: Mirror) {
   if (source.backend.external === undefined) return
   yield* source.closeInbox
-  yield* mirror.during(Effect.andThen(source.tellSql, refuseStrandedRows(source.backend, target.backend)))
+  yield* mirror.during(source.tellSql)
   yield* mirror.copyInbox
 })
 

@@ -3,7 +3,6 @@ import * as Effect from "effect/Effect"
 import type { Backend } from "../../backend/Backend.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import * as InboxCells from "../../core/InboxCells.ts"
 import * as Cells from "../../core/MoveCells.ts"
 import * as SessionCells from "../../core/sessions/SessionCells.ts"
 import { isInMemory } from "../../transaction/moves/Forwarding.ts"
@@ -52,7 +51,6 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
       "The store shares transactions with your SQL (PostgresTx or add_job), and your tables would stay behind",
       "Force the move if these calls may fail from then on"
     )
-  yield* refuseStrandedRows(from, to)
   const { limits } = to.capabilities
   const smaller = (["keyBytes", "valueBytes", "requestBytes", "requestWrites", "deleteRangeKeys"] as const)
     .filter((name) => limits[name] < from.capabilities.limits[name])
@@ -63,18 +61,6 @@ export const refuseUnfit = Effect.fnUntraced(function* (from: Service, to: Servi
     Effect.flatMap(checkLimits(records, limits), () => onCells(records.length))
   )
   yield* Effect.logWarning(`The target has smaller limits: ${smaller.join(", ")}. All that the store has now fits`)
-})
-
-/** Nothing would relay the rows of the inbox in a target that has none. Gives the workers some time to do that here. */
-export const refuseStrandedRows = Effect.fnUntraced(function* (from: Service, to: Service) {
-  if (from.capabilities.hasInbox !== true || to.capabilities.hasInbox === true) return
-  const read = from.read({ keys: [], ranges: [{ ...InboxCells.all, limit: 1 }] })
-  const isEmpty = Effect.map(read, ({ ranges }) => ranges[0]!.length === 0)
-  if (yield* poll(isEmpty, (is) => is)) return
-  return yield* refusal(
-    "The inbox has jobs that SQL has added, and the target has no inbox",
-    "Let workers relay the waiting jobs, and remove the refused ones"
-  )
 })
 
 /** Waits until each session has sent a heartbeat since the copy was announced. One that stays silent counts as dead. */

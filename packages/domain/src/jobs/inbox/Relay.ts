@@ -96,8 +96,15 @@ export class Relay {
         if (yield* Effect.onError(this.step, () => woken.open)) woken.openUnsafe()
       })
       const relay = { wake: () => woken.openUnsafe(), isBusy: () => local.isBusy }
-      const watch = engine.backend.inbox?.watch(this.#inbox.name, relay) ?? Effect.void
-      return turn.withPermit(Effect.scoped(Effect.andThen(watch, Effect.forever(once))))
+      // A store that moves gets another inbox, or none, in a new epoch.
+      const watch = Effect.gen({ self: this }, function* () {
+        const { inbox } = engine.backend
+        if (inbox !== undefined) yield* inbox.watch(this.#inbox.name, relay)
+        while (engine.backend.inbox === inbox) yield* engine.awaitEpochAfter(engine.epoch)
+        woken.openUnsafe()
+      })
+      const watching = Effect.forkScoped(Effect.forever(Effect.scoped(watch)), { startImmediately: true })
+      return turn.withPermit(Effect.scoped(Effect.andThen(watching, Effect.forever(once))))
     })
   }
 

@@ -1,0 +1,99 @@
+/** Places, processes and movers in simulated time. The places are stores in memory that pass for durable ones on a network. */
+import { Deferred, Effect, Fiber, Latch, Layer, References, type Scope, Stream } from "effect"
+import { allKeys } from "../../../src/admin/backup/copyStore.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import { Backend, Move, Sessions, Store } from "../../../src/index.ts"
+import * as FarStore from "../../../testing/FarStore.ts"
+import type { Faults } from "../../../testing/FaultyBackend.ts"
+import { Sim } from "../../../testing/Sim.ts"
+
+export type Service = Backend["Service"]
+
+export const simulate = <E>(test: Effect.Effect<unknown, E, Scope.Scope>, seed?: number): Promise<unknown> =>
+  new Sim({ seed, idleTurns: 1 }).run(Effect.provideService(Effect.scoped(test), References.MinimumLogLevel, "None"))
+
+export const makePlace = (options?: MemoryBackend.Options): Service => {
+  const { capabilities, sync, ...store } = MemoryBackend.make(options)
+  return {
+    ...store,
+    capabilities: { ...capabilities, durability: "disk", reach: "host", history: false, identity: undefined },
+    // As that of a file, the cache shows a new epoch before any reply does.
+    readCache: { version: () => sync!.version, cell: (key) => sync!.cell(key), range: (range) => sync!.range(range) }
+  }
+}
+
+/** The connections of one process or mover. Nothing passes while `gate` is closed, as if the process were paused. */
+export class Link {
+  readonly gate = Latch.makeUnsafe(true)
+  calls = 0
+  onCall = (): void => {}
+  faults: Faults | undefined
+
+  layer(place: Service): Layer.Layer<Backend> {
+    const there = Effect.suspend(() => {
+      this.calls++
+      this.onCall()
+      return this.gate.await
+    })
+    const route = { there, back: Effect.andThen(Effect.sleep(1), this.gate.await) }
+    const layer = Layer.succeed(Backend, {
+      ...FarStore.delayed(place, route),
+      capabilities: this.faults === undefined ? place.capabilities : { ...place.capabilities, reach: "network" },
+      changes: (request) => Stream.tap(place.changes(request), () => this.gate.await),
+      raiseEpoch: (above) => FarStore.send(() => place.raiseEpoch!(above), route)
+    })
+    return this.faults?.layer(layer) ?? layer
+  }
+}
+
+type MoveOptions = Partial<Move.Options<never, never>> & { readonly link?: Link }
+
+export class World {
+  readonly places: Record<string, Service> = { a: makePlace(), b: makePlace(), c: makePlace() }
+
+  /** Starts a process with the address `first`. `resolve` stands for its configuration. */
+  start(name: string, { first = "a", link = new Link(), resolve = (place: string) => place } = {}) {
+    const layer = Layer.provideMerge(
+      Store.layer(link.layer(this.places[first]!), { reportMillis: 0 }),
+      Layer.mergeAll(
+        Layer.succeed(Move.Places, (place) => link.layer(this.places[resolve(place)]!)),
+        Layer.succeed(Sessions.Owner, name),
+        Layer.succeed(Sessions.Lease, 2_000)
+      )
+    )
+    return Effect.map(
+      Layer.build(layer),
+      (context) =>
+        <A, E, R = Store>(self: Effect.Effect<A, E, R>) =>
+          Effect.provideContext(self, context)
+    )
+  }
+
+  move(from: string, to: string, { link = new Link(), ...options }: MoveOptions = {}) {
+    return Move.run({ from: link.layer(this.places[from]!), to: link.layer(this.places[to]!), name: to, ...options })
+  }
+
+  cancel(from: string, to: string) {
+    return Move.cancel({ from: new Link().layer(this.places[from]!), to: new Link().layer(this.places[to]!) })
+  }
+
+  /** Runs a mover from a to b until a phase begins. It is then as good as dead, unless the test calls `wake`. */
+  stopAt(phase: Move.Progress["phase"]) {
+    return Effect.gen({ self: this }, function* () {
+      const [reached, woken] = [Deferred.makeUnsafe<void>(), Latch.makeUnsafe()]
+      const stop = Effect.andThen(Deferred.succeed(reached, undefined), woken.await)
+      const fiber = yield* Effect.forkScoped(
+        this.move("a", "b", { onProgress: (now) => (now.phase === phase ? stop : Effect.void) })
+      )
+      yield* Effect.raceFirst(Deferred.await(reached), Fiber.join(fiber))
+      return { fiber, wake: Effect.andThen(woken.open, Fiber.join(fiber)) }
+    })
+  }
+
+  /** Returns each key of a place with its version. */
+  cellsOf(place: string) {
+    return Effect.map(this.places[place]!.read({ keys: [], ranges: [allKeys] }), ({ ranges }) =>
+      ranges[0]!.map(({ cell, key }) => [key, cell.version])
+    )
+  }
+}

@@ -1,0 +1,241 @@
+/** Each rule of a move by itself. `moves.simulation.test.ts` has them together, under faults. */
+import { Effect, Fiber, Layer, Option, Schema, type Scope, Stream } from "effect"
+import { expect, it } from "vitest"
+import { commitUnknown, unavailable } from "../../../src/backend/errors.ts"
+import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import type { Write } from "../../../src/core/commits/Commit.ts"
+import { encode } from "../../../src/core/keys/KeyCodec.ts"
+import { prefixEnd } from "../../../src/core/keys/Key.ts"
+import { claimOf } from "../../../src/core/MoveCells.ts"
+import { restoreMarker } from "../../../src/core/SystemKeys.ts"
+import { jsonValue } from "../../../src/core/values/JsonValue.ts"
+import { Backend, Backup, DCounter, DMap, Lock, Store } from "../../../src/index.ts"
+import * as Sessions from "../../../src/sessions/Sessions.ts"
+import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
+import { forwarding } from "../../../src/transaction/moves/Forwarding.ts"
+import { Places } from "../../../src/transaction/moves/Places.ts"
+import { Link, makePlace, type Service, simulate, World } from "./World.ts"
+
+const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
+const visits = DCounter.make("visits")
+const allNotes = { start: encode(["notes"]), end: prefixEnd(encode(["notes"])) }
+
+type Run = Effect.Success<ReturnType<World["start"]>>
+
+/** Each test begins with a process that has written 100 notes and one visit to the place a. */
+const test = (
+  name: string,
+  body: (world: World, run: Run) => Generator<Effect.Effect<unknown, unknown, Scope.Scope>, void, never>
+) =>
+  it(name, () =>
+    simulate(
+      Effect.gen(function* () {
+        const world = new World()
+        const run = yield* world.start("web")
+        yield* run(notes.setMany(Array.from({ length: 100 }, (_, i) => [i, "old"])))
+        yield* run(visits.add(1))
+        yield* Effect.gen(() => body(world, run))
+      })
+    )
+  )
+
+const refusalOf = <R>(call: Effect.Effect<unknown, Error, R>) => Effect.map(Effect.flip(call), ({ message }) => message)
+
+const tamper = Effect.fnUntraced(function* (place: Service, ...writes: Array<Write>) {
+  const { version: base } = yield* place.read({ keys: [], ranges: [] })
+  yield* (yield* DirectWriter.make(place)).commit({ base, reads: [], writes })
+})
+
+test("processes follow a store that moves on and back, and versions rise", function* (world, run) {
+  const asleep = yield* world.start("asleep")
+  let expected = yield* asleep(visits.get)
+  for (const [from, to] of [
+    ["a", "b"],
+    ["b", "c"],
+    ["c", "a"],
+    ["a", "b"]
+  ] as const) {
+    const { version } = yield* world.places[from]!.read({ keys: [], ranges: [] })
+    expect((yield* world.move(from, to)).cells).toBeGreaterThan(100)
+    const { ranges } = yield* world.places[to]!.read({ keys: [], ranges: [allNotes] })
+    expect(Math.min(...ranges[0]!.map(({ cell }) => cell.version))).toBeGreaterThan(version)
+    expect(yield* run(visits.addAndGet(1))).toBe(++expected)
+    expect(yield* (yield* world.start("new", { first: to }))(visits.get)).toBe(expected)
+  }
+  expect(yield* asleep(visits.get)).toBe(5)
+  expect(yield* world.move("a", "b")).toEqual({ cells: 0, pauseMillis: 0 })
+  expect(yield* refusalOf(world.move("a", "c"))).toContain('has moved to "b"')
+})
+
+test("the old place refuses a process that has no places, or a wrong one", function* (world) {
+  const plain = () => Layer.build(Store.layer(new Link().layer(world.places["a"]!)))
+  const [reader, writer] = [yield* plain(), yield* plain()]
+  for (const store of [reader, writer]) yield* Effect.provide(visits.add(1), store)
+  yield* world.move("a", "b")
+  const before = yield* world.cellsOf("a")
+  let configured = "c"
+  const wrong = yield* world.start("wrong", { resolve: () => configured })
+  for (const call of [
+    Effect.provide(visits.get, reader),
+    Effect.provide(visits.add(1), writer),
+    Effect.provide(visits.get, yield* plain()),
+    Effect.provide(Stream.runDrain(Backup.stream()), yield* plain()),
+    wrong(visits.add(1))
+  ])
+    expect((yield* Effect.flip(Effect.asVoid(call))).reason).toMatchObject({ _tag: "Unavailable", code: "Moved" })
+  expect([yield* world.cellsOf("a"), yield* world.cellsOf("c")]).toEqual([before, []])
+  configured = "b"
+  expect(yield* wrong(visits.get)).toBe(3)
+})
+
+test("the fence costs a new process no call", function* (world) {
+  const callsOf = Effect.fnUntraced(function* (followsMoves: boolean) {
+    const [link, { a }] = [new Link(), world.places]
+    const place = { ...a!, readCache: undefined, capabilities: { ...a!.capabilities, followsMoves } }
+    yield* Effect.provide(Effect.andThen(visits.get, visits.add(1)), Store.layer(link.layer(place)))
+    return link.calls
+  })
+  expect(yield* callsOf(false)).toBe(yield* callsOf(true))
+})
+
+test("the mover names the processes that could not follow, and refuses unless forced", function* (world, run) {
+  const holder = yield* world.start("holder", { resolve: () => "c" })
+  const writer = yield* world.start("writer", { resolve: () => "unknown" })
+  for (const each of [run, holder]) yield* each(Sessions.make({ lease: "20 seconds" }))
+  yield* Effect.forkScoped(writer(Effect.forever(Effect.delay(visits.add(1), 300))))
+  expect(yield* refusalOf(world.move("a", "b"))).toContain("could not follow: holder, writer. ")
+  yield* holder(visits.add(1))
+  yield* world.move("a", "b", { force: true })
+  expect(yield* refusalOf(holder(visits.add(1)))).toContain('moved to "b"')
+})
+
+test("a process that starts during the copy is named, unless it has ended", function* (world) {
+  const { wake } = yield* world.stopAt("compare")
+  const stray = (name: string) => Effect.flatMap(world.start(name, { resolve: () => "c" }), (run) => run(visits.get))
+  yield* Effect.andThen(Effect.scoped(stray("short")), stray("long"))
+  expect(yield* refusalOf(wake)).toContain("could not follow: long. ")
+})
+
+test("an unfit target is refused, and neither place changes", function* (world, run) {
+  const { places } = world
+  yield* run(notes.set(0, "x".repeat(5_000)))
+  yield* (yield* world.start("other", { first: "b" }))(visits.add(1))
+  yield* world.move("b", "c")
+  places["small"] = makePlace({ limits: { valueBytes: 4_000 } })
+  places["memory"] = MemoryBackend.make()
+  const reasons = { a: "has data", b: "another store", c: "has data", small: "valueBytes", memory: "in memory" }
+  for (const [to, reason] of Object.entries(reasons)) {
+    const both = Effect.all([world.cellsOf("a"), world.cellsOf(to)])
+    const before = yield* both
+    expect(yield* refusalOf(world.move("a", to, { force: true }))).toContain(reason)
+    expect(yield* both).toEqual(before)
+  }
+  yield* Effect.all([run(notes.set(0, "short")), world.move("a", "small"), run(visits.get)])
+  expect((yield* run(Store)).capabilities.limits.valueBytes).toBe(4_000)
+})
+
+for (const phase of ["copy", "compare", "follow", "fence"] as const) {
+  test(`a move that is cancelled at "${phase}" leaves both places as they were`, function* (world, run) {
+    const before = yield* world.cellsOf("a")
+    const { wake } = yield* world.stopAt(phase)
+    expect([yield* world.cancel("a", "b"), yield* world.cancel("a", "b")]).toEqual([true, false])
+    expect(yield* refusalOf(wake)).toContain("another mover")
+    expect([yield* world.cellsOf("a"), yield* world.cellsOf("b")]).toEqual([before, []])
+    expect(yield* run(visits.addAndGet(1))).toBe(2)
+  })
+}
+
+for (const phase of ["fence", "handOver"] as const) {
+  test(`a write waits for a mover that has died at "${phase}", until the next one`, function* (world, run) {
+    yield* world.stopAt(phase)
+    expect(yield* refusalOf(run(visits.add(1)))).toContain("run it again")
+    const waiting = yield* Effect.forkScoped(run(visits.add(1)))
+    if (phase === "handOver") expect(yield* refusalOf(world.cancel("a", "b"))).toContain("too late")
+    yield* Effect.andThen(world.move("a", "b"), Fiber.join(waiting))
+    expect(yield* (yield* world.start("new", { first: "b" }))(visits.get)).toBe(2)
+  })
+}
+
+test("an interrupted mover lifts its fence, and a holder keeps its lock", function* (world, run) {
+  const interrupted = Effect.flatMap(world.stopAt("fence"), ({ fiber }) => Fiber.interrupt(fiber))
+  expect(yield* run(Lock.write("/a").withLock(Effect.andThen(interrupted, visits.addAndGet(1))))).toBe(2)
+})
+
+test("of two movers with different targets, the later one wins", function* (world, run) {
+  const { wake } = yield* world.stopAt("fence")
+  yield* world.move("a", "c")
+  expect(yield* refusalOf(wake)).toContain("another mover")
+  expect(yield* refusalOf(world.move("a", "b"))).toContain('has moved to "c"')
+  expect(yield* run(visits.get)).toBe(1)
+})
+
+const damages: Record<string, (key: string) => Write> = {
+  lacks: (key) => ({ _tag: "Delete", key }),
+  changes: (key) => ({ _tag: "Set", key, value: jsonValue([]) }),
+  adds: (key) => ({ _tag: "Set", key: key + encode([1]), value: jsonValue([]) })
+}
+for (const [what, damage] of Object.entries(damages)) {
+  test(`a copy that ${what} a cell is refused`, function* (world) {
+    const { wake } = yield* world.stopAt("compare")
+    const { ranges } = yield* world.places["b"]!.read({ keys: [], ranges: [allNotes] })
+    yield* tamper(world.places["b"]!, damage(ranges[0]![50]!.key))
+    expect((yield* Effect.flip(wake)).reason._tag).toBe("Corrupt")
+  })
+}
+
+for (const place of ["a", "b"]) {
+  test(`a failover of ${place} behind the fence stops the move`, function* (world, run) {
+    const { wake } = yield* world.stopAt("fence")
+    const store = world.places[place]!
+    yield* store.raiseEpoch!((yield* store.read({ keys: [], ranges: [] })).version)
+    expect(yield* refusalOf(wake)).toContain("new epoch")
+    expect(yield* run(visits.addAndGet(1))).toBe(2)
+  })
+}
+
+test("a target that loses commits after the point of no return is copied again", function* (world, run) {
+  const { wake } = yield* world.stopAt("handOver")
+  const target = world.places["b"]!
+  const { cells } = yield* target.read({ keys: [restoreMarker], ranges: [] })
+  const value = jsonValue({ ...claimOf(cells[0]), isComplete: false })
+  yield* tamper(target, { _tag: "Set", key: restoreMarker, value }, { _tag: "DeleteRange", ...allNotes })
+  expect(yield* refusalOf(wake)).toContain("not complete")
+  yield* world.move("a", "b")
+  expect(yield* run(notes.get(99))).toEqual(Option.some("old"))
+})
+
+test("a lost reply is looked up in the old place, which later commits don't need", function* (world) {
+  const [a, b] = [world.places["a"]!, world.places["b"]!]
+  const lost = Effect.fail(commitUnknown("lost", { client: "", sequence: 0 }))
+  let afterCommit: Effect.Effect<unknown, any> = Effect.void
+  world.places["lossy"] = { ...a, commit: (requests) => Effect.tap(a.commit(requests), afterCommit) }
+  const run = yield* world.start("lossy", { first: "lossy" })
+  yield* run(visits.add(1))
+  afterCommit = Effect.all([world.move("a", "b"), run(notes.get(1)), lost])
+  yield* run(visits.add(1))
+  expect(yield* run(visits.addAndGet(1))).toBe(4)
+  Object.assign(world.places["lossy"], { outcome: () => Effect.fail(unavailable("shut down")) })
+  const { engine } = yield* run(Store)
+  const id = { client: engine.clientId, sequence: engine.sequence + 1 }
+  expect(yield* run(Store.outcome(id))).toEqual(yield* b.outcome(id))
+})
+
+test("a mover and clients work through a server that follows", function* (world) {
+  const layerOf = (name: string) => Layer.succeed(Backend, world.places[name]!)
+  for (const name of ["a", "b"])
+    world.places[`server ${name}`] = yield* Effect.provideService(forwarding(world.places[name]!), Places, layerOf)
+  const client = yield* world.start("client", { first: "server a", resolve: () => "unknown" })
+  yield* client(Sessions.make())
+  yield* world.move("server a", "server b")
+  expect(yield* client(visits.addAndGet(1))).toBe(2)
+})
+
+test("a backup has nothing of a move, and a restore breaks none", function* (world, run) {
+  const { wake } = yield* world.stopAt("fence")
+  const backup = Stream.fromIterable(yield* run(Stream.runCollect(Backup.stream())))
+  const [inB, inC] = [yield* world.start("b", { first: "b" }), yield* world.start("c", { first: "c" })]
+  expect(yield* refusalOf(inB(Backup.restore(backup)))).toContain("not empty")
+  expect(yield* inC(Effect.andThen(Backup.restore(backup), visits.addAndGet(1)))).toBe(2)
+  yield* Effect.andThen(wake, inB(Backup.restore(backup, { replace: true })))
+  expect(yield* run(visits.get)).toBe(1)
+})
