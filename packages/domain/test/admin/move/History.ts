@@ -38,7 +38,7 @@ class History {
 
   constructor(seed: number) {
     this.#prng = new Prng(seed)
-    this.#network = new Faults({ seed, rates: { ...badNetwork, dropReply: 0.15 }, maxDelayMillis: 60 })
+    this.#network = new Faults({ seed, rates: { ...badNetwork, dropReply: 0.25 }, maxDelayMillis: 150 })
     this.#links[0].faults = this.#network
   }
 
@@ -81,7 +81,9 @@ class History {
   )
 
   readonly #onProgress = ({ cells, phase }: Move.Progress) =>
-    cells === 0 && (phase === "follow" || this.#prng.chance(0.08)) ? Effect.asVoid(this.#burst.release) : Effect.void
+    cells === 0 && (phase === "follow" || this.#prng.chance(0.08))
+      ? Effect.andThen(this.#burst.release, Effect.sleep(this.#prng.below(20)))
+      : Effect.void
 
   /** Runs a mover until a random call. Returns the effect that wakes it, and waits for its end. */
   #stalledMover(from: string, to: string) {

@@ -14,11 +14,17 @@ export const simulate = <E>(test: Effect.Effect<unknown, E, Scope.Scope>, seed?:
 
 export const makePlace = (options?: MemoryBackend.Options): Service => {
   const { capabilities, sync, ...store } = MemoryBackend.make(options)
+  let confirmations = 0
   return {
     ...store,
     capabilities: { ...capabilities, durability: "disk", reach: "host", history: false, identity: undefined },
-    // As that of a file, the cache shows a new epoch before any reply does.
-    readCache: { version: () => sync!.version, cell: (key) => sync!.cell(key), range: (range) => sync!.range(range) }
+    // As that of a file, the cache shows a new epoch before any reply does, and its answers need no check.
+    readCache: {
+      version: () => sync!.version,
+      cell: (key) => sync!.cell(key),
+      range: (range) => sync!.range(range),
+      confirmations: () => confirmations++
+    }
   }
 }
 

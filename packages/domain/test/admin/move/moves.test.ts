@@ -169,6 +169,17 @@ test("of two movers with different targets, the later one wins", function* (worl
   expect(yield* run(visits.get)).toBe(1)
 })
 
+for (let call = 1; call <= 8; call++) {
+  test(`a mover that wakes up at its call ${call} leaves the copy of its successor alone`, function* (world, run) {
+    const link = new Link()
+    link.onCall = () => void (link.calls === call && link.gate.closeUnsafe())
+    const old = yield* Effect.forkScoped(world.move("a", "b", { link }))
+    const { wake } = yield* Effect.delay(world.stopAt("handOver"), 100)
+    yield* Effect.all([link.gate.open, Fiber.await(old), Effect.ignore(wake)])
+    expect(yield* run(notes.size)).toBe(100)
+  })
+}
+
 const damages: Record<string, (key: string) => Write> = {
   lacks: (key) => ({ _tag: "Delete", key }),
   changes: (key) => ({ _tag: "Set", key, value: jsonValue([]) }),
