@@ -57,7 +57,12 @@ const figure = (values: ReadonlyArray<number>): Figure => ({
 
 const require = createRequire(import.meta.url)
 const versionOf = (name: string): string => (require(`${name}/package.json`) as { readonly version: string }).version
-const versions = { node: process.versions.node, v8: process.versions.v8, effect: versionOf("effect"), weft: "0.1.0" }
+const versions = {
+  node: process.versions.node,
+  v8: process.versions.v8,
+  effect: versionOf("effect"),
+  weft: versionOf("..")
+}
 
 type Rival = "peer" | "limit"
 

@@ -12,7 +12,8 @@ export interface Source {
 export const root = fileURLToPath(new URL("..", import.meta.url))
 
 const skipped = new Set(["node_modules", "dist", ".git", "results", "coverage", ".cache", ".vitest", "tmp"])
-const text = /(?:\.(?:ts|tsx|mts|mjs|js|json|md|yml|yaml|txt|lua|html|css|sh|npmrc|gitignore)|\/run|LICENSE)$/
+const text =
+  /(?:\.(?:ts|tsx|mts|mjs|js|json|md|yml|yaml|txt|lua|html|css|sh|npmrc|gitignore)|\/run|Dockerfile|LICENSE)$/
 
 const walk = (directory: string): ReadonlyArray<string> =>
   readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {

@@ -164,7 +164,9 @@ const mostCalled = {
   Replicated: ["define", "make"]
 }
 
-const documents = sources().filter(({ path }) => /^((packages\/[^/]+\/)?README|docs\/.+)\.md$/.test(path))
+const documents = sources().filter(({ path }) =>
+  /^((packages\/[^/]+\/)?README|CONTRIBUTING|SECURITY|docs\/.+)\.md$/.test(path)
+)
 const examples = sources()
   .filter(({ path }) => /^packages\/[^/]+\/src\/.+\.ts$/.test(path))
   .flatMap(examplesOf)

@@ -4,10 +4,11 @@ on:
   push:
     branches: [main]
   pull_request:
-  # These two run `.ci/run --all`.
+  # These three run `.ci/run --all`. The caller is release.yaml, for a tag.
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -30,7 +31,7 @@ jobs:
       image: node:24-bookworm
       options: --init --privileged --shm-size 4g
     env:
-      ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
+      ALL: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag') && '--all' || '' }}
     steps:
       - uses: actions/checkout@v4
         with:

@@ -82,7 +82,7 @@ try {
   check("compose.yaml", ["docker-compose", "--file", "compose.yaml", "config", "--quiet"])
   check("alerts.yaml", ["promtool", "test", "rules", "alerts.test.yaml"])
   checkDashboard()
-  check("the workflow", ["actionlint", ".github/workflows/ci.yaml"], root)
+  check("the workflows", ["actionlint"], root)
   await checkKubernetes()
 } finally {
   rmSync(home, { recursive: true, force: true })

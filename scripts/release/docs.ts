@@ -11,7 +11,7 @@ const pathsOf = (patterns: Array<string>, cwd: string): Array<string> =>
 const placeIn = (name: string, path: string): string => {
   if (path.startsWith(`packages/${name}/`)) return path.slice(`packages/${name}/`.length)
   if (path === "docs/AGENTS.md") return "AGENTS.md"
-  if (path === "README.md") return "docs/README.md"
+  if (/^(README|CONTRIBUTING|SECURITY)\.md$/.test(path)) return `docs/${path}`
   if (path.startsWith("apps/billing")) return path.replace("apps", "docs")
   return path.replace(/^packages\/(\w+)\/README\.md$/, "docs/packages/$1.md")
 }
@@ -20,7 +20,10 @@ const placeIn = (name: string, path: string): string => {
 export const stageDocs = (name: string, to: string): void => {
   // The guide "Your first service" shows only parts of these files.
   const example = "apps/billing/{README.md,src/*.ts,test/*.ts,web/*}"
-  const paths = pathsOf(["README.md", "CHANGELOG.md", "packages/*/README.md", "docs/**", "deploy/**", example], root)
+  const paths = pathsOf(
+    ["{README,CHANGELOG,CONTRIBUTING,SECURITY}.md", "packages/*/README.md", "docs/**", "deploy/**", example],
+    root
+  )
   const files = paths.filter((path) => statSync(join(root, path)).isFile())
   for (const path of files) {
     mkdirSync(join(to, posix.dirname(placeIn(name, path))), { recursive: true })

@@ -4,7 +4,11 @@ import { join } from "node:path"
 import { withMovedLinks } from "../docs/links.ts"
 import { root, type Source } from "../files.ts"
 
-const documents = ["{README,CHANGELOG}.md", "docs/**/*.md", "{packages/*,apps/billing,bench,bench/results}/README.md"]
+const documents = [
+  "{README,CHANGELOG,CONTRIBUTING,SECURITY}.md",
+  "docs/**/*.md",
+  "{packages/*,apps/billing,bench,bench/results}/README.md"
+]
 
 /** Files that the guide shows only in part, and that a reader needs whole. */
 const listings = ["apps/billing/{src,test,web}/*", "deploy/*"]

@@ -10,6 +10,7 @@ import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Command from "effect/cli/Command"
+import manifest from "../package.json" with { type: "json" }
 import { command, type Defaults, type Environment } from "./Cli.ts"
 import { Lines } from "./terminal.ts"
 
@@ -28,7 +29,7 @@ const environment: Environment = {
   machine: { platform: process.platform, home: homedir(), env: process.env }
 }
 
-const main = Command.run(command(effectTexts, environment), { version: "0.1.0" }).pipe(
+const main = Command.run(command(effectTexts, environment), { version: manifest.version }).pipe(
   Effect.provide(NodeServices.layer),
   // Only results go to stdout.
   Effect.provideService(Logger.LogToStderr, true),

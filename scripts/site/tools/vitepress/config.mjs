@@ -39,7 +39,8 @@ export default {
     nav: [
       { text: "Guide", link: "/guide/first-service", activeMatch: "^/guide/" },
       { text: "API reference", link: "/reference/", activeMatch: "^/reference/" },
-      { text: "Internals", link: "/internals/ARCHITECTURE", activeMatch: "^/internals/" }
+      { text: "Internals", link: "/internals/ARCHITECTURE", activeMatch: "^/internals/" },
+      { text: "Contribute", link: "/CONTRIBUTING" }
     ],
     sidebar: JSON.parse(readFileSync(beside("sidebar.json"), "utf8")),
     outline: [2, 4],
