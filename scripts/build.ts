@@ -6,7 +6,7 @@
  * `dist/packages/*` gets a copy of each package with sources, compiled files, the guide, and adapted `exports`.
  * Node loads the compiled files in a joined form (`release/joined.ts`). Prints the folders.
  *
- * `npm run pack` also packs each package into `dist/weft-NAME-VERSION.tgz`. Publish these.
+ * `npm run pack` also packs each package into `dist/weft-NAME-VERSION.tgz`. The workflow `release.yaml` publishes these.
  */
 import { cpSync, existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { dirname, join, relative } from "node:path"
