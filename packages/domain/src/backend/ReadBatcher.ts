@@ -144,8 +144,8 @@ class Batcher {
   private send(reads: ReadonlyArray<QueuedRead>): void {
     const { cache, send } = this.options
     const sentMillis = this.throttle?.now() ?? 0
-    const { indexes, joined } = join(reads)
-    const contended = reads.reduce((count, { request }) => (request.isContended === true ? count + 1 : count), 0)
+    const { indexes, joined } = reads.length === 1 ? alone(reads[0]!.request) : join(reads)
+    const contended = reads.reduce(countContended, 0)
     this.callsInFlight++
     this.readsInFlight += reads.length
     this.contendedInFlight += contended
@@ -190,6 +190,9 @@ class Batcher {
     return this.queue.values().next().value?.sinceMillis
   }
 }
+
+const countContended = (count: number, { request }: QueuedRead): number =>
+  request.isContended === true ? count + 1 : count
 
 const areAllContended = (queue: ReadonlySet<QueuedRead>): boolean => {
   for (const { request } of queue) if (request.isContended !== true) return false
@@ -244,12 +247,19 @@ interface Indexes {
   readonly ranges: ReadonlyArray<number>
 }
 
+/** The request of a call. A single read needs no `indexes`. */
+interface Joined {
+  readonly joined: ReadRequest
+  readonly indexes?: Indexes
+}
+
+const alone = ({ keys, ranges }: ReadRequest): Joined => ({ joined: { keys, ranges } })
+
 /**
  * Returns one request for all reads. They often want the same, such as a hot key or the list of a map's indexes. The
- * request has that once, so the store looks it up and sends it once. A single read needs no `indexes`.
+ * request has that once, so the store looks it up and sends it once.
  */
-const join = (reads: ReadonlyArray<QueuedRead>): { readonly joined: ReadRequest; readonly indexes?: Indexes } => {
-  if (reads.length === 1) return { joined: { keys: reads[0]!.request.keys, ranges: reads[0]!.request.ranges } }
+const join = (reads: ReadonlyArray<QueuedRead>): Joined => {
   const [keys, ranges] = [new Distinct<Key>(), new Distinct<Range>()]
   for (const { request } of reads) {
     for (const key of request.keys) keys.add(key, key)

@@ -81,6 +81,8 @@ export class ReadCache implements Backend.ReadCache {
   private readonly ranges = new Map<string, CachedRange>()
   /** The engine looks up the range of the priority cells after each commit, and naming it costs more than finding it. */
   private lastRange: { readonly range: Range; readonly name: string } | undefined = undefined
+  /** A lone read needs the channel of its key three times. */
+  private lastKey: { readonly key: Key; readonly channel: Channel } | undefined = undefined
   /** Its version is that of the whole cache. */
   private readonly log: KeyLog
   private readonly maxValueBytes: number
@@ -108,7 +110,7 @@ export class ReadCache implements Backend.ReadCache {
 
   /** Returns what the next call must tell the store. `reads` are those of that call. */
   ask(reads?: ReadRequest): CacheRequest {
-    reads?.keys.forEach((key) => this.interest.use(prefixOf(key)))
+    reads?.keys.forEach((key) => this.interest.use(this.channelOfKey(key)))
     reads?.ranges.forEach((range) => {
       const channel = channelOf(range)
       if (channel !== everything) this.interest.use(channel)
@@ -158,7 +160,7 @@ export class ReadCache implements Backend.ReadCache {
     const { version } = reply
     // The store has gone back, so it is another one, or has lost commits.
     if (version < asked.since) this.clear()
-    this.advance(reply, asked)
+    if (version > this.log.version) this.advance(reply, asked)
     // The response to a later call may have arrived first.
     const changed = this.log.changedKeys(version, this.log.version)
     if (changed === "unknown") return
@@ -194,6 +196,7 @@ export class ReadCache implements Backend.ReadCache {
     update: CacheUpdate,
     asked: CacheRequest
   ): void {
+    if (update.version <= this.log.version) return
     const own = new Map<Version, ReadonlyArray<Write>>()
     const before = update.recent?.missedUpTo ?? update.version
     replies.forEach((reply, i) => {
@@ -217,6 +220,7 @@ export class ReadCache implements Backend.ReadCache {
     this.interest.restart()
   }
 
+  /** Moves the cache to a newer version. */
   private advance(
     { recent, version }: CacheUpdate,
     asked: CacheRequest,
@@ -225,7 +229,6 @@ export class ReadCache implements Backend.ReadCache {
     const { log } = this
     const { commits, from, missedUpTo } = recent ?? { from: version, missedUpTo: version, commits: [] }
     const before = log.version
-    if (version <= before) return
     if (from > before) this.restart(from)
     const news = commits.filter((commit) => commit.version > log.version)
     if (missedUpTo > before) {
@@ -277,14 +280,22 @@ export class ReadCache implements Backend.ReadCache {
 
   /** Returns `outdated` unless the cache has the cell of a key at its version. */
   private currentCell(key: Key): Cell {
-    const { cell = outdated, knownAt = -1 } = this.cells.get(key) ?? {}
-    return cell !== outdated && this.interest.hasSince(prefixOf(key), knownAt) ? cell : outdated
+    const cached = this.cells.get(key)
+    if (cached === undefined || cached.cell === outdated) return outdated
+    return this.interest.hasSince(this.channelOfKey(key), cached.knownAt) ? cached.cell : outdated
+  }
+
+  private channelOfKey(key: Key): Channel {
+    if (key !== this.lastKey?.key) this.lastKey = { key, channel: prefixOf(key) }
+    return this.lastKey.channel
   }
 
   /** Like `currentCell`, but earns no credit. Otherwise a process that only adds to a counter would hear it for ever. */
   private peekCell(key: Key): Cell {
     const cached = this.cells.get(key)
-    return cached !== undefined && cached.knownAt >= this.interest.use(prefixOf(key)).since ? cached.cell : outdated
+    return cached !== undefined && cached.knownAt >= this.interest.use(this.channelOfKey(key)).since
+      ? cached.cell
+      : outdated
   }
 
   private currentRange(range: Range): CachedRange | undefined {
@@ -307,7 +318,7 @@ export class ReadCache implements Backend.ReadCache {
 
   private put(key: Key, given: Cell, knownAt: Version): void {
     const cell = given.value.size <= this.maxValueBytes ? given : outdated
-    if (cell !== outdated) this.interest.use(prefixOf(key))
+    if (cell !== outdated) this.interest.use(this.channelOfKey(key))
     else if (!this.cells.has(key)) return
     this.cells.set(key, { version: cell.version, value: cell.value, cell, knownAt })
   }

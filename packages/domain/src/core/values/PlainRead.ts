@@ -50,7 +50,9 @@ class Reader {
   struct({ byId, fields: declared, template }: Node, end: number): unknown {
     const bytes = this.#bytes
     const fields: Record<string, unknown> = { ...template }
+    let hasOptional = false
     for (const { isOptional, name, node, tag } of byId) {
+      hasOptional ||= isOptional
       const { at } = this
       let isThere = at < end && (bytes[at]! & ~7) === tag[0]
       for (let i = 1; isThere && i < tag.length; i++) isThere = bytes[at + i] === tag[i]
@@ -62,7 +64,7 @@ class Reader {
       fields[name] = value
     }
     if (this.at !== end) return undefined
-    return Object.freeze(declared.some(({ isOptional }) => isOptional) ? inOrder(declared, fields) : fields)
+    return Object.freeze(hasOptional ? inOrder(declared, fields) : fields)
   }
 
   #field(node: Node, payload: number): unknown {
