@@ -33,7 +33,9 @@ const key = Schema.String
 const world = (wrap: (layer: Layer.Layer<Backend>) => Layer.Layer<Backend> = (layer) => layer) => {
   const backend = MemoryBackend.make()
   const program = <A, E>(effect: Effect.Effect<A, E, Store>): Promise<A> =>
-    Effect.runPromise(Effect.provide(effect, Store.layer(wrap(Layer.sync(Backend, () => Backend.of(backend))))))
+    Effect.runPromise(
+      Effect.provide(effect, Store.layer(wrap(Layer.sync(Backend, () => Backend.of(backend))), { reportMillis: 0 }))
+    )
   const cells = (prefix: string) => backend.sync!.range({ start: prefix, end: prefixEnd(prefix) })
   return { backend, program, cells, schemas: () => cells(encode([null, "schema"])).length }
 }
