@@ -17,6 +17,7 @@ import { serverOf } from "../../packages/backends/test/redis/support.ts"
 import { directory } from "../../packages/server/test/support/serveProcess.ts"
 import { recordClient, replayClient } from "./client.ts"
 import { checkCollections, checkTuples, collections, fill } from "./contents.ts"
+import { checkWorkflow, startWorkflow } from "./workflow.ts"
 
 type Work<A> = Effect.Effect<A, unknown, Scope.Scope>
 
@@ -27,7 +28,8 @@ export interface Recording {
   readonly open: (bytes: Buffer) => Work<Layer.Layer<Backend, unknown>>
 }
 
-const fillOn = <E>(backend: Layer.Layer<Backend, E>) => Effect.provide(fill, Store.layer(backend))
+const fillAll = Effect.andThen(fill, startWorkflow)
+const fillOn = <E>(backend: Layer.Layer<Backend, E>) => Effect.provide(fillAll, Store.layer(backend))
 
 /** A store in files of one folder. They are kept as one JSON object. */
 const inFiles = <E>(layer: (path: string) => Layer.Layer<Backend, E>): Recording => ({
@@ -51,7 +53,7 @@ const ofCopies = (
   write: Effect.Effect<Uint8Array, unknown, Store>,
   read: (bytes: Buffer) => Effect.Effect<unknown, unknown, Store>
 ): Recording => ({
-  record: Effect.provide(Effect.andThen(fill, write), Store.layerMemory),
+  record: Effect.provide(Effect.andThen(fillAll, write), Store.layerMemory),
   open: Effect.fnUntraced(function* (bytes) {
     const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
     yield* Effect.provide(read(bytes), Store.layer(backend))
@@ -144,7 +146,12 @@ export const releases = [
 /** Rejects unless this version can read a recording of a release, and write to its store. */
 export const checkRecording = (release: string, name: string): Promise<void> => {
   const { open } = new Map(Object.entries<Recording>(recordings)).get(name)!
-  const check = name === "export" ? checkCollections : Effect.andThen(checkCollections, checkTuples)
+  const check = Effect.gen(function* () {
+    yield* checkCollections
+    if (name !== "export") yield* checkTuples
+    // The calls of a worker have no fixed order, so the recorded client runs none.
+    if (name !== "export" && name !== "client") yield* checkWorkflow
+  })
   return open(gunzipSync(fs.readFileSync(pathOf(release, name)))).pipe(
     Effect.flatMap((backend) => Effect.provide(check, Store.layer(backend))),
     Effect.scoped,
