@@ -70,8 +70,8 @@ export interface Pages<Entries> {
 
 /**
  * A write to this atom calls a function. Its value is the state of all calls that overlap: the first failure, or else the
- * value of the last call. It is `waiting` until all of them have ended. The `mode: "promise"` of React's hooks awaits that
- * shared state, so use `promise` for the outcome of one call.
+ * value of the last call. It is `waiting` until all of them have ended. With the `mode: "promise"` of React's hooks, each
+ * call has its own outcome.
  */
 export interface Mutation<P, A, E> extends Atom.Writable<AsyncResult<A, E>, P> {
   /** Has a function that makes a call, and returns its own outcome: `const create = useAtomValue(add.promise)`. */

@@ -11,6 +11,7 @@ import * as Atom from "effect/reactivity/Atom"
 import * as AtomRegistry from "effect/reactivity/AtomRegistry"
 import type { Remote } from "../client/Remote.ts"
 import type { CallOptions } from "../collections/serverFunction.ts"
+import { offerOutcome } from "./ownOutcome.ts"
 import type { Client, Result, Updates, View } from "./view.ts"
 
 /** The calls of one atom that overlap. */
@@ -97,6 +98,7 @@ export const mutationAtom = <P, A, E>(
         context.refreshSelf()
       })
       lastCall = fiber
+      offerOutcome(registry, atom, fiber)
     }
   )
   const notCalled: Result<A> = AsyncResult.initial()

@@ -1,8 +1,11 @@
 /** The atoms of a page, on a real server. `test/billing/portal.browser.test.ts` has them with React in Chromium. */
+import { RegistryContext, useAtomSet } from "@effect/atom-react"
 import { assert, it } from "@effect/vitest"
 import { Cause, Context, Effect, Layer, Schema } from "effect"
 import { type AsyncResult, Atom, AtomRegistry } from "effect/reactivity"
 import { SocketServer } from "effect/socket"
+import { createElement } from "react"
+import { renderToString } from "react-dom/server"
 import { expectTypeOf } from "vitest"
 import { DCounter, DMap, Store, type StoreError, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
@@ -143,6 +146,22 @@ it.live("each of the calls that overlap has its own outcome", () =>
     assert.deepStrictEqual(yield* Effect.promise(() => Promise.all(calls)), [1, "Negative", 2])
     assert.deepStrictEqual(pending.texts, ["0", "1", "2", "3", "2", "1", "0"])
     assert.strictEqual(yield* yield* Effect.promise(() => registry.get(like.promiseExit)({ by: 1 })), 3)
+  })
+)
+
+it.live("the hooks' promises have the outcomes of their own calls, also at a change of the user", () =>
+  Effect.gen(function* () {
+    const { client, like, link, local, registry } = yield* start
+    let call: (payload: { readonly by: number }) => Promise<number>
+    const Button = () => void (call = useAtomSet(like, { mode: "promise" }))
+    renderToString(createElement(RegistryContext, { value: registry }, createElement(Button)))
+    const outcomeOf = (by: number) => call({ by }).catch((error) => (error.reason ?? error)._tag)
+    assert.deepStrictEqual(yield* Effect.promise(() => Promise.all([1, -1, 1].map(outcomeOf))), [1, "Negative", 2])
+    link.swallowAnswers()
+    const lost = outcomeOf(1)
+    yield* until(local(likes.get), (stored) => stored === 3)
+    registry.refresh(client.runtime)
+    assert.strictEqual(yield* Effect.promise(() => lost), "CommitUnknown")
   })
 )
 
