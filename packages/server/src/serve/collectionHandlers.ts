@@ -69,6 +69,7 @@ class MemberCall implements ServerCall {
   readonly #request: Request
   taken: string | undefined
   key: IdempotencyKey | undefined
+  fit: Effect.Effect<void, StoreError> | undefined
   pipelined: PipelinedCall | undefined
   mutation: Mutation | undefined
 
@@ -249,7 +250,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     if (refusal === undefined) call.key = operation.keyOf?.(payload)
     const body = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
     const signature = headers[signatureHeader]
-    const run = signature === undefined ? body : Effect.andThen(requireFit(member, signature), body)
+    if (signature !== undefined) call.fit = requireFit(member, signature)
+    const run = call.fit === undefined ? body : Effect.andThen(call.fit, body)
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
     const transact = (checked: typeof work) => around(checked, call)

@@ -55,6 +55,23 @@ it.for<readonly [name: string, page: Fields, server: Fields, payload: {}]>([
   )
 )
 
+it("a page that would misread a result does not get it by its idempotency key", () =>
+  run(
+    Effect.gen(function* () {
+      const returning = (success: Schema.Codec<string, string>) => ({
+        fn: ServerFunction.make("fn", { payload: {}, success, run: () => Effect.succeed("ab") })
+      })
+      const [hex, base64] = [returning(Schema.StringFromHex), returning(Schema.StringFromBase64)]
+      const port = yield* (yield* oneStore()).serve(hex)
+      const outcomes = yield* Effect.forEach([hex, base64, hex], (own) =>
+        Effect.flatMap(openPage(own, port), ({ on }) =>
+          on(outcome(Collections.remote(own).fn({}, { idempotencyKey: "key" })))
+        )
+      )
+      expect(outcomes).toEqual(["ab", "Outdated", "ab"])
+    })
+  ))
+
 it("a caller without the right learns nothing of the server's Schema", () =>
   run(
     Effect.gen(function* () {

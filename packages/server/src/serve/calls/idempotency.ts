@@ -129,6 +129,8 @@ interface Call extends Taker {
   readonly id: CallId | undefined
   readonly permit: Permit
   readonly key?: IdempotencyKey | undefined
+  /** Fails if the client's declaration does not fit the server's. */
+  readonly fit?: Effect.Effect<void, StoreError> | undefined
   readonly mutation?: Mutation | undefined
 }
 
@@ -176,7 +178,7 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
   const prefix = takenFrom(name)
 
   /** Returns the outcome of the first call with a key. If there is none, this call is the first. */
-  const byKey = (fiber: Fiber.Fiber<unknown, unknown>, { id, key, permit }: Call, next: Run<Outcome<A>>) => {
+  const byKey = (fiber: Fiber.Fiber<unknown, unknown>, { fit, id, key, permit }: Call, next: Run<Outcome<A>>) => {
     if (key === undefined) return next
     const secret = prefix + key.key
     const entry = entryOf(fiber, secret)
@@ -184,6 +186,8 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
       const payload = `${fingerprint(secret, yield* key.payload)} `
       // Unlike a copy, a new call needs the right even for a stored outcome.
       const text = yield* permit(calls.read(entry))
+      // It may come from another release than the first call, and would then misread the outcome.
+      if (fit !== undefined) yield* fit
       if (text.startsWith(payload)) return yield* decode(text.slice(payload.length), secret, id ?? noId)
       if (text !== "") return Exit.fail(usedKey(name))
       const outcome = yield* next
