@@ -25,10 +25,11 @@ export interface Plan {
 
 const commonFailures = failuresOf(undefined)
 
-const rpcOf = (tag: string, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
+/** `isOfRecord`: the payload may have keys or values of the application. */
+const rpcOf = (tag: string, isOfRecord: boolean, hasArguments: boolean, { error, mode, payload, success }: Operation) =>
   Rpc.make(tag, {
     payload:
-      writes(mode) || hasArguments
+      writes(mode) || isOfRecord
         ? checkedPayload(payload, hasArguments)
         : JsonCodec.unambiguous(Schema.Struct(payload)),
     success: JsonCodec.unambiguous(wire(success)),
@@ -57,7 +58,9 @@ const planBy = (collections: object, find: (tag: string, handle: any) => Member)
   })
   const served = [...members, ...sessionMembers(members), ...liveMembers(members), ...signatureMembers(members)]
   const rpcs = served.flatMap(([tag, { signature, table }]) =>
-    Object.entries(table).map(([name, operation]) => rpcOf(`${tag}.${name}`, signature !== undefined, operation))
+    Object.entries(table).map(([name, operation]) =>
+      rpcOf(`${tag}.${name}`, tag in collections, signature !== undefined, operation)
+    )
   )
   const plan = { members, served, group: RpcGroup.make(...rpcs) }
   plans.set(collections, plan)

@@ -27,11 +27,11 @@ const firstDropped = (sent: unknown, kept: unknown): string | undefined => {
  * Decodes JSON, and returns the path of a field that this has dropped, if there is one. `matters` selects the part of the
  * JSON in which that counts. Without unknown fields, it costs no more than decoding.
  */
-export const decodeNoticing = <A>(
-  codec: Schema.Codec<A, Schema.Json, any, any>,
+export const decodeNoticing = <A, R>(
+  codec: Schema.Codec<A, Schema.Json, R, R>,
   json: unknown,
   matters: (json: unknown) => unknown = (all) => all
-): Effect.Effect<{ readonly value: A; readonly dropped?: string | undefined }, Schema.SchemaError, any> =>
+): Effect.Effect<{ readonly value: A; readonly dropped?: string | undefined }, Schema.SchemaError, R> =>
   Effect.catchEager(
     Effect.mapEager(Schema.decodeUnknownEffect(codec)(json, { onExcessProperty: "error" }), (value) => ({ value })),
     // A transformation of the application may drop fields on purpose. These come back when the value is encoded.

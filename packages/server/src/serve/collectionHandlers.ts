@@ -226,6 +226,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     return guard.stream(label, target, (payload, request, permit) => {
       const { headers } = request
       const call = new MemberCall(member, others, undefined, permitPart, request)
+      const refusal = refusalOf(member.name, payload)
+      if (refusal !== undefined) return Stream.fromEffect(Effect.catch(permitPart(Effect.fail(refusal)), fail))
       const parts = streamReportingDefects(
         label,
         Stream.suspend(() => operation.run(payload, call))

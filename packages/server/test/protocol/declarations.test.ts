@@ -1,10 +1,11 @@
 /** What a page sees of a server of another release. `declarations.simulation.test.ts` has the law. */
 import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
-import { DCounter, DRef } from "@weft/domain"
+import { DCounter, DList, DMap, DRef } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { until } from "@weft/domain/testing/until"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Collections from "../../src/Collections.ts"
 import { memberOf } from "../../src/collections/kinds.ts"
 import { verdictOn } from "../../src/serve/calls/verdicts.ts"
@@ -121,6 +122,39 @@ it("a mutation that does not fit, or whose function is gone, blocks no later one
         "Outdated",
         2
       ])
+    })
+  ))
+
+it("a read of a collection loses no field of what it looks for", () =>
+  run(
+    Effect.gen(function* () {
+      const holding = (fields: Fields, key: Schema.Codec<any, any>) => ({
+        list: DList.make("list", { value: Schema.Struct(fields) }),
+        map: DMap.make("map", { key, value: Int })
+      })
+      const own = holding({ id: Int, team: optionalKey(String) }, Schema.Tuple([Int, String]))
+      const page = yield* openPage(own, yield* (yield* oneStore()).serve(holding({ id: Int }, Schema.Tuple([Int]))))
+      const { list, map } = Collections.remote(own)
+      yield* page.on(list.append({ id: 1 }))
+      expect(yield* page.on(list.count({ id: 1 }))).toBe(1)
+      const key = [1, "red"]
+      for (const read of [list.count({ id: 1, team: "red" }), map.has(key), Stream.runHead(map.follow({ from: key }))])
+        expect(yield* page.on(outcome(read))).toBe("Outdated")
+    })
+  ))
+
+it("a template loses no field, and so takes no other tuple", () =>
+  run(
+    Effect.gen(function* () {
+      const holding = (fields: Fields) => ({
+        space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([String, Schema.Struct(fields)]) })
+      })
+      const own = holding({ at: Schema.Date, team: optionalKey(String) })
+      const { on } = yield* openPage(own, yield* (yield* oneStore()).serve(holding({ at: Schema.Date })))
+      const [{ space }, at] = [Collections.remote(own), new Date(0)]
+      yield* on(space.out(["job", { at }]))
+      expect(yield* on(outcome(space.takeIfPresent(["job", { at, team: "red" }])))).toBe("InvalidInput")
+      expect(yield* on(space.count(["job", { at }]))).toBe(1)
     })
   ))
 

@@ -58,7 +58,7 @@ describe("collections that differ between client and server", () => {
         expect(yield* reasonOf(client.added.get)).toBe("Denied")
         expect(yield* reasonOf(client.added.set(1))).toBe("Denied")
         expect(yield* reasonOf(Stream.runDrain(client.added.changes()))).toBe("Denied")
-        expect(yield* reasonOf(client.notes.get(1))).toBe("Denied")
+        expect(yield* reasonOf(client.notes.get(1))).toBe("SchemaMismatch")
         expect(yield* reasonOf(client.notes.set(1, "a"))).toBe("SchemaMismatch")
       })
     ))

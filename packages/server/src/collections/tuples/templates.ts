@@ -10,6 +10,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/internal/client"
 import { wire, type Wire } from "../../protocol/Wire.ts"
 import type { Call, ServerCall } from "../Kind.ts"
+import { decodeNoticing, wouldDrop } from "../sentFields.ts"
 import type { ClockSkew } from "../../protocol/protocolError.ts"
 
 export const templateField = { template: Schema.String }
@@ -61,8 +62,14 @@ export const templatesOf = (
     )
   const fieldToData = (field: unknown, i: number) =>
     toData([field])?.[0] ?? Option.getOrUndefined(Option.map(encodeValue(field, i), (encoded) => ({ encoded })))
+  /** So would decoding, if the client has a newer Schema. */
+  const decodeValue = (json: unknown, i: number) => {
+    const { dropped, value } = Effect.runSync(decodeNoticing(codecAt(i), json))
+    if (dropped !== undefined) throw wouldDrop(name, `.${i}${dropped}`)
+    return value
+  }
   const fieldFromData = (field: any, i: number) =>
-    "encoded" in field ? Schema.decodeSync(codecAt(i))(field.encoded) : fromData([field])[0]
+    "encoded" in field ? decodeValue(field.encoded, i) : fromData([field])[0]
   const parse = (template: string) => JSON.parse(template).map(fieldFromData)
   /** For the server. The space checks the template. */
   const decode = (p: WithTemplate, server: ServerCall): Effect.Effect<any, ClockSkew | StoreError, any> =>
