@@ -184,6 +184,13 @@ export class LiveFeed {
     this.#schedule()
   }
 
+  /** Fails all queries, until `reopen`. */
+  deny(error: StoreError): void {
+    if (this.state === "closed") return
+    this.#stop()
+    this.#fail(error, false)
+  }
+
   close(error: StoreError): void {
     this.#stop()
     this.#fail(error, false)

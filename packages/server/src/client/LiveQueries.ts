@@ -201,9 +201,12 @@ export class LiveQueries implements LiveClient {
     for (const feed of this.#feeds.values()) {
       if (!isConnected && feed.state === "open") feed.state = "broken"
       // The user has logged in again, perhaps in another tab. Or this server may be of another release.
-      if (isConnected && (this.#interruption === "denied" || this.#isOutdated())) feed.reopen()
+      if (isConnected && (StoreError.is(this.#interruption) || this.#isOutdated())) feed.reopen()
     }
-    if (!isConnected || this.#interruption === "denied") this.#interruption = this.#servers.interruption()
+    if (!isConnected || StoreError.is(this.#interruption)) this.#interruption = this.#servers.interruption()
+    // A stream would learn of the refusal only at its next attempt, and never if the network fails before that.
+    const denial = this.#interruption
+    if (StoreError.is(denial)) for (const feed of this.#feeds.values()) feed.deny(denial)
     this.#showConnection()
   }
 
@@ -223,7 +226,7 @@ export class LiveQueries implements LiveClient {
     if (this.#servers.hasLostStore()) return "unavailable"
     // The renewal of a login takes a round trip, and is no reason to warn the user.
     if (isUp || this.#interruption === "moving") return this.#isOutdated() ? "outdated" : "connected"
-    if (this.#interruption === "denied") return "denied"
+    if (StoreError.is(this.#interruption)) return "denied"
     return this.#snapshot.connection === "connecting" ? "connecting" : "reconnecting"
   }
 

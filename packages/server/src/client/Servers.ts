@@ -1,6 +1,7 @@
 /** What a client knows of its servers. Weft's own transports provide it (`failover.ts`). Others have only the default. */
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
+import type { StoreError } from "@weft/domain/StoreError"
 
 export interface Servers {
   /** Replaces the present connection, if another server reaches its store. `undefined` if there is only one server. */
@@ -15,8 +16,8 @@ export interface Servers {
   readonly onStoreNotice: Set<() => void>
   /** `false` only if nothing can be sent now. */
   readonly isConnected: () => boolean
-  /** Why there is no connection, unless by a fault: a server has refused the client, or the next connection is ready. */
-  readonly interruption: () => "denied" | "moving" | undefined
+  /** Why there is no connection, unless by a fault: the error with which a server has refused it, or the next connection is ready. */
+  readonly interruption: () => StoreError | "moving" | undefined
   /** Says that a call waits for a connection, so the next attempt must come soon. */
   readonly hurry: () => void
   /** Each of these is called when there is a new connection. */

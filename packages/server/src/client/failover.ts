@@ -16,7 +16,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Socket from "effect/socket/Socket"
 import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { Unauthenticated } from "@weft/domain/StoreError"
+import { make, type StoreError, Unauthenticated } from "@weft/domain/StoreError"
 import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
 import type { Server } from "../protocol/address.ts"
 import { frameOf } from "../protocol/pings.ts"
@@ -73,8 +73,8 @@ class Failover<L extends Link> {
   #timedOut = 0
   /** Whether the last attempt to connect has failed for its login. */
   #needsLogin = false
-  /** Whether a server has refused the client since its last connection. */
-  #isDenied = false
+  /** Set if a server has refused the client since its last connection. */
+  #denial: StoreError | undefined
   /** See `Servers`. */
   readonly unresumable = { count: 0 }
   readonly onSilence = new Set<() => void>()
@@ -111,7 +111,8 @@ class Failover<L extends Link> {
       yield* Effect.addFinalizer(() => Effect.sync(() => connection.socket.destroySoon()))
       this.current = connection
       this.#lateChecks = this.#timedOut = 0
-      this.#needsLogin = this.#isDenied = false
+      this.#needsLogin = false
+      this.#denial = undefined
       this.#shouldLeave.closeUnsafe()
       yield* Effect.forkScoped(this.#watch(connection, ping, leaseMillis))
       if (connection.login?.expiry !== undefined) yield* Effect.forkScoped(this.#renew(connection))
@@ -138,7 +139,7 @@ class Failover<L extends Link> {
     const dialed = Effect.mapError(dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis), (cause) => {
       if (Cause.isTimeoutError(cause)) this.#timedOut++
       this.#needsLogin = Schema.is(Unauthenticated)(cause)
-      this.#isDenied ||= isFinalRefusal(cause)
+      if (isFinalRefusal(cause)) this.#denial = make(cause)
       return new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
     })
     return Effect.andThen(this.backoff.wait(timeouts.backoffMillis, this.#needsLogin), dialed)
@@ -210,7 +211,7 @@ class Failover<L extends Link> {
   readonly leave = Effect.sync(() => void this.#shouldLeave.openUnsafe())
 
   /** See `Servers`. */
-  readonly interruption: Servers["interruption"] = () => (this.#isDenied ? "denied" : this.#better && "moving")
+  readonly interruption: Servers["interruption"] = () => this.#denial ?? (this.#better && "moving")
 
   /** The server has said that its store is late. Its responses then say nothing about its health. */
   readonly noteLate = Effect.sync(() => void (this.#lateChecks = 3))

@@ -315,6 +315,19 @@ it.live("queries come back when the same user has logged in again", () =>
   })
 )
 
+it.live("a page that is denied shows no result", () =>
+  Effect.gen(function* () {
+    const { client, link, user, watch } = yield* start
+    const both = Atom.make((get) => `${get(client.connection)} ${textOf(get(client.query("me", {})))}`)
+    const page = watch(both, String)
+    yield* page.shows(`connected "ada"`)
+    user.token = ""
+    link.cut()
+    yield* page.shows("denied Unauthenticated")
+    assert.notInclude(page.texts, `denied "ada"`)
+  })
+)
+
 it.live("a page does not notice the renewal of its login", () =>
   Effect.gen(function* () {
     // A slow machine may miss the renewal, and then gets a longer login.
