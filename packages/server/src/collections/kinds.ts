@@ -98,10 +98,13 @@ export type Rpcs<C> = { [N in keyof C & string]: RpcsOf<N, TypesOf<C[N]>["table"
 /** The same record with handles that call a server. */
 export type Client<C> = { readonly [N in keyof C]: TypesOf<C[N]>["client"] }
 
-/** The stores that the handlers need. */
+/** The stores that the handlers need, and the services of functions and queries. */
 export type Services<C> = { [N in keyof C]: TypesOf<C[N]>["services"] }[keyof C]
 
 type StoreId = { readonly key: `@weft/Store/${string}` }
+
+/** A function or a query gets its services from the server's Layer. A client would need those of a collection, too. */
+type CodecServices<H> = H extends (payload: never) => unknown ? never : Exclude<TypesOf<H>["services"], StoreId>
 
 /**
  * Rejects what is not a collection, and collections whose values need services to be encoded. The type is the message.
@@ -109,7 +112,7 @@ type StoreId = { readonly key: `@weft/Store/${string}` }
 export type Check<C> = {
   readonly [N in keyof C]: [TypesOf<C[N]>] extends [never]
     ? "This has no calls over RPC. Give the handles of collections"
-    : [Exclude<TypesOf<C[N]>["services"], StoreId>] extends [never]
+    : [CodecServices<C[N]>] extends [never]
       ? C[N]
       : "The values of this collection need services to be encoded: they cannot go over RPC"
 }

@@ -9,7 +9,7 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as Stream from "effect/Stream"
-import { expect, it } from "vitest"
+import { expect, expectTypeOf, it } from "vitest"
 import { DMap, Store, Tx } from "@weft/domain"
 import { until } from "@weft/domain/testing/until"
 import { currentRemote } from "../../src/client/Remote.ts"
@@ -17,6 +17,7 @@ import * as Collections from "../../src/Collections.ts"
 import { liveTag, maxLiveQueries } from "../../src/protocol/liveFrames.ts"
 import { maxPushes } from "../../src/protocol/pushes.ts"
 import { rights, User } from "../../src/Rights.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { listen, protocol } from "../support/connection.ts"
 import { run } from "../support/served.ts"
@@ -231,6 +232,27 @@ it("a query stops with its last reader, and each counts as a call of its connect
       yield* local(Effect.andThen(say("a", 1), say("e", 1)))
       yield* until(() => valueOf(remote.latest.with({ room: "e" }))?.length === 1)
       expect(counts.runs).toBe(runs + 1)
+    })
+  ))
+
+it("functions and queries get the services of the server's Layer, and readers still share a run", () =>
+  run(
+    Effect.gen(function* () {
+      class Rates extends Context.Service<Rates, { readonly next: () => number }>()("shop/Rates") {}
+      const options = { payload: {}, success: Schema.Int, run: () => Rates.useSync(({ next }) => next()) }
+      const all = {
+        rate: ServerQuery.make("rate", { ...options, lifetime: "1 hour" }),
+        quote: ServerFunction.make("quote", options)
+      }
+      const handlers = Collections.layerHandlers(all)
+      expectTypeOf<Layer.Services<typeof handlers>>().toEqualTypeOf<Rates | Store>()
+      let runs = 0
+      const { client } = yield* Effect.provideService(world(all), Rates, { next: () => ++runs })
+      const { quote, rate } = Collections.remote(all)
+      const readers = [yield* client(), yield* client()] as const
+      for (const { follow } of readers) yield* follow(rate.with({}))
+      expect(readers.map(({ valueOf }) => valueOf(rate.with({})))).toEqual([1, 1])
+      expect(yield* readers[0].use(quote({}))).toBe(2)
     })
   ))
 
