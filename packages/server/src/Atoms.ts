@@ -16,6 +16,7 @@ import * as Layer from "effect/Layer"
 import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
+import { copyOf } from "./atoms/copyOf.ts"
 import { mutationAtom, type MutationOptions } from "./atoms/mutation.ts"
 import { pagesAtom } from "./atoms/pages.ts"
 import { queryAtom } from "./atoms/query.ts"
@@ -157,7 +158,9 @@ export const make = <const A extends Declarations>(
   const runtime = Atom.runtime(Layer.fresh(layer))
   const view = viewOf(runtime)
   const handles: Readonly<Record<PropertyKey, any>> = handlesOf(planOfDeclarations(api))
-  type Key = readonly [name: PropertyKey, payload: any]
+  type Key = readonly [name: PropertyKey, payload: any, encoded: string]
+  // A family compares by `Equal.equals`, which sees neither the order of a record nor private fields. The server does.
+  const keyOf = (name: PropertyKey, payload: unknown): Key => [name, copyOf(payload), handles[name].with(payload).key]
   const queries = Atom.family(([name, payload]: Key) =>
     view
       .withUpdates(name, queryAtom(view, handles[name].with(payload)), (value, update) => update(value, payload))
@@ -174,8 +177,8 @@ export const make = <const A extends Declarations>(
   )
   const connection = Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting")
   const atoms = {
-    query: (...key: Key) => queries(key),
-    pages: (...key: Key) => lists(key),
+    query: (name: PropertyKey, payload: unknown) => queries(keyOf(name, payload)),
+    pages: (name: PropertyKey, payload: unknown) => lists(keyOf(name, payload)),
     mutation: (name: PropertyKey, given?: MutationOptions<unknown>) => mutationAtom(view, handles[name], given),
     pendingMutations: Atom.withServerValue(view.openCalls, () => 0),
     connection: Atom.withServerValue(connection, () => "connecting" as const),

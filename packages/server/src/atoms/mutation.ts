@@ -11,6 +11,7 @@ import * as Atom from "effect/reactivity/Atom"
 import * as AtomRegistry from "effect/reactivity/AtomRegistry"
 import type { Remote } from "../client/Remote.ts"
 import type { CallOptions } from "../collections/serverFunction.ts"
+import { copyOf } from "./copyOf.ts"
 import { offerOutcome } from "./ownOutcome.ts"
 import type { Client, Result, Updates, View } from "./view.ts"
 
@@ -83,7 +84,8 @@ export const mutationAtom = <P, A, E>(
   let lastCall: Fiber.Fiber<A, unknown>
   const status = Atom.writable(
     (get) => get(state).calls.result,
-    (context, payload: P) => {
+    (context, given: P) => {
+      const payload = copyOf(given)
       const { calls, registry } = context.get(state)
       const end = calls.start()
       const sent = Effect.suspend(() => {

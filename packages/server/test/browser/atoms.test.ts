@@ -12,6 +12,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { until } from "@weft/domain/testing/until"
 import * as Api from "../../src/Api.ts"
 import * as Atoms from "../../src/Atoms.ts"
+import { copyOf } from "../../src/atoms/copyOf.ts"
 import * as Login from "../../src/Login.ts"
 import * as Paging from "../../src/Paging.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -27,6 +28,7 @@ const api = {
   like: Api.fn("like", { payload: { by: Int }, success: Int, error: Negative }),
   feed: Api.query("feed", { payload: { reverse: Schema.Boolean, ...Paging.payload }, success: Paging.page(Int) }),
   post: Api.fn("post", { payload: { id: Int }, success: Schema.Void }),
+  keys: Api.query("keys", { payload: { of: Schema.Record(Schema.String, Int) }, success: Schema.String }),
   me: Api.query("me", { payload: {}, success: Schema.String })
 }
 
@@ -59,6 +61,7 @@ const served = Api.implement(api, {
       Effect.map(posts.page({ ...range, limit: 2 }), (page) => ({ ...page, entries: page.entries.map(([id]) => id) }))
   }),
   post: ServerFunction.make("post", { ...api.post.options, run: ({ id }) => posts.set(id, id) }),
+  keys: ServerQuery.make("keys", { ...api.keys.options, run: ({ of }) => Effect.succeed(Object.keys(of).join()) }),
   me: ServerQuery.make("me", { ...api.me.options, run: () => Effect.map(login.identity, ({ user }) => user) })
 })
 
@@ -164,6 +167,44 @@ it.live("the hooks' promises have the outcomes of their own calls, also at a cha
     assert.strictEqual(yield* Effect.promise(() => lost), "CommitUnknown")
   })
 )
+
+it.live("a call that waits keeps the payload with which it was made", () =>
+  Effect.gen(function* () {
+    const { like, registry } = yield* start
+    const form = { by: 0 }
+    const calls = [1, 10].map((by) => registry.get(like.promise)(Object.assign(form, { by })))
+    form.by = 0
+    assert.deepStrictEqual(yield* Effect.promise(() => Promise.all(calls)), [1, 11])
+  })
+)
+
+it.live("payloads share an atom only if the server can't tell them apart", () =>
+  Effect.gen(function* () {
+    const { client, registry } = yield* start
+    const keys = (of: Record<string, number>) => client.query("keys", { of })
+    const reused = { a: 1 }
+    const atoms = [keys(reused), keys(Object.assign(reused, { b: 1 })), keys({ b: 1, a: 1 })]
+    const results = yield* Effect.forEach(atoms, (atom) => AtomRegistry.getResult(registry, atom))
+    assert.deepStrictEqual(results, ["a", "a,b", "b,a"])
+    assert.strictEqual(keys({ a: 1 }), atoms[0])
+  })
+)
+
+it("the copy of a payload shares only instances of classes with it", () => {
+  const make = () => {
+    const row = { at: new Date(1), bytes: Uint8Array.of(1), parents: [] as Array<unknown> }
+    row.parents.push(row)
+    return { row, byId: new Map([[1, row]]), chosen: new Set([row]) }
+  }
+  const form = make()
+  const copy = copyOf(new Proxy(form, {}))
+  form.row.at.setTime(2)
+  form.row.bytes.fill(2)
+  form.row.parents.pop()
+  assert.deepStrictEqual(copy, make())
+  const error = new Negative()
+  assert.strictEqual(copyOf({ error }).error, error)
+})
 
 it.live("a call that a listener makes comes after the call of which it has heard", () =>
   Effect.gen(function* () {
