@@ -406,7 +406,7 @@ it("has the types of the declarations, and tells of a wrong address", () => {
   const client = Atoms.make(api, "weft://host")
   const count = client.query("likes", { times: 1 })
   expectTypeOf(count).toEqualTypeOf<Atom.Atom<AsyncResult.AsyncResult<number, Negative | StoreError>>>()
-  expectTypeOf<Parameters<typeof client.query>[0]>().toEqualTypeOf<"likes" | "me">()
+  expectTypeOf<Parameters<typeof client.query>[0]>().toEqualTypeOf<"keys" | "likes" | "me">()
   expectTypeOf<Parameters<typeof client.pages>[0]>().toEqualTypeOf<"feed">()
   expectTypeOf<Parameters<typeof client.mutation>[0]>().toEqualTypeOf<"like" | "post">()
   const registry = AtomRegistry.make()
