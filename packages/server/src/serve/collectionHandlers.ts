@@ -69,6 +69,7 @@ class MemberCall implements ServerCall {
   readonly #request: Request
   taken: string | undefined
   key: IdempotencyKey | undefined
+  fit: Effect.Effect<void, StoreError> | undefined
   pipelined: PipelinedCall | undefined
   mutation: Mutation | undefined
 
@@ -225,6 +226,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     return guard.stream(label, target, (payload, request, permit) => {
       const { headers } = request
       const call = new MemberCall(member, others, undefined, permitPart, request)
+      const refusal = refusalOf(member.name, payload)
+      if (refusal !== undefined) return Stream.fromEffect(Effect.catch(permitPart(Effect.fail(refusal)), fail))
       const parts = streamReportingDefects(
         label,
         Stream.suspend(() => operation.run(payload, call))
@@ -249,7 +252,8 @@ const handlerOf = (guard: Guards, others: Others, label: string, member: Member,
     if (refusal === undefined) call.key = operation.keyOf?.(payload)
     const body = conform(refusal === undefined ? operation.run(payload, call) : Effect.fail(refusal))
     const signature = headers[signatureHeader]
-    const run = signature === undefined ? body : Effect.andThen(requireFit(member, signature), body)
+    if (signature !== undefined) call.fit = requireFit(member, signature)
+    const run = call.fit === undefined ? body : Effect.andThen(call.fit, body)
     // A refusal names the member, so it needs the right even if the operation would check that itself.
     const work = refusal === undefined && (runs === "unguarded" || right === "own") ? run : permit(run)
     const transact = (checked: typeof work) => around(checked, call)
