@@ -23,11 +23,12 @@ const append = (letter: string) =>
   Effect.flatMap(stored, (log) => Effect.as(texts.set("log", log + letter), log.length))
 
 /** Each function appends its letter after `first`, and returns the position. */
-const appending = <R>(name: string, first: Effect.Effect<unknown, any, R>) =>
+const appending = <R>(name: string, first: Effect.Effect<unknown, any, R>, timeout?: number) =>
   ServerFunction.make(name, {
     payload: { letter: Schema.String },
     success: Schema.Int,
     error: Refused,
+    timeout,
     run: ({ letter }) => Effect.andThen(first, append(letter))
   })
 
@@ -36,6 +37,8 @@ const functions = {
   other: appending("other", Effect.void),
   refused: appending("refused", Effect.fail(new Refused())),
   faulty: appending("faulty", Effect.fail(unavailable("A bug", { code: "ServerFault" }))),
+  interrupted: appending("interrupted", Effect.interrupt),
+  hung: appending("hung", Effect.never, 10),
   whenOpen: appending("whenOpen", Effect.flatMap(texts.has("open"), Tx.check))
 }
 let runs = 0
@@ -116,6 +119,14 @@ test("edits of several functions outlast the timeout offline, and take effect in
   yield* failOver
   expect(yield* outcomes).toEqual(upTo(4))
   expect(shown).toEqual(["0", "01", "012", "0123"])
+})
+
+test("a function that interrupts itself, or hangs until its timeout, blocks no later edit", function* () {
+  const { edit, shown } = yield* start()
+  const [interrupted, hung, later] = [edit("interrupted", "x"), edit("hung", "y"), edit("one", "a")]
+  expect(yield* Effect.catchDefect(Fiber.join(interrupted), Effect.succeed)).toMatchObject({ _tag: "ServerDefect" })
+  expect(yield* Effect.forEach([hung, later], Fiber.join)).toEqual(["TransactionTimeout", 0])
+  expect(shown.at(-1)).toBe("a")
 })
 
 test("edits whose responses are lost show once, and the next server has their outcomes", function* () {

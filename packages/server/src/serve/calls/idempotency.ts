@@ -28,7 +28,7 @@ import type { IdempotencyKey, Requeuing } from "../../collections/Kind.ts"
 import { type CallId, late, maxAgeMillis, maxLeadMillis, clockSkew } from "../../protocol/callId.ts"
 import { mutationExpiryMillis } from "../../protocol/mutations.ts"
 import { OutOfTurn } from "../../protocol/protocolError.ts"
-import { reportingDefects } from "../errors/defects.ts"
+import { ownInterruptionAsDefect, reportingDefects } from "../errors/defects.ts"
 import { keepMutationMillis, type Mutation } from "./Mutation.ts"
 import { finalErrorOf, hasGivenUp, type Outcome, outcomeCodec } from "./outcomes.ts"
 import type { PipelinedCall } from "./PipelinedCall.ts"
@@ -236,7 +236,8 @@ const inStore = <A>(given: Options, isOfMutations: boolean) => {
   const options = { label, store }
   return (fiber: Fiber.Fiber<unknown, unknown>, run: Run<A>, call: Call): Run<A> => {
     const first = Tx.transactWith(byId(fiber, call, byKey(fiber, call, outcomeOf(run, store, fiber, call))), options)
-    const settled = Effect.catchCause(reportingDefects(label, first), (cause) => {
+    const ended = isOfMutations ? ownInterruptionAsDefect(first) : first
+    const settled = Effect.catchCause(reportingDefects(label, ended), (cause) => {
       const found = finalErrorOf(cause)
       if (Option.isNone(found)) return Effect.failCause(cause)
       const failure = Effect.succeed(Exit.fail(found.value))

@@ -67,6 +67,13 @@ export const withoutDefects = <A, R>(
 export const reportingDefects = <A, E, R>(name: string, call: Effect.Effect<A, E, R>) =>
   Effect.catchDefect(call, (defect) => failedAsDefect(name, defect))
 
+/**
+ * A function may interrupt itself, for example by joining an interrupted fiber. A page would take that for a shutdown, and
+ * retry the mutation for ever. If the server interrupts the call, its fiber skips this handler.
+ */
+export const ownInterruptionAsDefect = <A, E, R>(call: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.catchCauseIf(call, Cause.hasInterruptsOnly, () => Effect.die(new Error("it has interrupted itself")))
+
 const catchingDefects =
   <F>(fail: (name: string, defect: unknown) => Effect.Effect<never, F>) =>
   <A, E, R>(name: string, feed: Stream.Stream<A, E, R>): Stream.Stream<A, E | F | StoreError, R> =>
