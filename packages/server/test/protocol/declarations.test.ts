@@ -128,7 +128,7 @@ it("a mutation that does not fit, or whose function is gone, blocks no later one
 it("a read of a collection loses no field of what it looks for", () =>
   run(
     Effect.gen(function* () {
-      const holding = (fields: Fields, key: Schema.Codec<any, any>) => ({
+      const holding = (fields: Fields, key: Schema.Codec<any, readonly [number] | readonly [number, string]>) => ({
         list: DList.make("list", { value: Schema.Struct(fields) }),
         map: DMap.make("map", { key, value: Int })
       })
