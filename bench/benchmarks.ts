@@ -114,6 +114,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "CPU time, memory and file size of a large load, beside SQLite",
     load: () => workloadsOf(import("./applications/bulk.ts"))
   },
+  move: {
+    title: "a move from a file to PostgreSQL beside 500 commits a second, against a backup and a restore",
+    needs: [postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/move.ts"))
+  },
   "orders-simulated": {
     title: "orders in simulated time, with 1 to 16 processes",
     load: async () => (await import("./applications/simulated.ts")).orderWorkloads

@@ -1,5 +1,5 @@
 /** `weft backup` and `weft restore` as processes, on real servers. */
-import { type ChildProcess, execFile, spawn, spawnSync } from "node:child_process"
+import { execFile, spawn, spawnSync } from "node:child_process"
 import { once } from "node:events"
 import * as fs from "node:fs"
 import { join } from "node:path"
@@ -12,9 +12,8 @@ import * as RemoteStore from "@weft/server/RemoteStore"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { onRedis } from "../packages/backends/test/services/onRedis.ts"
 import { checkSample } from "../packages/server/test/sampleChecks.ts"
-import { freePort } from "../packages/server/test/support/freePort.ts"
 import { run } from "../packages/server/test/support/served.ts"
-import { directory, weftServe } from "../packages/server/test/support/serveProcess.ts"
+import { directory, kill, threeServers } from "../packages/server/test/support/serveProcess.ts"
 import { accountCount, accounts } from "./backupWriter.ts"
 
 const script = (path: string) => ["--no-warnings", join(import.meta.dirname, path)]
@@ -27,26 +26,11 @@ const weft = (...args: ReadonlyArray<string>) =>
     return JSON.parse(stdout) as { readonly records: number; readonly checksum: string }
   })
 
-const kill = (child: ChildProcess) =>
-  Effect.promise(async () => void (child.kill("SIGKILL") && (await once(child, "exit"))))
-
 const started = (args: ReadonlyArray<string>) =>
   Effect.acquireRelease(
     Effect.sync(() => spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] })),
     kill
   )
-
-const threeServers = Effect.gen(function* () {
-  const logs = yield* directory
-  const ids = ["a", "b", "c"]
-  const members = yield* Effect.forEach(ids, (id) => Effect.map(freePort, (port) => `${id}=127.0.0.1:${port}`))
-  const serve = (id: string) =>
-    Effect.tap(weftServe(`raft://:secret@${members.join(",")}?id=${id}&path=${join(logs, id)}.raft`), (server) =>
-      Effect.addFinalizer(() => kill(server.process))
-    )
-  const servers = yield* Effect.forEach(ids, serve, { concurrency: "unbounded" })
-  return `weft://${servers.map(({ port }) => `127.0.0.1:${port}`).join(",")}`
-})
 
 const on = <A, E>(store: string, self: Effect.Effect<A, E, Store | Backend>) => {
   const backend = store.startsWith("weft:") ? RemoteStore.layer({ url: store }) : Backends.layer(store)

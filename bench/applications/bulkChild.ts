@@ -1,8 +1,7 @@
 /** The process of `bulk.ts` that loads or scans. It imports only its own system, because its peak memory is measured. */
 import { strict as assert } from "node:assert"
-import { readFileSync } from "node:fs"
 import { answer, childSettings } from "../support/children.ts"
-import { now, ownCpuMicros } from "../support/counts.ts"
+import { now, ownCpuMicros, peakMegabytes } from "../support/counts.ts"
 import type { Address } from "../support/systems.ts"
 
 export interface Settings extends Address {
@@ -89,8 +88,7 @@ const costOf = async (work: (users: Users) => Promise<void>) => {
   return {
     cpuSeconds: (ownCpuMicros() - cpuBefore) / 1e6,
     wallSeconds: (now() - start) / 1000,
-    // Not `maxRSS`, which begins at the size of the parent.
-    peakMegabytes: Number(/VmHWM:\s+(\d+)/.exec(readFileSync("/proc/self/status", "utf8"))![1]) / 1024
+    peakMegabytes: peakMegabytes()
   }
 }
 

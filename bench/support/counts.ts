@@ -51,3 +51,7 @@ export const cpuMicrosOf = (pid: number): number =>
     .map(statOf)
     .filter(([, parent]) => parent === pid)
     .reduce((micros, stat) => micros + microsIn(stat), microsIn(statOf(pid)))
+
+/** The most memory that this process has had. Not `maxRSS`, which begins at the size of the parent. */
+export const peakMegabytes = (): number =>
+  Number(/VmHWM:\s+(\d+)/.exec(readFileSync("/proc/self/status", "utf8"))![1]) / 1024

@@ -3,11 +3,14 @@
  * application does not depend on any particular store.
  */
 import * as Config from "effect/Config"
+import * as ConfigProvider from "effect/ConfigProvider"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
+import { Places } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Named, Registry } from "./BackendRegistry.ts"
 import { CephSettings } from "./internal/ceph/settings.ts"
@@ -15,6 +18,8 @@ import { FileSettings } from "./internal/file/settings.ts"
 import { PostgresSettings } from "./internal/postgres/settings.ts"
 import { RaftSettings } from "./internal/raft/settings.ts"
 import { RedisSettings } from "./internal/redis/settings.ts"
+import { MayCreate } from "./internal/shared/creation.ts"
+import { addressOfPlace } from "./internal/shared/places.ts"
 
 /**
  * Settings of the built-in stores: `{ _tag: "memory" }`, `{ _tag: "file", path }`, `{ _tag: "redis", url }`,
@@ -44,9 +49,22 @@ const fromEnvironment = Effect.gen(function* () {
   return "memory"
 })
 
+/** Unless the application has its own `Move.Places`, a store that moves is looked for among the configured addresses. */
+const places = Effect.gen(function* () {
+  const [registry, provider] = [yield* Registry, yield* ConfigProvider.ConfigProvider]
+  const open = Effect.fnUntraced(function* (name: string) {
+    const address = yield* Effect.provideService(addressOfPlace(name), ConfigProvider.ConfigProvider, provider)
+    if (address === undefined)
+      return yield* invalidInput("Its address is neither in WEFT_NEXT_STORE nor in the file WEFT_NEXT_STORE_FILE")
+    return Layer.provide(registry.layer(address), Layer.succeed(MayCreate, false))
+  })
+  return (yield* Places) ?? ((name: string) => Layer.unwrap(open(name)))
+})
+
 /**
  * Opens a store by its settings, or by a string as in `WEFT_STORE`. Stores that you added to the registry work, too.
- * Each call makes a separate store, so keep the Layer in a constant to share it.
+ * Each call makes a separate store, so keep the Layer in a constant to share it. After `weft move`, the process goes
+ * on at the new place if `WEFT_NEXT_STORE` has its address.
  *
  * - Errors: `InvalidInput` for a bad address or setting. `Unavailable` if the store's module can't be loaded. Also
  *   those of that store's `layer`.
@@ -66,7 +84,7 @@ const fromEnvironment = Effect.gen(function* () {
  * ```
  */
 export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backend, StoreError> =>
-  Layer.unwrap(Effect.map(Registry, (registry) => registry.layer(store)))
+  Layer.unwrap(Effect.map(Registry, (registry) => Layer.merge(registry.layer(store), Layer.effect(Places, places))))
 
 /**
  * Opens the store that the configuration names, by default in `WEFT_STORE`.

@@ -32,6 +32,7 @@ import { metricsWithoutKeys } from "./monitoring/withoutKeys.ts"
 import type { ConnectionLimits } from "./serve/net/connectionLimits.ts"
 import { limitedHttpServer } from "./serve/net/httpLimits.ts"
 import { checkPort, portProblem } from "./serve/net/listen.ts"
+import { layerForwarding } from "./serve/store/layerForwarding.ts"
 import { defaultHttpPort } from "./protocol/address.ts"
 import { RecentSpans } from "./monitoring/recentSpans.ts"
 
@@ -63,7 +64,7 @@ export const layer = (
     Effect.map(Effect.andThen(checkPort(port), limitedHttpServer(limits)), ({ context, server }) =>
       HttpRouter.serve(Layer.merge(routes, more), { disableLogger: true, disableListenLog: true }).pipe(
         Layer.provideMerge(NodeHttpServer.layer(() => server, { host, port, gracefulShutdownTimeout: "1 second" })),
-        Layer.provide(Layer.succeedContext(context)),
+        Layer.provide([Layer.succeedContext(context), layerForwarding()]),
         // These requests are no part of the application's work.
         Layer.provide(Layer.succeed(HttpMiddleware.TracerDisabledWhen, () => true)),
         Layer.catchTag("ServeError", ({ cause }) =>

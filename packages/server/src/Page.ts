@@ -21,7 +21,7 @@ import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { Backend } from "@weft/domain/Backend"
-import { Description } from "@weft/domain/internal"
+import { Description, forwarding } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { handlersFor, makeShared } from "./admin/handlers.ts"
@@ -73,9 +73,12 @@ const serversOf = Effect.fnUntraced(function* (
   { audit, collections = [], file, readOnly = false }: Options,
   hasLogin: boolean
 ) {
-  const backend = yield* Backend
+  const backend = yield* forwarding(yield* Backend)
   const own = yield* storeOn(backend)
-  const shared = yield* Effect.provideService(makeShared(file), Store, own)
+  const shared = yield* makeShared(file).pipe(
+    Effect.provideService(Store, own),
+    Effect.provideService(Backend, backend)
+  )
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, own) : undefined
   const given = [...collections].flatMap((handle) => {
     const description = Description.of(handle)

@@ -34,6 +34,7 @@ import type { MemoryLimits } from "./serve/limits/Memory.ts"
 import { withLimits } from "./serve/limits/withLimits.ts"
 import { type WorkLimits, Workload } from "./serve/limits/Workload.ts"
 import { LostStore } from "./serve/storeRefusal.ts"
+import { layerForwarding } from "./serve/store/layerForwarding.ts"
 import { watchStore } from "./serve/store/storeWatch.ts"
 import { checkFailover } from "./protocol/pings.ts"
 import { audited, openAudit, withAuditLog } from "./auth/withAuditLog.ts"
@@ -91,7 +92,8 @@ export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketSer
     Layer.provide(layerRawHandlers),
     Layer.provide(RpcServer.layerProtocolSocketServer),
     Layer.provide(layerSerialization),
-    Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept({ ...options, rawStore: true })))
+    Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept({ ...options, rawStore: true }))),
+    Layer.provide(layerForwarding())
   )
 
 /** Options of a server that offers collections. */
@@ -145,7 +147,7 @@ export const layerWith = <const C extends Readonly<Record<string, unknown>>, R =
     Effect.flatMap(Effect.flatMap(Backend, openStore), (store) =>
       Effect.provideService(serveRecord<C>(collections, options), Store, store)
     )
-  )
+  ).pipe(Layer.provide(layerForwarding()))
 
 /** Options of a server within an HTTP server of your own, which has the port and the certificates. */
 export interface MountOptions<R = never> extends Omit<OptionsWithCollections<R>, "admin" | "host" | "port" | "tls"> {

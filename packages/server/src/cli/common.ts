@@ -123,28 +123,39 @@ export const Server = Context.Reference<RemoteStore.Options | undefined>("@weft/
   defaultValue: () => undefined
 })
 
-/** Runs a command on the store that its options name. */
-export const onStore = Effect.fnUntraced(function* <A, E, R>(
-  { create = false, store, ...credentials }: Target,
-  self: Effect.Effect<A, E, R>
-) {
+const isServer = (store: string): boolean => /^wefts?:/i.test(store)
+
+/** Refuses certificates that none of these stores would use. */
+export const refuseUnusedTls = (stores: ReadonlyArray<string>, { tlsCa, tlsCert, tlsKey }: Credentials) =>
+  stores.some(isServer) || [tlsCa, tlsCert, tlsKey].every(Option.isNone)
+    ? Effect.void
+    : refuse(
+        "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their address."
+      )
+
+/** Returns the Layer that opens the store of a command. */
+export const backendOf = Effect.fnUntraced(function* ({ create = false, store, ...credentials }: Target) {
   const path = fileOf(store)?.path
   const fs = yield* FileSystem.FileSystem
   if (path !== undefined && !create && !(yield* Effect.orElseSucceed(fs.exists(path), () => true)))
     return yield* refuse(`There is no file ${path}. Nothing was created. \`weft set --create\` makes a new store.`)
-  const isServer = /^wefts?:/i.test(store)
-  const connection = connectionTo(store, credentials)
-  if (!isServer && connection.tls !== undefined)
-    return yield* refuse(
-      "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their address."
-    )
-  const backend = isServer
-    ? RemoteStore.layer({ ...connection, timeout })
+  return isServer(store)
+    ? RemoteStore.layer({ ...connectionTo(store, credentials), timeout })
     : Layer.provide(Backends.layer(store), [Layer.succeed(MayCreate, create), Layer.succeed(LogsSettings, false)])
+})
+
+/** Runs a command on the store that its options name. */
+export const onStore = Effect.fnUntraced(function* <A, E, R>(target: Target, self: Effect.Effect<A, E, R>) {
+  const { store } = target
+  const backend = yield* backendOf(target)
+  yield* refuseUnusedTls([store], target)
   const waiting = yield* Effect.forkChild(announceWait(store))
   // A command that only reads must not write a report.
   const opened = Layer.tap(Store.layer(backend, { reportMillis: 0 }), () => Fiber.interrupt(waiting))
-  return yield* Effect.provide(isServer ? Effect.provideService(self, Server, connection) : self, opened)
+  return yield* Effect.provide(
+    isServer(store) ? Effect.provideService(self, Server, connectionTo(store, target)) : self,
+    opened
+  )
 })
 
 /** The message of a store's error for somebody who can't call `Store.outcome`. */

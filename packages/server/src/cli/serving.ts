@@ -22,6 +22,7 @@ import { checkSafety, tokenProblem } from "../auth/safety.ts"
 import * as Monitoring from "../Monitoring.ts"
 import * as Page from "../Page.ts"
 import { readCredentials } from "../serve/net/credentialFiles.ts"
+import { layerForwarding } from "../serve/store/layerForwarding.ts"
 import * as StoreServer from "../StoreServer.ts"
 import { announceWait, fileOf, refuse } from "./common.ts"
 import type { ServeOptions } from "./serveOptions.ts"
@@ -113,6 +114,7 @@ export const run = Effect.fnUntraced(function* (given: ServeOptions) {
   })
   const telemetry = Layer.provideMerge(given.traces ? Monitoring.layerTraces : Layer.empty, collector)
   const servers = Layer.merge(server, monitoring).pipe(
+    Layer.provideMerge(layerForwarding()),
     Layer.provideMerge(Backends.layer(store)),
     Layer.provide([telemetry, Layer.succeed(OfferedNames, offered)])
   )

@@ -16,6 +16,7 @@ import { list } from "./list.ts"
 import { lock } from "./lock.ts"
 import { find, indexes, remove, set, watch } from "./map.ts"
 import { member, snapshot } from "./member.ts"
+import { move } from "./move.ts"
 import { escapingConsole } from "./output.ts"
 import { postgresSql } from "./postgresSql.ts"
 import { queue } from "./queue.ts"
@@ -57,7 +58,7 @@ export const weft = Command.make("weft").pipe(
       ]
     },
     { group: "Locks", commands: [lock] },
-    { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }
+    { group: "Copies", commands: [exported, imported, backup, restore, move, check, compact] }
   ]),
   Command.provideEffect(Console.Console, escapingConsole)
 )

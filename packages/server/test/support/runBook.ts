@@ -29,6 +29,18 @@ const patternOf = (line: string): RegExp => {
   return new RegExp(`^ *${escaped.replace(/ +…$/, "…").replace(/ +/g, " +").replaceAll("…", ".*")} *$`, "m")
 }
 
+/** Runs the commands of a text. `on` returns the machine of a name. */
+export const followSteps = Effect.fnUntraced(function* (text: string, on: (name: string) => Effect.Effect<Machine>) {
+  const steps = stepsOf(text)
+  assert.isNotEmpty(steps, "the section is missing, or has no commands")
+  for (const { command, expected, name } of steps) {
+    const isRight = (output: string) => expected.every((line) => patternOf(line).test(output))
+    const { run, runUntil } = yield* on(name)
+    const { exitCode, output } = yield* onlyLooks.test(command) ? runUntil(command, isRight) : run(command)
+    assert.isTrue(exitCode === 0 && isRight(output), `${name}$ ${command}\n${output}`)
+  }
+})
+
 /**
  * The machines of the page. Its addresses `10.0.x.y` become those of a random network on loopback, which Linux has without
  * any setup. So its ports stay as they are written, and no other test has them.
@@ -43,15 +55,7 @@ export const site = Effect.gen(function* () {
     if (!machines.has(name)) machines.set(name, yield* Scope.provide(machine(name), scope))
     return machines.get(name)!
   })
-  const follow = Effect.fnUntraced(function* (heading: string) {
-    const steps = stepsOf(local(page.split(/^## /m).find((section) => section.startsWith(`${heading}\n`)) ?? ""))
-    assert.isNotEmpty(steps, `the page has no commands under "${heading}"`)
-    for (const { command, expected, name } of steps) {
-      const isRight = (output: string) => expected.every((line) => patternOf(line).test(output))
-      const { run, runUntil } = yield* on(name)
-      const { exitCode, output } = yield* onlyLooks.test(command) ? runUntil(command, isRight) : run(command)
-      assert.isTrue(exitCode === 0 && isRight(output), `${name}$ ${command}\n${output}`)
-    }
-  })
+  const follow = (heading: string) =>
+    followSteps(local(page.split(/^## /m).find((section) => section.startsWith(`${heading}\n`)) ?? ""), on)
   return { follow, local, on }
 })

@@ -15,8 +15,12 @@ import { until } from "@weft/domain/testing/until"
 import { weft } from "../../src/cli/weft.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 
-/** Runs `weft serve memory` until the scope ends. It has metrics of its own. */
-export const serveHere = Effect.fnUntraced(function* (environment: Record<string, string>, ...args: Array<string>) {
+/** Runs `weft serve` until the scope ends. It has metrics of its own. */
+export const serveStoreHere = Effect.fnUntraced(function* (
+  store: string,
+  environment: Record<string, string>,
+  ...args: Array<string>
+) {
   const started = yield* Deferred.make<{ readonly url: string; readonly httpUrl: string }>()
   const logs: Array<string> = []
   const console: Console.Console = {
@@ -24,7 +28,7 @@ export const serveHere = Effect.fnUntraced(function* (environment: Record<string
     log: (line: string) => void Deferred.doneUnsafe(started, Effect.succeed(JSON.parse(line))),
     error: (line: string) => void logs.push(line)
   }
-  const all = ["serve", "memory", "--json", "--port", "0", "--http-port", "0", ...args]
+  const all = ["serve", store, "--json", "--port", "0", "--http-port", "0", ...args]
   const server = yield* Command.runWith(weft, { version: "test" })(all).pipe(
     Effect.provideService(Console.Console, console),
     Effect.provideService(References.MinimumLogLevel, "Info"),
@@ -43,6 +47,9 @@ export const serveHere = Effect.fnUntraced(function* (environment: Record<string
     })
   return { ...urls, logs, get, afterChange }
 })
+
+export const serveHere = (environment: Record<string, string>, ...args: Array<string>) =>
+  serveStoreHere("memory", environment, ...args)
 
 /**
  * Starts a client that adds to the counter `name` without a pause. `goesOn` waits for further commits, and dies if one

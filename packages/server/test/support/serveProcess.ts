@@ -1,5 +1,6 @@
 /** `weft serve` as a process, and a directory for its store. */
 import { type ChildProcess, spawn } from "node:child_process"
+import { once } from "node:events"
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
@@ -32,3 +33,19 @@ export const directory = Effect.acquireRelease(
   Effect.sync(() => fs.mkdtempSync(path.join(os.tmpdir(), "weft-serve-"))),
   (directory) => Effect.sync(() => fs.rmSync(directory, { recursive: true, force: true }))
 )
+
+export const kill = (child: ChildProcess) =>
+  Effect.promise(async () => void (child.kill("SIGKILL") && (await once(child, "exit"))))
+
+/** Runs three Raft servers until the end of the scope, and returns their address. */
+export const threeServers = Effect.gen(function* () {
+  const logs = yield* directory
+  const ids = ["a", "b", "c"]
+  const members = yield* Effect.forEach(ids, (id) => Effect.map(freePort, (port) => `${id}=127.0.0.1:${port}`))
+  const serve = (id: string) =>
+    Effect.tap(weftServe(`raft://:secret@${members.join(",")}?id=${id}&path=${path.join(logs, id)}.raft`), (server) =>
+      Effect.addFinalizer(() => kill(server.process))
+    )
+  const servers = yield* Effect.forEach(ids, serve, { concurrency: "unbounded" })
+  return `weft://${servers.map(({ port }) => `127.0.0.1:${port}`).join(",")}`
+})

@@ -3,6 +3,7 @@ import type { Inbox } from "@weft/domain/Backend"
 import * as InboxCells from "@weft/domain/core/InboxCells"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import { sqlFence } from "@weft/domain/core/MoveCells"
 import { headerBytes } from "@weft/domain/core/values/ValueCodec"
 import { bytesOf, maxKeyBytes } from "./columns.ts"
 import { lockKeySql, wakeRelaySql } from "./inboxLocks.ts"
@@ -12,6 +13,9 @@ import { inboxNameSql, tagOf } from "./tags.ts"
 
 /** The SQLSTATE of a call whose namespace has no store. */
 const noSuchStore = "WF020"
+
+/** The SQLSTATE of a call whose store moves to another place, or has moved. */
+const storeHasMoved = "WF021"
 
 /** The name of a queue is a part of each key. */
 const maxQueueBytes = 1000
@@ -46,6 +50,9 @@ const lockPrefixOf = (schema: string): number => 0x7000 + Number.parseInt(tagOf(
 
 /** A setting that is on while a transaction has that lock. A rollback to a savepoint undoes both. */
 const hasLockSetting = (schema: string): string => `'weft.adds_${tagOf(schema)}'`
+
+export const hasFenceSql = (schema: string, store: string): string =>
+  `exists (select from ${schema}.cells c where c.store = ${store} and c.key = ${literal(sqlFence)})`
 
 export const inboxSequenceSql = (schema: string): string => `
 -- Orders the jobs that SQL adds, even if the clock is set back. It may start anew with each epoch, as after logical replication.
@@ -93,6 +100,7 @@ declare
   relay_key int := ${lockKeySql("relay_name")};
   place text;
   store_id int;
+  may_have_moved boolean;
 begin
   if (octet_length(queue) between 1 and ${maxQueueBytes} and jsonb_typeof(given) = 'object') is not true then
     raise 'A job of Weft needs the name of a queue, of at most ${maxQueueBytes} bytes, and an object as options. No job was added'
@@ -108,11 +116,16 @@ begin
     perform pg_advisory_xact_lock_shared((${lockPrefixOf(schema)}::bigint << ${numberBits}) + nextval('${schema}.inbox_order')),
       set_config(${hasLockSetting(schema)}, 'on', true);
   end if;
-  select s.id, encode(int8send(s.epoch_start) || int8send(nextval('${schema}.inbox_order')), 'hex') || unique_id
-  into store_id, place from ${schema}.stores s where s.name = namespace;
+  select s.id, encode(int8send(s.epoch_start) || int8send(nextval('${schema}.inbox_order')), 'hex') || unique_id, s.has_fence
+  into store_id, place, may_have_moved from ${schema}.stores s where s.name = namespace;
   if not found then
     raise 'Weft has no store with the namespace "%". No job was added. Check the name, or start a worker first, which creates the store', namespace
       using errcode = '${noSuchStore}';
+  elsif may_have_moved then
+    if ${hasFenceSql(schema, "store_id")} then
+      raise 'The store of Weft with the namespace "%" is being moved, or has moved. No job was added. Add it at the new place, or undo the move by "weft move --cancel"', namespace
+        using errcode = '${storeHasMoved}';
+    end if;
   end if;
   insert into ${schema}.cells values
     (store_id, ${literal(InboxCells.all.start)} || queue_part || ${literal(encodePart("waiting"))} || ${partOf("place")},

@@ -9,6 +9,7 @@ import { lostValueSql } from "./largeValues.ts"
 import { dropSql, openSql, witnessOf } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
 import { commitWithSql } from "./withSql/commitWithSql.ts"
+import { fenceSql } from "./withSql/fenceSql.ts"
 import { durableVersion } from "./receiptsSql.ts"
 
 /** The number of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded. */
@@ -95,6 +96,7 @@ create table ${schema}.stores (
   log_start bigint not null,                   -- the log has every commit after this version
   version_watermark bigint not null default 0, -- the lowest base of a request whose client is unknown
   has_clients boolean not null default false,
+  has_fence boolean not null default false,    -- add_job must look whether the store has moved
   timeline text,                               -- where the store was when it got its mark
   restarts_until timestamptz                   -- each epoch that a restart begins moves this on by a week
 );
@@ -154,7 +156,7 @@ ${alterColumns(`${schema}.clients`, ["sequences", "outcomes"], "storage external
 ${headsSql(schema)}`
 
 const functionsSql = (schema: string): string =>
-  [openSql, dropSql, lostValueSql, readSql, commitSql, changesSql, commitWithSql, inboxSql]
+  [openSql, dropSql, lostValueSql, readSql, commitSql, changesSql, commitWithSql, inboxSql, fenceSql]
     .map((each) => each(schema))
     .join("")
 

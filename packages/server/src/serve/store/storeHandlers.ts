@@ -26,6 +26,7 @@ import { answerWhenRead, partsWhenRead } from "../limits/backpressure.ts"
 import { ChunkPace } from "../limits/ChunkPace.ts"
 import { streamWithoutDefects, withoutDefects } from "../errors/defects.ts"
 import * as HeldResponses from "./HeldResponses.ts"
+import { layerForwarding } from "./layerForwarding.ts"
 import { changesWithRareProgress } from "./rareProgress.ts"
 import { recentKeysOf } from "../../auth/ServedStore.ts"
 import { withJoinedCommits } from "./withJoinedCommits.ts"
@@ -59,7 +60,7 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
         Effect.withFiber((fiber) =>
           Effect.mapBoth(agree({ oldest: oldest ?? newest, newest }), {
             onFailure: storeError,
-            onSuccess: (protocol) => ({ ...ownStore(fiber).capabilities, protocol, nowMillis: timeOf(shared, fiber) })
+            onSuccess: (protocol) => ({ ...capabilitiesOf(shared, fiber), protocol, nowMillis: timeOf(shared, fiber) })
           })
         ),
       "Store.read": ({ request, cache }, call) =>
@@ -118,7 +119,13 @@ export const layerStoreHandlers: Handlers = StoreRpcs.toLayer(
 export const layerHandlers: Handlers = Layer.provide(
   Layer.fresh(layerStoreHandlers),
   Layer.effect(ConnectionStore, Effect.flatMap(Backend, withJoinedCommits))
-)
+).pipe(Layer.provide(layerForwarding()))
+
+/** The wrappers of a connection have copied the capabilities, and the store may have moved since. */
+const capabilitiesOf = (shared: Store, fiber: AnyFiber): Store["capabilities"] => {
+  const { durability, hasInbox, limits, name, warning } = shared.capabilities
+  return { ...ownStore(fiber).capabilities, durability, hasInbox, limits, name, warning }
+}
 
 const encodedChanges = (store: Effect.Effect<Store, StoreError>, request: ChangesRequest) => {
   const changes = Stream.unwrap(Effect.map(store, (own) => changesWithRareProgress(own, request)))

@@ -11,6 +11,7 @@ import { migrationAdvice, toStoreError } from "../postgresError.ts"
 import type { PostgresStore } from "../PostgresStore.ts"
 import type { Server } from "../Server.ts"
 import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
+import { makeFence } from "./fenceSql.ts"
 import type { InTime } from "./inTime.ts"
 import { sqlIdSql } from "./sqlIds.ts"
 import { refuseWrite } from "./bareTransaction.ts"
@@ -49,6 +50,7 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     return sequence === null ? undefined : { client, sequence: Number(sequence) }
   })
   return {
+    ...makeFence(options),
     refuseWrite,
     inTime,
     commitOn: (...args) => store.whileOpen(commitOn(...args)),

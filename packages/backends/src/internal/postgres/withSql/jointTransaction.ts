@@ -20,7 +20,7 @@ import type { SqlError } from "effect/sql/SqlError"
 import { withOwnAfterCommit } from "./afterCommit.ts"
 import { nestingKeyOf } from "./effectKeys.ts"
 import { type DriverConnection, JointConnection } from "./JointConnection.ts"
-import { refuse, storeForOutermost } from "./outermost.ts"
+import { checkOutermost, refuse, storeOfAttempt } from "./outermost.ts"
 import type { StoreInDatabase } from "./StoreInDatabase.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
@@ -33,24 +33,22 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     if (client.driver !== "pg") return refuse(`needs a SqlClient of @effect/sql-pg, not of "${client.driver}"`)
     if (attemptOf(fiber) !== undefined && JointConnection.is(open?.[0])) return Tx.transactWith(body, options)
     const outside = Context.omit(client.transactionService)
-    const run = Effect.flatMap(
-      Effect.zip(storeForOutermost(fiber, options), nestingKeyOf(client)),
-      ([store, nesting]) => {
-        const withOwnNesting = (context: Context.Context<never>) =>
-          Context.add(context, nesting, Semaphore.makeUnsafe(1))
-        const external = {
-          // Concurrent branches take turns by `Savepoints`. With one semaphore for all, each could wait for the other.
-          contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
-            withOwnAfterCommit(client, withOwnNesting(context), branch),
-          contextAfterCommit: outside,
-          isAfterCommit: (context: Context.Context<never>) =>
-            !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
-        }
-        // The engine would see a promise only after the commit.
-        const inside = Effect.updateContext(refusingOnlyWithin(withoutPromise("transaction", body)), withOwnNesting)
-        return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })
+    const run = Effect.flatMap(Effect.andThen(checkOutermost(fiber, options), nestingKeyOf(client)), (nesting) => {
+      const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
+      const external = {
+        // Concurrent branches take turns by `Savepoints`. With one semaphore for all, each could wait for the other.
+        contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
+          withOwnAfterCommit(client, withOwnNesting(context), branch),
+        contextAfterCommit: outside,
+        isAfterCommit: (context: Context.Context<never>) =>
+          !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
       }
-    )
+      // The engine would see a promise only after the commit.
+      const inside = Effect.updateContext(refusingOnlyWithin(withoutPromise("transaction", body)), withOwnNesting)
+      const attempt = (commit: ExternalCommit) =>
+        Effect.flatMap(storeOfAttempt(commit), (store) => runAttempt(inside, commit, client, store))
+      return transactExternally(attempt, key, { ...options, external })
+    })
     return open === undefined ? run : Effect.updateContext(run, (context: Context.Context<any>) => outside(context))
   })
 

@@ -1,5 +1,5 @@
 /** Checks that a transaction with the user's SQL can begin where it is called. */
-import { attemptOf } from "@weft/domain/internal"
+import { attemptOf, type ExternalCommit } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Store } from "@weft/domain/Store"
@@ -15,16 +15,27 @@ export const refuse = (
   advice = "Keep the store in the database of your tables, and connect to it directly."
 ): Effect.Effect<never, StoreError> => Effect.fail(invalidInput(`PostgresTx ${what}. The body did not run. ${advice}`))
 
-/** Returns the store, if it is in PostgreSQL and the fiber is in no other transaction. */
-export const storeForOutermost = (
+/** Returns the store, if it is in PostgreSQL. It may move between two attempts of a transaction. */
+export const storeOfAttempt = ({ attempt }: ExternalCommit): Effect.Effect<StoreInDatabase, StoreError> => {
+  const { backend } = attempt.engine
+  const store = storeInDatabase(backend)
+  if (store !== undefined) return Effect.succeed(store)
+  const what = `The store of PostgresTx has moved to "${backend.capabilities.name}", and your tables have stayed behind.`
+  return Effect.fail(
+    invalidInput(`${what} Nothing was written. Use Tx.transact, or move the store back to their database.`)
+  )
+}
+
+/** Fails unless the store is in PostgreSQL, and the fiber is in no other transaction. */
+export const checkOutermost = (
   fiber: Fiber.Fiber<unknown, unknown>,
   options: Tx.Options
-): Effect.Effect<StoreInDatabase, StoreError> => {
+): Effect.Effect<void, StoreError> => {
   const { backend } = Context.getUnsafe(fiber.context, options.store ?? Store).engine
   const store = storeInDatabase(backend)
   const advice = "Use it for the outermost transaction, and for parts of that with the same client or driver."
   if (store === undefined) return refuse(`needs a store of PostgresBackend, not "${backend.capabilities.name}"`)
   if (attemptOf(fiber) !== undefined) return refuse("can't run inside Tx.transact, or on a second connection", advice)
   if (isInBareTransaction(fiber.context)) return refuse("can't run inside sql.withTransaction", advice)
-  return Effect.succeed(store)
+  return Effect.void
 }

@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { isSqlError, type SqlError } from "effect/sql/SqlError"
 import { JointAttempt } from "../JointAttempt.ts"
-import { storeForOutermost } from "../outermost.ts"
+import { checkOutermost, storeOfAttempt } from "../outermost.ts"
 import type { StoreInDatabase } from "../StoreInDatabase.ts"
 import type { Driver, Query } from "./Driver.ts"
 import { queryError } from "./driverError.ts"
@@ -35,11 +35,10 @@ export const onDriver = <T>(driver: Driver<T>, body: (query: Query<T>) => AnyEff
         Effect.suspend(() => withoutPromise("transaction", body(open.query))),
         options
       )
-    return Effect.flatMap(storeForOutermost(fiber, options), (store) =>
-      transactExternally((commit) => runAttempt(driver, body, commit, store), options.store ?? Store, {
-        ...options,
-        external
-      })
+    const attempt = (commit: ExternalCommit) =>
+      Effect.flatMap(storeOfAttempt(commit), (store) => runAttempt(driver, body, commit, store))
+    return Effect.flatMap(checkOutermost(fiber, options), () =>
+      transactExternally(attempt, options.store ?? Store, { ...options, external })
     )
   })
 

@@ -1,0 +1,87 @@
+/**
+ * Keeps `add_job` from adding jobs to a store that moves away (`core/MoveCells.ts`).
+ *
+ * If `add_job` always looked for the fence in `cells`, serializable callers would conflict with each other's inserts. So it
+ * looks only if the column `stores.has_fence` is set. A transaction that was open before may not see that, so the mover waits
+ * for its end.
+ */
+import * as Effect from "effect/Effect"
+import type { ExternalTransactions } from "@weft/domain/Backend"
+import { hasFenceSql } from "../inboxSql.ts"
+import { requireReadCommitted, requireSync, takeLock } from "../openSql.ts"
+import { toStoreError } from "../postgresError.ts"
+import type { PostgresStore } from "../PostgresStore.ts"
+import type { Server } from "../Server.ts"
+
+export const fenceSql = (schema: string): string => `
+-- Tells add_job whether the store is being moved, and returns that.
+create or replace function ${schema}.note_fence(namespace text) returns boolean language plpgsql as $$
+declare
+  is_fenced boolean;
+begin
+  ${requireReadCommitted}
+  perform ${takeLock(schema)}, ${requireSync};
+  update ${schema}.stores s set has_fence = ${hasFenceSql(schema, "s.id")} where s.name = namespace
+  returning s.has_fence into is_fenced;
+  return is_fenced;
+end $$;
+
+-- Whether add_job was ever called in this schema, or the store remembers a client of PostgresTx.
+create or replace function ${schema}.shares_transactions(namespace text) returns boolean
+language sql security definer set search_path = pg_catalog, pg_temp as $$
+  select (select is_called from ${schema}.inbox_order) or exists (
+    select from ${schema}.stores s join ${schema}.clients c on c.store = s.id where s.name = namespace and c.name like '%.x'
+  )
+$$;
+revoke all on function ${schema}.shares_transactions from public;
+`
+
+/** Each open transaction holds a lock on its own id. Autovacuum has no user. Every role may read these columns. */
+const openSql = `select l.virtualxid as id, 'the process ' || l.pid as name from pg_locks l join pg_stat_activity a using (pid)
+where l.virtualxid = l.virtualtransaction and a.datname = current_database() and a.usesysid is not null and pid <> pg_backend_pid()`
+
+const preparedSql = `select transaction::text as id, 'the prepared transaction ' || gid as name
+from pg_prepared_xacts where database = current_database()`
+
+/** Time between two looks at the open transactions, in milliseconds. */
+const pollMillis = 50
+
+/** The log names the open transactions once in so many looks. */
+const pollsPerWarning = 200
+
+export const makeFence = (options: {
+  readonly store: PostgresStore
+  readonly server: Server
+  readonly label: string
+}): Pick<ExternalTransactions, "awaitOpen" | "isInUse"> => {
+  const { label, server, store } = options
+  const query = <Row>(sql: string, params?: ReadonlyArray<unknown>) =>
+    Effect.mapBoth(
+      Effect.suspend(() => server.query<Row>(sql, params)),
+      { onFailure: (failure) => toStoreError(label, failure), onSuccess: ({ rows }) => rows }
+    )
+  const ask = (name: string) =>
+    Effect.map(
+      query<{ answer: boolean | null }>(`select ${store.schema}.${name}($1) as answer`, [store.namespace]),
+      ([row]) => row!.answer === true
+    )
+  const outwait = Effect.fnUntraced(function* (sql: string) {
+    const list = query<{ id: string; name: string }>(sql)
+    let open = yield* list
+    const first = new Set(open.map(({ id }) => id))
+    for (let polls = 1; open.length > 0; polls++) {
+      if (polls % pollsPerWarning === 0)
+        yield* Effect.logWarning(
+          `The move of ${label} waits for open transactions of PostgreSQL: ${open.map(({ name }) => name).join(", ")}. Meanwhile add_job fails. End them, or cancel the move`
+        )
+      open = (yield* Effect.delay(list, pollMillis)).filter(({ id }) => first.has(id))
+    }
+  })
+  return {
+    isInUse: ask("shares_transactions"),
+    // In this order, because an open transaction may end as a prepared one.
+    awaitOpen: Effect.flatMap(ask("note_fence"), (hasFence) =>
+      hasFence ? Effect.andThen(outwait(openSql), outwait(preparedSql)) : Effect.void
+    )
+  }
+}

@@ -1,0 +1,64 @@
+/**
+ * Finds the address of the place to which a store has moved. The old store has only the *name* of that place: its address
+ * without credentials and tuning. A process opens only what its own configuration lists, so a store can't send its
+ * credentials elsewhere.
+ */
+import { readFile } from "node:fs/promises"
+import * as Config from "effect/Config"
+import * as Effect from "effect/Effect"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { splitAddress, withoutPassword } from "./addressSecrets.ts"
+
+/** The settings that say which store of a server an address means. */
+const locating = /^(?:host|port|sentinel|weftSchema|keyPrefix|name|namespace)=/
+
+const isNamespace = (setting: string): boolean => setting.startsWith("namespace=")
+
+const partsOf = (address: string) => ({
+  server: withoutPassword(address)
+    .split("?")[0]!
+    .replace(/^postgresql:/, "postgres:"),
+  settings: (splitAddress(address).query?.split("&") ?? []).filter((setting) => locating.test(setting))
+})
+
+const withSettings = (address: string, settings: ReadonlyArray<string>): string =>
+  settings.length === 0
+    ? address
+    : `${address}${splitAddress(address).query === undefined ? "?" : "&"}${settings.join("&")}`
+
+/** Returns the name of the place at an address. It has no secret. */
+export const placeName = (address: string): string => {
+  const { server, settings } = partsOf(address)
+  return withSettings(server, settings.toSorted())
+}
+
+const variable = (name: string) => Effect.orDie(Config.withDefault(Config.String(name), ""))
+
+const contentsOf = (path: string) =>
+  Effect.tryPromise({
+    try: () => readFile(path, "utf8"),
+    // The variable may have an address by mistake, so the message leaves out the path.
+    catch: (error) =>
+      invalidInput(`The file that WEFT_NEXT_STORE_FILE names can't be read (${Object(error).code}). Nothing was opened`)
+  })
+
+/** The file is read anew each time, so a running process learns of a new address. */
+const configured = Effect.gen(function* () {
+  const path = yield* variable("WEFT_NEXT_STORE_FILE")
+  const lists = [
+    path === "" ? "" : yield* contentsOf(path),
+    yield* variable("WEFT_NEXT_STORE"),
+    yield* variable("WEFT_STORE")
+  ]
+  // The path of a file store may have spaces.
+  return lists.flatMap((list) => list.trim().split(/\s+(?=\w+:)/)).filter((address) => address !== "")
+})
+
+/** Returns the configured address of a place, or `undefined`. An address without a namespace serves for every namespace. */
+export const addressOfPlace = Effect.fnUntraced(function* (name: string) {
+  const addresses = yield* configured
+  const namespace = partsOf(name).settings.filter(isNamespace)
+  return [...addresses, ...addresses.map((address) => withSettings(address, namespace))].find(
+    (address) => placeName(address) === placeName(name)
+  )
+})

@@ -1,0 +1,35 @@
+/** The name that a moved store keeps of its new place, and the address that a process finds for it. */
+import { ConfigProvider, Effect } from "effect"
+import { expect, it } from "vitest"
+import { addressOfPlace, placeName } from "../src/internal/shared/places.ts"
+
+it.each([
+  ["postgresql://ada:se/c@ret@db/shop?sslmode=require&namespace=a", "postgres://db/shop?namespace=a"],
+  ["postgres://db/shop?weftSchema=w&password=secret&namespace=a", "postgres://db/shop?namespace=a&weftSchema=w"],
+  [
+    "rediss://:secret@one,two/1?sentinelPassword=secret&sentinel=main&tls.key=secret",
+    "rediss://one,two/1?sentinel=main"
+  ],
+  ["ceph://admin:secret@monitor/pool?key=secret&name=shop", "ceph://monitor/pool?name=shop"],
+  ["wefts://secret@host:7411", "wefts://host:7411"],
+  ["file:/data/a@b.weft?cacheBytes=1", "file:/data/a@b.weft"]
+])("the name of %s has no secret", (address, name) => expect(placeName(address)).toBe(name))
+
+const environment = {
+  WEFT_STORE: "postgres://ada:1@db/shop?sslmode=require",
+  WEFT_NEXT_STORE: "redis://:2@one redis://:3@one?namespace=own\nredis://:4@two?namespace=a file:my shop.weft"
+}
+
+it.each([
+  ["redis://one", "redis://:2@one"],
+  ["redis://one?namespace=own", "redis://:3@one?namespace=own"],
+  ["redis://one?namespace=b", "redis://:2@one?namespace=b"],
+  ["postgres://db/shop?namespace=b", "postgres://ada:1@db/shop?sslmode=require&namespace=b"],
+  ["file:my shop.weft", "file:my shop.weft"],
+  ["redis://two?namespace=b", undefined],
+  ["redis://three", undefined],
+  ["postgres://db/shop?host=elsewhere", undefined]
+])("a process finds for %s the address %s", async (name, address) => {
+  const settings = ConfigProvider.layer(ConfigProvider.fromEnvRecord(environment))
+  expect(await Effect.runPromise(Effect.provide(addressOfPlace(name), settings))).toBe(address)
+})

@@ -1,0 +1,93 @@
+/** `weft move` beside servers and other commands. */
+import { readdirSync, readFileSync, writeFileSync } from "node:fs"
+import { it } from "@effect/vitest"
+import { Context, Effect, Layer, Redacted } from "effect"
+import { SocketServer } from "effect/socket/SocketServer"
+import { expect } from "vitest"
+import * as Backends from "@weft/backends/Backends"
+import { Backend, DCounter, Move } from "@weft/domain"
+import { Value } from "@weft/domain/BackendKit"
+import { fence, sqlFence } from "@weft/domain/core/MoveCells"
+import * as StoreServer from "@weft/server/StoreServer"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { rights } from "../../packages/server/src/auth/Rights.ts"
+import { patient } from "../../packages/server/test/support/patient.ts"
+import { runWeft } from "../../packages/server/test/support/runWeft.ts"
+import { busyClient, serveStoreHere } from "../../packages/server/test/support/serveHere.ts"
+import { directory } from "../../packages/server/test/support/serveProcess.ts"
+import { move, on, tryMove } from "./bank.ts"
+
+const visits = DCounter.make("visits")
+
+const options = { ...patient, port: 0, token: Redacted.make("administrator"), users: { ada: Redacted.make("ada") } }
+
+const servers = {
+  layer: () => StoreServer.layer(options),
+  layerWith: () => StoreServer.layerWith({ visits }, { ...options, rawStore: true, audit: true })
+}
+
+for (const [name, server] of Object.entries(servers)) {
+  it.live(`only an administrator moves the store of StoreServer.${name}, and its users go on`, () =>
+    Effect.gen(function* () {
+      const here = yield* directory
+      const [from, to] = [`file:${here}/first`, `file:${here}/next`]
+      const places = Layer.succeed(Move.Places, () => Backends.layer(to))
+      const served = yield* Layer.build(server().pipe(Layer.provide(Backends.layer(from)), Layer.provide(places)))
+      const { port } = Context.get(served, SocketServer).address as { port: number }
+      const [admin, ada] = [`weft://administrator@127.0.0.1:${port}`, `weft://ada@127.0.0.1:${port}`]
+      yield* on(admin)(rights.set("ada", { read: ["*"], write: ["*"] }))
+      const client = yield* busyClient("visits", { url: ada })
+
+      for (const flag of ["--force", "--cancel"])
+        expect(yield* tryMove(ada, to, flag)).toMatchObject({ exitCode: 1, errors: expect.stringContaining("may not") })
+      const { commit } = Context.get(yield* Layer.build(Backends.layer(ada)), Backend)
+      for (const [i, key] of [fence, sqlFence].entries()) {
+        const request = { id: { client: "raw", sequence: i + 1 }, resolvedBelow: 0, base: 0, atMillis: 0 }
+        const writes = [{ _tag: "Set", key, value: new Value(Uint8Array.of(1)) }] as const
+        expect(yield* commit([{ ...request, reads: [], ranges: [], writes }])).toMatchObject([{ _tag: "Refused" }])
+      }
+
+      yield* move(admin, to)
+      yield* client.stop
+      expect(yield* on(to)(visits.get)).toBe(yield* on(ada)(visits.get))
+    }).pipe(Effect.scoped)
+  )
+}
+
+onPostgres("weft serve", ({ address }) =>
+  it.live("stops a move until it knows the new address, and then follows without its clients noticing", () =>
+    Effect.gen(function* () {
+      const [here, secrets] = [yield* directory, `${yield* directory}/next`]
+      const [from, to] = [`file:${here}/first`, address().replace("@", ":hunter2@")]
+      writeFileSync(secrets, "")
+      const environment = { WEFT_NEXT_STORE_FILE: secrets }
+      const weft = (...args: Array<string>) => Effect.promise(() => runWeft(environment)(...args))
+      const { get, url } = yield* serveStoreHere(from, environment)
+      const client = yield* busyClient("visits", { url })
+      expect(yield* tryMove(from, to)).toMatchObject({ exitCode: 1, errors: expect.stringContaining("follow") })
+      yield* client.goesOn
+
+      writeFileSync(secrets, to)
+      const name = Backends.withoutPassword(to)
+      expect(yield* move(from, to)).toEqual({
+        from,
+        to: name,
+        cells: expect.any(Number),
+        pauseMillis: expect.any(Number)
+      })
+      yield* client.stop
+      const count = yield* on(to)(visits.get)
+      expect(yield* on(url)(visits.get)).toBe(count)
+      expect(yield* get("/healthz")).toContain('"postgres"')
+      expect((yield* weft("status", url, "--json")).printed).toContain('"store":"postgres"')
+
+      expect((yield* weft("get", "visits", "--store", from)).printed).toBe(`${count}`)
+      const { message } = yield* Effect.flip(on(from)(visits.get))
+      expect(message).toContain(name)
+      expect(message).toContain("WEFT_NEXT_STORE")
+      expect(yield* tryMove(from, to, "--cancel")).toMatchObject({ exitCode: 1 })
+      for (const file of readdirSync(here, { withFileTypes: true }).filter((entry) => entry.isFile()))
+        expect(readFileSync(`${here}/${file.name}`).includes("hunter2")).toBe(false)
+    }).pipe(Effect.scoped)
+  )
+)

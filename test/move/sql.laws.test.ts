@@ -1,0 +1,97 @@
+/** `add_job` and `PostgresTx` while their store moves. */
+import { it } from "@effect/vitest"
+import { Deferred, Effect, Fiber, Layer, Schema } from "effect"
+import { expect } from "vitest"
+import { Backends, PostgresTx } from "@weft/backends"
+import { DJobs, Move, Store } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
+import { session, workerOf } from "../../packages/backends/test/postgres/inboxTools.ts"
+import { clientLayer, makeTable, names, placeAt } from "../../packages/backends/test/postgres/withSql/support.ts"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { directory } from "../../packages/server/test/support/serveProcess.ts"
+import { move, on, tryMove } from "./bank.ts"
+
+const mails = DJobs.make("mails", { value: Schema.Int })
+
+onPostgres("a store that shares transactions with SQL", ({ fresh, url }) => {
+  const setUp = Effect.gen(function* () {
+    const { schema } = fresh()
+    const [from, file] = [`${url()}?weftSchema=${schema}`, `file:${yield* directory}/next.weft`]
+    yield* on(from)(mails.add(0))
+    const sql = yield* session(url())
+    const add = (value: number) => `select ${schema}.add_job('mails', '${value}')`
+    const untilFenced = until(sql(`select from ${schema}.stores where has_fence`), (rows) => rows.length > 0)
+    return { add, file, from, sql, untilFenced }
+  })
+
+  it.live("takes along the jobs of transactions that are open at the fence, and refuses later ones", () =>
+    Effect.gen(function* () {
+      const { add, file, from, sql, untilFenced } = yield* setUp
+      yield* sql(add(1))
+      expect(yield* tryMove(from, file)).toMatchObject({ exitCode: 1, errors: expect.stringContaining("force") })
+      const [early, late] = [yield* session(url()), yield* session(url())]
+      yield* early(`begin; ${add(2)}`)
+      // This snapshot will never show the fence.
+      yield* late("begin isolation level repeatable read; select 1")
+      const mover = yield* Effect.forkScoped(move(from, file, "--force"))
+      yield* untilFenced
+      expect(yield* Effect.flip(sql(add(-1)))).toContain("is being moved")
+      yield* early("commit")
+      // Writers go on while the mover waits. That also gives a mover that does not wait the time to finish.
+      yield* on(from)(Effect.replicateEffect(Effect.delay(names.set("ada", 1), 50), 40))
+      yield* late(`${add(3)}; commit`)
+      yield* Fiber.join(mover)
+      expect(yield* Effect.flip(sql(add(-1)))).toContain("Add it at the new place")
+      const got = yield* on(file)(Effect.scoped(Effect.flatMap(workerOf(mails), ({ take }) => take(4))))
+      expect(new Set(got)).toEqual(new Set([0, 1, 2, 3]))
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("takes jobs again after a cancelled move, and serializable callers still don't conflict", () =>
+    Effect.gen(function* () {
+      const { add, file, from, sql, untilFenced } = yield* setUp
+      const other = yield* session(url())
+      yield* other("begin")
+      const mover = Move.run({ from: Backends.layer(from), to: Backends.layer(file), name: file })
+      yield* Effect.raceFirst(mover, untilFenced)
+      yield* move(from, file, "--cancel")
+      yield* other("rollback")
+      for (const statement of ["begin isolation level serializable", add(1), add(2), "commit"])
+        yield* Effect.andThen(sql(statement), other(statement))
+      expect(yield* on(from)(mails.counts)).toMatchObject({ waiting: 5 })
+    }).pipe(Effect.scoped)
+  )
+
+  for (const where of ["its database", "a file", "an unknown place"] as const) {
+    it.live(`commits both sides of PostgresTx or neither, if it moves to ${where} during the body`, () =>
+      Effect.gen(function* () {
+        const { file, from } = yield* setUp
+        const to = where === "a file" ? file : `${from}&namespace=next`
+        const places = where === "an unknown place" ? () => Backends.layer("nowhere") : () => Backends.layer(to)
+        const store = yield* Layer.build(
+          Layer.provide(Store.layer(Backends.layer(from)), Layer.succeed(Move.Places, places))
+        )
+        const { rows, write } = yield* makeTable(placeAt(url()))
+        yield* Effect.provide(PostgresTx.transact(write("before")), store)
+        expect((yield* tryMove(from, to)).errors).toMatch(/SQL.*force/s)
+
+        const [fenced, begun] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+        const onProgress = ({ phase }: Move.Progress) =>
+          phase === "fence" ? Effect.andThen(Deferred.succeed(fenced, undefined), Deferred.await(begun)) : Effect.void
+        const mover = yield* Effect.forkScoped(
+          Move.run({ from: Backends.layer(from), to: Backends.layer(to), name: "next", force: true, onProgress })
+        )
+        yield* Deferred.await(fenced)
+        const body = Effect.all([Deferred.succeed(begun, undefined), write("during"), Fiber.join(mover)])
+        const result = yield* PostgresTx.transact(body).pipe(
+          Effect.match({ onFailure: String, onSuccess: () => "committed" }),
+          Effect.provide(store)
+        )
+        yield* Fiber.join(mover)
+        expect(result).toContain(where === "its database" ? "committed" : "has moved")
+        const expected = where === "its database" ? ["before", "during"] : ["before"]
+        expect([yield* rows, yield* on(to)(names.keys())]).toEqual([expected, expected])
+      }).pipe(Effect.scoped, Effect.provide(clientLayer(url())))
+    )
+  }
+})
