@@ -85,7 +85,7 @@ export const checkBooks = Effect.fnUntraced(function* (members: ReadonlyArray<Me
   yield* until(states, (all) => all.every(({ live, messages }) => live === transfers && messages === transfers))
   yield* until(
     Effect.andThen(states, receipts.counts),
-    ({ delayed, running, waiting }) => delayed + running + waiting === 0
+    ({ active, delayed, waiting }) => active + delayed + waiting === 0
   )
   expect(yield* counters.jobs.get).toBe(transfers)
   expect(yield* counters.steps.get).toBe(2 * sum("workflows"))

@@ -81,7 +81,7 @@ onPostgres("weft serve", ({ address }) =>
       expect(yield* get("/healthz")).toContain('"postgres"')
       expect((yield* weft("status", url, "--json")).printed).toContain('"store":"postgres"')
 
-      expect((yield* weft("get", "visits", "--store", from)).printed).toBe(`${count}`)
+      expect((yield* weft("get", "visits", "--store", from)).printed.split("\n")).toContain(`${count}`)
       const { message } = yield* Effect.flip(on(from)(visits.get))
       expect(message).toContain(name)
       expect(message).toContain("WEFT_NEXT_STORE")

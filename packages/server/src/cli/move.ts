@@ -6,6 +6,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { addressOfPlace, placeName } from "@weft/backends/internal"
+import { hasCode } from "@weft/domain/internal/errors"
 import * as Move from "@weft/domain/Move"
 import { backendOf, credentials, refuse, refuseUnusedTls, showStoreError, type Target } from "./common.ts"
 import { json, optional, toggle } from "./flags.ts"
@@ -74,7 +75,11 @@ export const move = Command.make(
       const summary = yield* showProgress.pipe(
         Effect.flatMap((onProgress) => Move.run({ ...places, name, force, onProgress })),
         Effect.scoped,
-        Effect.onInterrupt(() => Console.error(notComplete))
+        Effect.onInterrupt(() => Console.error(notComplete)),
+        Effect.catchIf(
+          (error) => hasCode(error, "NeedsForce"),
+          ({ reason }) => refuse(`${reason.message} (--force).`)
+        )
       )
       yield* printRows(json, [{ ...names, ...summary }])
     },
