@@ -9,7 +9,7 @@ import { prefixEnd } from "../../../src/core/keys/Key.ts"
 import { claimOf } from "../../../src/core/MoveCells.ts"
 import { restoreMarker } from "../../../src/core/SystemKeys.ts"
 import { jsonValue } from "../../../src/core/values/JsonValue.ts"
-import { Backend, Backup, DCounter, DMap, Lock, Store } from "../../../src/index.ts"
+import { Backend, Backup, DCounter, DMap, Lock, type Move, Store } from "../../../src/index.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { DirectWriter } from "../../../src/transaction/moves/DirectWriter.ts"
 import { forwarding } from "../../../src/transaction/moves/Forwarding.ts"
@@ -159,6 +159,16 @@ for (const phase of ["fence", "handOver"] as const) {
 test("an interrupted mover lifts its fence, and a holder keeps its lock", function* (world, run) {
   const interrupted = Effect.flatMap(world.stopAt("fence"), ({ fiber }) => Fiber.interrupt(fiber))
   expect(yield* run(Lock.write("/a").withLock(Effect.andThen(interrupted, visits.addAndGet(1))))).toBe(2)
+})
+
+test("a mover lifts its fence if the target falls silent, and ends if the store does", function* (world, run) {
+  const link = new Link()
+  const onProgress = ({ phase }: Move.Progress) => (phase === "fence" ? Effect.asVoid(link.gate.close) : Effect.void)
+  const to = link.layer(world.places["b"]!)
+  expect(yield* refusalOf(world.move("a", "b", { to, onProgress }))).toContain("while writers waited")
+  expect(yield* run(visits.addAndGet(1))).toBe(2)
+  yield* link.gate.open
+  expect(yield* refusalOf(world.move("a", "b", { link, onProgress }))).toContain("while writers waited")
 })
 
 test("of two movers with different targets, the later one wins", function* (world, run) {
