@@ -1,5 +1,5 @@
 import { it } from "@effect/vitest"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
-import { movesTo } from "./bank.ts"
+import { movesTo, timeout } from "./bank.ts"
 
-onCeph("a bank of four processes", ({ address }) => it.live("moves to Ceph", () => movesTo(address())))
+onCeph("a bank of four processes", ({ address }) => it.live("moves to Ceph", () => movesTo(address()), timeout))

@@ -13,6 +13,9 @@ import { runWeft } from "../../packages/server/test/support/runWeft.ts"
 import { directory } from "../../packages/server/test/support/serveProcess.ts"
 import { accountCount, accounts, counters, guarded, receipts, type State } from "./bankWorker.ts"
 
+/** The time limit of a test that starts many processes, in milliseconds. */
+export const timeout = 900_000
+
 export const on = (address: string) => Effect.provide(Store.layer(Backends.layer(address)))
 
 /** Returns the address of a new cluster. */

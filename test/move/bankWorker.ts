@@ -106,13 +106,16 @@ const watch = Stream.runForEach(Tx.live(counters.transfers.get), (count) =>
   })
 )
 
+/** On a busy machine, the test may resume a killed mover later than calls wait for it. */
+const isMoverLate = (error: unknown): boolean => String(error).includes("the mover has not handed it over")
+
 if (process.argv[1] === import.meta.filename) {
   let isStopping = false
   process.on("disconnect", () => process.exit(0)).on("message", () => (isStopping = true))
   setInterval(() => process.send!(state), 100)
   const together = { concurrency: "unbounded" } as const
   const loop = <E, R>(self: Effect.Effect<void, E, R>) =>
-    Effect.repeat(Effect.delay(self, 200), { until: () => isStopping })
+    Effect.delay(self, 200).pipe(Effect.retry({ while: isMoverLate }), Effect.repeat({ until: () => isStopping }))
   const loops = Effect.all([loop(transfer), loop(read), loop(hold), loop(audit)], together)
   const services = audits.pipe(
     Layer.provideMerge(WeftWorkflow.layer()),

@@ -8,25 +8,28 @@ import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { machine } from "../../packages/server/test/support/machine.ts"
 import { followSteps } from "../../packages/server/test/support/runBook.ts"
 import { root } from "../../scripts/files.ts"
-import { redisCluster } from "./bank.ts"
+import { redisCluster, timeout } from "./bank.ts"
 
 const page = readFileSync(join(root, "docs/guide/growing.md"), "utf8")
 
 withRedis("the path of growth", () =>
   onPostgres("on PostgreSQL and a Redis Cluster", ({ url }) =>
-    it.live("works as the guide says", () =>
-      Effect.gen(function* () {
-        const [app, cluster] = [yield* machine("app"), yield* redisCluster]
-        const folder = (yield* app.run("pwd")).output.trim()
-        symlinkSync(join(root, "node_modules"), join(folder, "node_modules"))
-        for (const [, code, name] of page.matchAll(/```ts\n(\/\/ (\S+)\n.*?)```/gs))
-          writeFileSync(join(folder, name!), code!)
-        const local = page
-          .replaceAll("postgres://shop:secret@db.example/shop", url())
-          .replaceAll("db.example/shop", url().split("@")[1]!)
-          .replaceAll(/redis:\/\/(:secret@)?cluster\.example/g, cluster)
-        yield* followSteps(local, () => Effect.succeed(app))
-      }).pipe(Effect.scoped)
+    it.live(
+      "works as the guide says",
+      () =>
+        Effect.gen(function* () {
+          const [app, cluster] = [yield* machine("app"), yield* redisCluster]
+          const folder = (yield* app.run("pwd")).output.trim()
+          symlinkSync(join(root, "node_modules"), join(folder, "node_modules"))
+          for (const [, code, name] of page.matchAll(/```ts\n(\/\/ (\S+)\n.*?)```/gs))
+            writeFileSync(join(folder, name!), code!)
+          const local = page
+            .replaceAll("postgres://shop:secret@db.example/shop", url())
+            .replaceAll("db.example/shop", url().split("@")[1]!)
+            .replaceAll(/redis:\/\/(:secret@)?cluster\.example/g, cluster)
+          yield* followSteps(local, () => Effect.succeed(app))
+        }).pipe(Effect.scoped),
+      timeout
     )
   )
 )
