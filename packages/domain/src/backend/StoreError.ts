@@ -173,7 +173,7 @@ export class Undecodable extends Schema.TaggedError<Undecodable>()("Undecodable"
   key: Schema.String,
   /** The number of the newer schema that the value was written under, if that is the cause. */
   newerSchema: Schema.optionalKey(Schema.Int),
-  /** `ResultOfWrite`: a remote write has taken effect, and only its result is unreadable. */
+  /** `ResultOfWrite`: a write has taken effect, and only its result is unreadable or lost. */
   code: Schema.optionalKey(Schema.Literal("ResultOfWrite"))
 }) {
   get isRetryable(): boolean {
@@ -272,7 +272,7 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
     return this.reason.isRetryable
   }
 
-  /** Whether the failed commit may have changed data: `CommitUnknown`, and `Undecodable` for the result of a remote write. */
+  /** Whether the failed commit may have changed data: `CommitUnknown`, and `Undecodable` for the result of a write. */
   get mayHaveTakenEffect(): boolean {
     return this.reason.mayHaveTakenEffect
   }

@@ -1,9 +1,12 @@
-/** What counters by key cost. In simulated time, where a round trip takes 2 ms. */
-import { Array, Duration, Effect, Schema } from "effect"
+/** What counters by key cost, and how they fail. In simulated time, where a round trip takes 2 ms. */
+import { Array, Duration, Effect, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
+import { closedError, unavailable } from "../../src/backend/errors.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { farStore } from "../transaction/verify/support/farStore.ts"
 
@@ -32,4 +35,24 @@ it.each([undefined, "1 hour"] as const)(
       const stored = yield* Effect.provideService(views.entries(), Store, processes[0]!.store)
       expect(stored).toEqual(Array.makeBy(10, (key) => [key, 128]))
     }).pipe(Effect.scoped, (program) => new Sim({ taskMillis: 0.001 }).run(program))
+)
+
+it.each([
+  ["has forgotten the commit", Stream.succeed({ _tag: "Gap", from: 0, to: 9, reason: "trimmed" } as const)],
+  ["is closed", Stream.fail(closedError())],
+  ["stays out of reach", Stream.fail(unavailable("No connection"))]
+])("`addAndGet` says that it has counted, if its sum is lost and the store %s", (_, feed) =>
+  Effect.gen(function* () {
+    const views = DCounter.byKey("views", { key: Schema.Int })
+    const far = FarStore.remote(MemoryBackend.make())
+    const { run } = yield* FarStore.openProcess({
+      ...far,
+      commit: (requests) =>
+        Effect.map(far.commit(requests), (all) => all.map((each) => ({ ...each, sums: undefined }))),
+      changes: () => feed
+    })
+    const error = yield* run(Effect.flip(Effect.timeout(views.addAndGet(1, 5), "1 minute")))
+    expect(error).toMatchObject({ isRetryable: false, mayHaveTakenEffect: true })
+    expect(yield* run(views.get(1))).toBe(5)
+  }).pipe(Effect.scoped, (program) => new Sim().run(program))
 )

@@ -33,6 +33,7 @@ export interface ByKey<in out K, out R = Store> {
   /**
    * Adds `delta`, and returns the number right after this addition.
    *
+   * - Errors: `Undecodable` with the code `ResultOfWrite`, if it has counted, but an outage has lost the sum.
    * - Conflicts: as `add`, because the store's response has the sum. Inside a transaction, and so on the server of a
    *   client, it reads the counter, and conflicts with its writers.
    * - Cost: as `add`.

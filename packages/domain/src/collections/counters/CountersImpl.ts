@@ -2,7 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import { invalidInput } from "../../backend/errors.ts"
+import { invalidInput, undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
@@ -26,6 +26,9 @@ export const checkInteger = (name: string, value: number): number => {
     `counter ${JSON.stringify(name)} holds whole numbers of at most 2^53 - 1, not ${value}. Nothing was written`
   )
 }
+
+/** How long `addAndGet` looks for a sum that its response lacks, in milliseconds. */
+const lostSumMillis = 10_000
 
 export class CountersImpl<K> implements ByKey<K, any> {
   readonly name: string
@@ -123,13 +126,13 @@ export class CountersImpl<K> implements ByKey<K, any> {
       const { engine }: StoreShape = yield* this.#base.store
       const ranges = [{ start: count, end: successor(count) }]
       const changes = engine.patient.changes({ from: version - 1, ranges, values: true })
-      const first = Option.getOrUndefined(
-        yield* Stream.runHead(Stream.filter(changes, ({ _tag }) => _tag !== "Progress"))
-      )
+      const head = Stream.runHead(Stream.filter(changes, ({ _tag }) => _tag !== "Progress"))
+      // An error of this read would tell the caller that nothing was written.
+      const first = Option.getOrUndefined(yield* Effect.orElseSucceed(Effect.timeout(head, lostSumMillis), Option.none))
       const after = first?._tag === "Commit" && first.version === version ? first.changes[0]?.after : undefined
       if (after !== undefined) return toCounter(after.value)!
-      const message = `The addition to ${format(count)} was committed, but its response was lost, and the store has forgotten the sum. Don't add again. \`get\` returns the present number`
-      return yield* Effect.die(new Error(message))
+      const message = `The addition to ${format(count)} was committed, but its response was lost, and the store does not tell the sum. Don't add again. \`get\` returns the present number`
+      return yield* undecodable(message, { key: format(count), code: "ResultOfWrite" })
     })
   }
 
