@@ -1,7 +1,10 @@
 /** Short processes on new machines do their share of the cleanup, and that costs the others nothing. */
 import { Array, Effect, identity, Logger, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Tx } from "@weft/domain"
+import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Store, Tx } from "@weft/domain"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { fromCounter } from "@weft/domain/core/values/Value"
+import { Operation } from "@weft/domain/extension"
 import { uses } from "./uses.ts"
 import { dayMillis, World } from "./World.ts"
 
@@ -223,6 +226,16 @@ describe("a lasting process", () => {
     yield* Effect.sleep(1_020)
     expect(cellsWith(world, '("token", true')).toEqual([])
     yield* close
+  })
+
+  scenario("rests, although a user has written a cell that always looks due", function* (world) {
+    yield* world.once(() => codes.set(1, 1))
+    const forge = Operation.make(Store, "forge", (tx) => tx.set(encode(["codes", false, "0"]), fromCounter(0)))
+    yield* world.once(() => forge)
+    yield* world.skip(dayMillis)
+    const { calls } = world
+    yield* world.once(() => lock.withLock(Effect.sleep("5 seconds")))
+    expect(world.calls - calls).toBeLessThan(50)
   })
 
   scenario("sets one reminder for many writes", function* (world) {
