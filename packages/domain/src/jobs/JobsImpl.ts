@@ -74,6 +74,7 @@ import { Relay } from "./inbox/Relay.ts"
 import type { RowCodec } from "./inbox/RowCodec.ts"
 import { deleteRowsAt, positionsOf } from "./inbox/rows.ts"
 import { toSql } from "./inbox/toSql.ts"
+import { firstToDie } from "./stored/Deaths.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
 import type { OnDead } from "./worker/OnDead.ts"
 import { withoutPromise } from "../transaction/run/promises.ts"
@@ -314,7 +315,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
     }
     const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
     if (late.length > 0) {
-      cells.endLate(tx, late)
+      cells.endLate(tx, firstToDie(tx, late))
       return [{ isPrepared: true }]
     }
     const activeList = cells.lists.active

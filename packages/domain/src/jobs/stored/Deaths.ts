@@ -10,9 +10,10 @@ import type { Key } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { attemptsOf, marker } from "./JobCells.ts"
-import { keysAfter } from "./JobKeys.ts"
+import { keysAfter, type StoredJob } from "./JobKeys.ts"
 import type { JobRecord } from "./JobValue.ts"
 import { uniqueSeed } from "./newJob.ts"
 
@@ -31,6 +32,12 @@ export const Death = Schema.Struct({
   dueMillis: Schema.Finite
 })
 export type Death = typeof Death.Type
+
+/** Returns as many of the jobs as can die in one commit, and at least one. The copies may use a quarter of a request. */
+export const firstToDie = (tx: TxView, jobs: ReadonlyArray<StoredJob>): ReadonlyArray<StoredJob> => {
+  let leftBytes = limitsOf(tx).requestBytes / 4
+  return jobs.filter(({ record, value }, i) => (leftBytes -= record.valueBytes ?? value?.size ?? 0) >= 0 || i === 0)
+}
 
 export class Deaths {
   /** `(name, null, "deaths")`: all these cells. An import must get a value before its death, so values sort first. */

@@ -333,7 +333,11 @@ export class Maintenance {
     const duties = [this.#relay.run(expectJobs), ...(this.#onDead === undefined ? [] : [this.#onDead.run])]
     return {
       begin: round(),
-      loops: [waitAndRun, ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await)))],
+      loops: [
+        waitAndRun,
+        ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await))),
+        ...(this.#onDead === undefined ? [] : [standsBy.whenOpen(this.#onDead.standBy)])
+      ],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
     }
   }

@@ -29,6 +29,9 @@ const timeoutMillis = 10_000
 /** The backoff doubles from one second to one hour. */
 const backoffMillis = (failures: number): number => Math.min(3_600_000, 1_000 * 2 ** failures)
 
+/** How often a worker that is not the scheduler looks for deaths, in milliseconds. */
+const standByMillis = 60_000
+
 /** How long a death waits for a worker with an `onDead`, while only others run. That outlasts a deploy and a rollback. */
 const unwantedMillis = 7 * 24 * 3_600_000
 
@@ -90,6 +93,11 @@ export class OnDead<A> {
       throw retry
     })
     return Effect.forever(Effect.andThen(wait, this.step))
+  }
+
+  /** For a worker that stands by. The scheduler may be of a release without an `onDead`, and would leave the deaths. */
+  get standBy(): Effect.Effect<unknown, StoreError, any> {
+    return Effect.delay(Effect.repeat(this.step, { while: (isMore) => isMore }), standByMillis)
   }
 
   /**
