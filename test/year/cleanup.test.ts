@@ -203,6 +203,17 @@ describe("a store that closes", () => {
       expect(seconds).toBeLessThanOrEqual(2)
     })
   }
+
+  scenario("stops watching a suspect when the store falls silent", function* (world) {
+    yield* world.once(({ die }) => lock.withLock(die))
+    yield* world.skip(dayMillis)
+    yield* Effect.forkChild(Effect.map(Effect.sleep(500), () => (world.latencyMillis = dayMillis)))
+    const [, seconds] = yield* timed(
+      world,
+      world.once(() => queue.poll)
+    )
+    expect(seconds).toBe(3)
+  })
 })
 
 describe("a lasting process", () => {

@@ -10,6 +10,7 @@ import * as Effect from "effect/Effect"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
+import { closeMillis } from "../transaction/engine/DueWork.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
@@ -51,9 +52,13 @@ const noteStill = (tx: TxView, { heartbeat, sid }: Suspect, epoch: number, milli
  * counts, because the suspect may have been paused together with this process.
  */
 export const watchSuspect = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, suspect: Suspect, maxMillis: number) {
-  const { epoch } = (yield* store).engine
+  const { epoch, isClosing } = (yield* store).engine
   const { heartbeat, leaseMillis, sid } = suspect
-  const note = (millis: number) => Operation.make(store, "session.watch", (tx) => noteStill(tx, suspect, epoch, millis))
+  const note = (millis: number) => {
+    const noted = Operation.make(store, "session.watch", (tx) => noteStill(tx, suspect, epoch, millis))
+    // No time counts during an outage, so a process that is about to end would wait in vain.
+    return isClosing ? Effect.timeoutOrElse(noted, { duration: closeMillis, orElse: () => Effect.undefined }) : noted
+  }
   let stillMillis = yield* note(0)
   for (let leftMillis = maxMillis; stillMillis !== undefined && stillMillis < leaseMillis;) {
     if (leftMillis <= 0) return
