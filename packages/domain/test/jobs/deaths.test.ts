@@ -40,3 +40,12 @@ it.each(["process", "worker"])("late jobs whose deaths don't fit into one commit
     expect([seen, yield* deaths.get]).toEqual([["in time"], 8])
   }).pipe(simulate)
 )
+
+it("an `onDead` that hangs does not keep jobs from callers of `process` that have little time", () =>
+  Effect.gen(function* () {
+    const stuck = DJobs.make("jobs", { ...options, onDead: () => Effect.never })
+    yield* stuck.addMany([{ value: "bad" }, { value: "good" }])
+    yield* Effect.exit(Effect.timeout(stuck.process(Effect.fail), "5 seconds"))
+    yield* Effect.sleep("1 minute")
+    expect(yield* Effect.timeout(stuck.process(Effect.succeed), "5 seconds")).toBe("good")
+  }).pipe(simulate))

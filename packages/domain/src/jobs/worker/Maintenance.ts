@@ -360,7 +360,7 @@ export class Maintenance {
         this.#ranMillis.set(engine, now)
         const due = this.#doDue((tx) => this.#remind(tx, before === Number.NEGATIVE_INFINITY))
         const steps = [this.#relay.step, due, this.#removeExcess(), this.#removeLapsed()]
-        if (this.#onDead !== undefined) steps.push(this.#onDead.step)
+        if (this.#onDead !== undefined) steps.push(this.#onDead.stepBeforeTake)
         return Effect.map(despiteOutages(this.#base.store, Effect.all(steps), isOutage), (isMore) => {
           if (isMore.includes(true)) this.#ranMillis.delete(engine)
         })

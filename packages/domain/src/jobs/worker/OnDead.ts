@@ -3,12 +3,14 @@
  * death. So it takes effect once, and needs no lease.
  */
 import type * as Cause from "effect/Cause"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Semaphore from "effect/Semaphore"
 import { isOutage } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
@@ -25,6 +27,9 @@ const maxDeaths = 16
 
 /** A handler that hangs would hold up all later deaths. So it has failed after this many milliseconds. */
 const timeoutMillis = 10_000
+
+/** How long a take waits for the deaths before it, in milliseconds. */
+const beforeTakeMillis = 2_000
 
 /** The backoff doubles from one second to one hour. */
 const backoffMillis = (failures: number): number => Math.min(3_600_000, 1_000 * 2 ** failures)
@@ -80,6 +85,21 @@ export class OnDead<A> {
       if (!this.#turns.has(engine)) this.#turns.set(engine, Semaphore.makeUnsafe(1))
       const inTurn = this.#turns.get(engine)!.withPermit(outsideLocks(outsideTransactions(handleAll)))
       return Effect.map(inTurn, ({ length }) => length === maxDeaths)
+    })
+  }
+
+  /**
+   * A step before a take. A short process may end before a handler that hangs has timed out, and would never get a job. So a
+   * slow step goes on in the background.
+   */
+  get stepBeforeTake(): Effect.Effect<boolean, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { engine }: StoreShape = yield* this.#base.store
+      const isMore = Deferred.makeUnsafe<boolean, StoreError>()
+      const step = Effect.flatMap(Effect.exit(this.step), (exit) => Deferred.done(isMore, exit))
+      engine.forkWith(yield* Effect.context<any>(), step)
+      const ended = Effect.raceFirst(Deferred.await(engine.closed), Deferred.await(isMore))
+      return yield* Effect.timeoutOrElse(ended, { duration: beforeTakeMillis, orElse: () => Effect.succeed(false) })
     })
   }
 
