@@ -22,7 +22,6 @@ import { sweepJobs } from "../jobs/stored/retention.ts"
 import { KeyOf } from "../schema/Key.ts"
 import { type Description, readStored } from "../schema/SchemaRecords.ts"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
-import type { Attempt } from "../transaction/run/Attempt.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { continuePass } from "./pass.ts"
 
@@ -139,12 +138,10 @@ export const sweep = (tx: TxView, subject: Key, limit: number): number | undefin
     return sweepUnused(tx, end, () => tx.range({ start: subject, end, limit: 1 }).length > 0)
   }
   const [name] = decode(subject)
-  // The cast is right, because the engine calls an operation with its attempt.
-  const { journal } = tx as Attempt
-  const { changeCount } = journal
+  const { changeCount } = tx
   const next = typeof name === "string" ? sweepCollection(tx, name, limit) : tx.nowMillis() + laterMillis
   if (next === undefined || next === never) return undefined
   // A damaged or forged cell may look due, and yet stay. The sweeps would then never rest.
-  const isStuck = next <= tx.nowMillis() && journal.changeCount === changeCount
+  const isStuck = next <= tx.nowMillis() && tx.changeCount === changeCount
   return isStuck ? tx.nowMillis() + graceMillis : next
 }

@@ -615,6 +615,10 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.root.abandon({ keys: [], ranges: [], local: true })
   }
 
+  get changeCount(): number {
+    return this.journal.changeCount
+  }
+
   undoWrites(): boolean {
     const { changeCount } = this.journal
     this.rollback(false)

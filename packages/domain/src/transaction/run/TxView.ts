@@ -121,6 +121,8 @@ export interface TxView {
   readonly startOver: () => never
   /** Ends the attempt, so that the whole transaction runs again on a newer snapshot. */
   readonly restart: () => never
+  /** Grows with each write. */
+  readonly changeCount: number
   /** Drops what the running operation has written so far, and returns whether it had. Its reads stay in the read set. */
   readonly undoWrites: () => boolean
   /** Runs an effect once, after the transaction has committed. */
