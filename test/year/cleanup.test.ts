@@ -189,7 +189,8 @@ describe("what has expired", () => {
 describe("a store that closes", () => {
   const queue = DQueue.make("mails", { value })
   for (const [what, work, calls] of [
-    ["a write", Effect.asVoid(queue.offer(1)), 0],
+    ["a write", DMap.make("names", { key, value }).set(1, 1), 0],
+    ["an offer, which it reports", Effect.asVoid(queue.offer(1)), 1],
     ["a poll", Effect.asVoid(queue.poll), 1],
     ["a write that expires", Effect.asVoid(codes.set(1, 1)), 2]
   ] as const) {
