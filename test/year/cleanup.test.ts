@@ -1,5 +1,5 @@
 /** Short processes on new machines do their share of the cleanup, and that costs the others nothing. */
-import { Array, Effect, identity, Logger, Option, Schema } from "effect"
+import { Array, Effect, Fiber, identity, Logger, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Store, Tx } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
@@ -172,6 +172,33 @@ describe("what has expired", () => {
       expect(cellsWith(world, 'false, "completed"')).toHaveLength(left)
     }
   })
+
+  const jobs = DJobs.make("jobs", { value, keepCompleted: "1 day" })
+
+  scenario("includes a job for which `process` has waited for days", function* (world) {
+    const waiting = yield* Effect.forkChild(world.once(() => jobs.process(() => Effect.void)))
+    yield* Effect.delay(world.skip(3 * dayMillis), "1 second")
+    yield* world.once(() => Effect.delay(jobs.add(1), "5 seconds"))
+    yield* Fiber.join(waiting)
+    yield* Effect.andThen(world.skip(3 * dayMillis), stranger(world))
+    expect(cellsWith(world, 'false, "completed"')).toEqual([])
+  })
+
+  for (const [how, cancel] of Object.entries({
+    alone: Effect.asVoid(jobs.cancel("a")),
+    "in bulk": Effect.asVoid(jobs.cancelAll({ state: "waiting" })),
+    "with its flow": Effect.asVoid(jobs.cancelAll({ flow: "a" }))
+  })) {
+    scenario(`includes a job that is cancelled ${how}, days after the last worker`, function* (world) {
+      const later = Effect.andThen(world.skip(3 * dayMillis), stranger(world))
+      yield* world.once(() => Effect.all([jobs.add(1), jobs.process(() => Effect.void)]))
+      yield* later
+      yield* world.once(() => Effect.andThen(jobs.add(2, { id: "a" }), cancel))
+      expect(cellsWith(world, 'false, "cancelled"')).toHaveLength(1)
+      yield* later
+      expect(cellsWith(world, 'false, "cancelled"')).toEqual([])
+    })
+  }
 
   scenario("includes no term of a living leader, and the next term has a higher number", function* (world) {
     const election = Coordination.election("leader")

@@ -47,15 +47,15 @@ const writtenBy = (engine: object): Map<Key, Reminder> => {
   return known
 }
 
-/** Makes sure that some process sweeps a subject after a time. Reads nothing. Returns whether it has set a reminder. */
-export const remind = (tx: TxView, store: StoreKey<any>, subject: Key, expiryMillis: number): boolean => {
+/** Makes sure that some process sweeps a subject after a time. Reads nothing. */
+export const remind = (tx: TxView, store: StoreKey<any>, subject: Key, expiryMillis: number): void => {
   const engine = tx.store as Engine
   const now = tx.nowMillis()
   const millis = Cells.timeFor(expiryMillis, now)
   const last = writtenBy(engine).get(subject)
-  if (last?.epoch === tx.epoch && last.millis <= millis && now + marginMillis < last.millis) return false
+  if (last?.epoch === tx.epoch && last.millis <= millis && now + marginMillis < last.millis) return
   const key = Cells.keyOf(millis, subject)
-  if (tx.hasWritten(key)) return false
+  if (tx.hasWritten(key)) return
   tx.set(key, presenceMarker)
   const { epoch } = tx
   const remember = Effect.clockWith((clock) => {
@@ -65,7 +65,6 @@ export const remind = (tx: TxView, store: StoreKey<any>, subject: Key, expiryMil
     return Effect.void
   })
   tx.onCommit({ effect: remember })
-  return true
 }
 
 /** Sweeps a part of a reminder's subject, and moves the reminder. Returns whether more is due there. */

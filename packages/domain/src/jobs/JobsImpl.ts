@@ -49,6 +49,7 @@ import { listSchedules, planSchedule, putSchedule } from "./operations/repeat.ts
 import type { DeclaredSchedule } from "./types/ScheduleTypes.ts"
 import type { Backoffs } from "./worker/Backoffs.ts"
 import { failureOf, reasonOf, registered } from "./stored/failureOf.ts"
+import { sweepLater } from "./stored/sweepLater.ts"
 import { countsOf, oldestAge } from "./operations/backlog.ts"
 import { events } from "./operations/events.ts"
 import { countRun, countRunOfClient } from "./worker/countRuns.ts"
@@ -532,6 +533,7 @@ export class JobsImpl<A, B> implements JobTypes.DJobs<A, B, any, any, any> {
       if (job.record.schedule !== undefined)
         throw invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
       this.#cells.cancel(tx, job)
+      sweepLater(tx, this.#base.store, this.name)
       deleteRowsAt(tx, this.name, id, rows)
       return true
     })

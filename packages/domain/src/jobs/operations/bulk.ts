@@ -21,6 +21,7 @@ import { isDone, JobCells, maxTimedJobs } from "../stored/JobCells.ts"
 import { isTaken, type StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput, startMillis } from "../stored/newJob.ts"
 import { pageOf } from "../stored/pages.ts"
+import { sweepLater } from "../stored/sweepLater.ts"
 import type { State } from "../types/JobTypes.ts"
 import { type BulkAction, type BulkStep, requireDefined, type Search } from "./bulkSteps.ts"
 import { type Found, foundAt, rangeOf, readStretch, stretchEntries, testValues } from "./findJobs.ts"
@@ -195,6 +196,7 @@ class Bulk<A> {
       if (this.#action === "retry") cells.restart(tx, job, Math.max(startMillis(tx), cursor.since))
       else cells.stopAlone(tx, job, this.#action === "cancel" ? "cancelled" : "removed")
     }
+    if (this.#action === "cancel" && changed > 0) sweepLater(tx, queue.base.store, cells.name)
     return { changed, putOff, unreadable, last: last === found.at(-1)!.key ? undefined : last }
   }
 

@@ -20,6 +20,7 @@ import { keysAfter, type StoredJob } from "../stored/JobKeys.ts"
 import { JobStates } from "../stored/JobStates.ts"
 import type { ParentLink } from "../stored/JobValue.ts"
 import { invalidJobInput, startMillis } from "../stored/newJob.ts"
+import { sweepLater } from "../stored/sweepLater.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
@@ -154,6 +155,7 @@ class Flow {
       if (isDone(job.record) || job.record.cancel !== undefined) return false
       if (links.length > 0 && this.#isNeeded(tx, states, job)) return false
       states.stopAlone(tx, job, "cancelled")
+      sweepLater(tx, this.#queue.base.store, states.name)
       return true
     })
   }

@@ -15,6 +15,7 @@ import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import { startMillis } from "../stored/newJob.ts"
 import type { Outputs } from "../stored/Outputs.ts"
+import { sweepLater } from "../stored/sweepLater.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
@@ -51,6 +52,7 @@ export class JobTaker<A> {
       if (next !== undefined) tx.wakeAt(next)
       tx.waitInQueue(cells)
     }
+    if (jobs.length > 0) sweepLater(tx, this.#queue.base.store, cells.name)
     const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
     if (late.length > 0) {
       cells.endLate(tx, firstToDie(tx, late))

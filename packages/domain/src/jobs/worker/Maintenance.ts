@@ -27,12 +27,11 @@ import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import * as Gates from "../stored/gates.ts"
 import { type Kept, removeOld, storeRetention, sweepIntervalMillis } from "../stored/retention.ts"
 import type { JobStates } from "../stored/JobStates.ts"
+import { sweepLater } from "../stored/sweepLater.ts"
 import type { WorkerPart } from "./runWorker.ts"
 import { isOutage, isTooLarge } from "../../backend/errors.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
-import { remind } from "../../due/reminders.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
 
 /**
  * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
@@ -107,10 +106,10 @@ export class Maintenance {
   }
 
   /** Makes sure that old jobs are removed even if no process uses the queue any more. The newest worker says when. */
-  #remind(tx: TxView, isNewWorker: boolean): void {
+  #remind(tx: TxView): void {
     const { name, store } = this.#base
-    const isNewReminder = remind(tx, store, encodePart(name), tx.nowMillis() + sweepIntervalMillis)
-    if (isNewReminder || isNewWorker) storeRetention(tx, name, this.#kept)
+    sweepLater(tx, store, name)
+    storeRetention(tx, name, this.#kept)
   }
 
   /**
@@ -265,7 +264,7 @@ export class Maintenance {
         if (takesOver && Sessions.exists(tx, session)) {
           Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
           tx.set(cells.scheduler, jsonValue(name))
-          this.#remind(tx, true)
+          this.#remind(tx)
           cells.deaths.announce(tx)
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
@@ -358,7 +357,8 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        const due = this.#doDue((tx) => this.#remind(tx, before === Number.NEGATIVE_INFINITY))
+        const isNewDay = Math.floor(now / sweepIntervalMillis) !== Math.floor(before / sweepIntervalMillis)
+        const due = this.#doDue(isNewDay ? (tx) => this.#remind(tx) : undefined)
         const steps = [this.#relay.step, due, this.#removeExcess(), this.#removeLapsed()]
         if (this.#onDead !== undefined) steps.push(this.#onDead.stepBeforeTake)
         return Effect.map(despiteOutages(this.#base.store, Effect.all(steps), isOutage), (isMore) => {
