@@ -242,7 +242,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
       ),
       left(stock.get("tea"))
     ],
-    /^Undecodable: The value of "stock: tea" .* transaction "stock.get": has failed 1 time/
+    /^Undecodable: The value of "stock: tea" .* cannot read it: value.* transaction "stock.get": has failed 1 time/
   ],
   "no worker can read a job": [
     [
@@ -283,6 +283,10 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   "the first holder of a lock hangs, and others skip": [
     [running(cron(Effect.never), "1 hour"), left(cron(works))],
     /^lock "cron": is held for .*, and others skip their work/
+  ],
+  "an error names its field on a second line": [
+    [left(close(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
+    /^Error: Missing key at \["zip"\] · /
   ],
   "a signal never comes": [
     [left(payOut(DurableDeferred.await(DurableDeferred.make("approval")), true), "73 hours")],

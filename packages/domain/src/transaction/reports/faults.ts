@@ -60,7 +60,10 @@ const lineOf = (error: unknown): string => {
   return message === "" ? kindOf(error) : `${kindOf(error)}: ${message}`
 }
 
-/** Returns the first line of the innermost cause. A `StoreError` counts as that, because it names the key. */
+/** A line goes on after a colon, and in indented lines. That is where the errors of Schemas name the field. */
+const continuation = /(?:(?<=:) *\n\s*|\n +)(?:- )?/g
+
+/** Returns the first line of the innermost cause, with its continuation. A `StoreError` counts as that cause, because it names the key. */
 export const innermostOf = (error: unknown): string => {
   // A message may be a getter that throws.
   const line = Result.try(() => {
@@ -69,6 +72,7 @@ export const innermostOf = (error: unknown): string => {
   })
   return Result.getOrElse(line, () => "an error")
     .slice(0, maxCharacters)
+    .replace(continuation, " ")
     .split("\n")[0]!
     .toWellFormed()
 }
