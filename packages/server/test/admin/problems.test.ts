@@ -166,6 +166,15 @@ const endSessions = Effect.flatMap(
   Effect.forEach(({ session }) => endSession(Store, session))
 )
 
+const digests = (count: number) => Effect.replicateEffect(mails.add({ _tag: "Digest" }), count)
+
+/** Works off a backlog of 100, with a handler that becomes slow after the first 50. */
+const slowsDown = (add: Any, handle: (body: Body) => Any) => [
+  left(Effect.replicateEffect(add, 100), 0),
+  left(Effect.replicateEffect(handle(Effect.sleep(50)), 50), 0),
+  running(Effect.forever(handle(Effect.sleep("5 seconds"))), "92 seconds")
+]
+
 const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp]> = {
   "the first run of a schedule hangs": [
     [
@@ -191,7 +200,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ],
   "a subscriber is gone": [
     [left(Effect.andThen(news.subscribe("a"), news.publish(1)))],
-    /subscriber "a": is 9h behind/
+    /subscriber "a": is 9h behind · It takes no messages/
   ],
   "a cron job is lost": [
     [nights(7, close(works)), Effect.sleep("37 hours")],
@@ -287,6 +296,28 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   "an error names its field on a second line": [
     [left(close(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
     /^Error: Missing key at \["zip"\] · /
+  ],
+  "the jobs of one name have become slow": [
+    [left(mails.add({ _tag: "Welcome" }), 0), ...slowsDown(digests(1), (body) => mails.process(() => body))],
+    /^mails: jobs are 1m late · 32 jobs waiting, 1 active. Runs of "Digest" take [45]s.* at most \d\dms$/
+  ],
+  "a consumer has become slow": [
+    slowsDown(uploads.offer(1), (body) => uploads.process(() => body)),
+    /^uploads: items are 1m late · .* Runs take [45]s.* at most \d\dms$/
+  ],
+  "a subscriber has become slow": [
+    [
+      left(news.subscribe("a"), 0),
+      ...slowsDown(news.publish(1), (body) =>
+        Effect.flatMap(news.subscribe("a"), (reader) => reader.process(() => body))
+      )
+    ],
+    /is 1m behind · It does not keep up. Runs take [45]s.* at most \d\dms$/
+  ],
+  "a queue stays paused": [[left(Effect.andThen(mails.pause, digests(1)))], /^mails: paused, .* has waited for 9h/],
+  "many jobs have failed once": [
+    [left(Effect.andThen(digests(10), Effect.replicateEffect(Effect.exit(mails.process(() => breaks)), 10)), 0)],
+    /: 10 jobs have failed, and wait for a retry/
   ],
   "a signal never comes": [
     [left(payOut(DurableDeferred.await(DurableDeferred.make("approval")), true), "73 hours")],

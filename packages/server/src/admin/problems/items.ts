@@ -6,7 +6,7 @@ import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import type { Problem, Subscription } from "../../protocol/AdminAnswers.ts"
 import { minutes, some } from "../words.ts"
 import type { Look } from "./Look.ts"
-import { usualItemWait, usualRun, usualWait } from "./Past.ts"
+import { type Track, usualItemWait, usualRun, usualWait } from "./Past.ts"
 import {
   about,
   type Answer,
@@ -18,7 +18,8 @@ import {
   lastFault,
   overdue,
   recurs,
-  tolerances
+  tolerances,
+  withPace
 } from "./questions.ts"
 
 /** During a deploy, old processes meet a few values of new ones. */
@@ -92,6 +93,9 @@ const ofHandlers = Effect.fnUntraced(function* (
   ]
 })
 
+const isIdle = (takes: Track | undefined, nowMillis: number): boolean =>
+  isLate(nowMillis - (takes?.total.course?.lastMillis ?? -Infinity))
+
 const lateItems = Effect.fnUntraced(function* (
   look: Look,
   collection: string,
@@ -102,10 +106,11 @@ const lateItems = Effect.fnUntraced(function* (
   const [offers, takes] = [look.past.of("offer", collection, name), look.past.of("take", collection, name)]
   const millis = yield* ageOf(look, collection, item)
   if (!isLate(millis, usualItemWait(offers, takes))) return undefined
-  const isIdle = isLate(look.nowMillis - (takes?.total.course?.lastMillis ?? -Infinity))
   return overdue(`${noun}s are ${minutes(millis)} late`, {
     cause: causeOf(item.failure).cause,
-    detail: isIdle ? "Nobody takes them. Check that a consumer runs" : "The consumers don't keep up"
+    detail: isIdle(takes, look.nowMillis)
+      ? "Nobody takes them. Check that a consumer runs"
+      : withPace("The consumers don't keep up", look.past.parts("handler", collection), look.nowMillis)
   })
 })
 
@@ -141,8 +146,12 @@ export const subscriptionProblems = (
 ): ReadonlyArray<Problem> => {
   if (lagMillis === undefined) return []
   const track = past.of("handler", collection, name)
-  const isBehind = isLate(lagMillis, usualWait(past.of("take", collection, name), nowMillis))
-  const why = track?.total.course?.streak ? lastFault(track, nowMillis) : undefined
+  const takes = past.of("take", collection, name)
+  const isBehind = isLate(lagMillis, usualWait(takes, nowMillis))
+  const detail = isIdle(takes, nowMillis)
+    ? "It takes no messages. Check that it runs"
+    : withPace("It does not keep up", track ? [track] : [], nowMillis)
+  const why = track?.total.course?.streak ? lastFault(track, nowMillis) : { detail }
   return about(
     { subject: "subscription", collection, name },
     fails(track, tolerances.subscription, nowMillis) ??

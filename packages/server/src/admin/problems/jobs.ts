@@ -17,7 +17,8 @@ import {
   overdue,
   recurs,
   tolerances,
-  usually
+  usually,
+  withPace
 } from "./questions.ts"
 
 type Jobs = ReadonlyArray<InspectJobs.Job>
@@ -69,7 +70,8 @@ const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }
   const times = failing[0]?.record.logged ?? 0
   if (times >= keepsFailing.failures || failing.length >= keepsFailing.jobs) {
     const jobs = counted(failing, sample.failing, queue.failing, "job")
-    const message = `${jobs} ${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${some(times, "time")} so far`
+    const often = `${failing.length === 1 ? "keeps failing," : "keep failing, up to"} ${times} times so far`
+    const message = `${jobs} ${times === 1 ? "have failed, and wait for a retry" : often}`
     const level = times >= manyFailures ? "error" : "warning"
     answers.push({ kind: "failing", level, list: "failing", message, ...(yield* whyFailed(queue.name, failing[0]!)) })
   }
@@ -120,14 +122,17 @@ export const usualWaitIn = ({ nowMillis, past }: Look, queue: string): number =>
 
 /** What is wrong with a queue as a whole, and with its workers. */
 export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
-  const { past, queue, sample } = facts
+  const { nowMillis, past, queue, sample } = facts
   const { counts, isPaused, name, oldestAgeMillis } = queue
   const paused = (message: string, list: string): Answer => ({ kind: "paused", level: "warning", list, message })
   const groups = sample.pausedGroups.slice(0, 3).map((group) => JSON.stringify(group))
+  const backlog = `${some(counts.waiting + counts.blocked, noun)} waiting, ${counts.active} active`
   const isLost = sample.active.length > 0 && (yield* facts.lostWorkers)?.queues.has(name) === true
   return [
-    isStopped(queue) &&
-      paused(`${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, noun)} waiting`, "waiting"),
+    isStopped(queue) && {
+      ...paused(`${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, noun)} waiting`, "waiting"),
+      ...(isLate(oldestAgeMillis) && { detail: `The oldest has waited for ${minutes(oldestAgeMillis)}` })
+    },
     groups.length > 0 &&
       paused(`jobs wait in ${some(sample.pausedGroups.length, "paused group")}: ${groups.join(", ")}`, "blocked"),
     isLost &&
@@ -140,6 +145,7 @@ export const ofQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: strin
       isLate(oldestAgeMillis, usualWaitIn(facts, name)) &&
       overdue(`${noun}s are ${minutes(oldestAgeMillis)} late`, {
         list: "waiting",
+        detail: withPace(backlog, past.parts("queue", name), nowMillis),
         ...(counts.active === 0 && { level: "error", detail: whyIdle(counts) })
       }),
     unreadable(facts, name, noun),

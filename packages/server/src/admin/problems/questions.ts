@@ -136,13 +136,30 @@ export const hangs = (
 /** Calls are slow if their median is `millis`, and `times` what most earlier ones took. */
 const slow = { calls: 5, millis: 1_000, times: 10 }
 
-export const isSlow = ({ recent, total }: Track, nowMillis: number): Answer | undefined => {
+/** How long the calls of the last minute took. `before` is what most earlier ones took, if that was far less. */
+const paceOf = ({ recent, total }: Track, nowMillis: number) => {
   const latest = sumOf(recent.filter(({ course }) => nowMillis - (course?.lastMillis ?? 0) <= minOverdueMillis))
-  if (latest === undefined || latest.calls < slow.calls) return undefined
+  if (latest === undefined || latest.times.length === 0) return undefined
   const median = Histogram.percentile(latest.times, 0.5) ?? 0
   const before = Histogram.percentile(total.times, 0.75 * (1 - latest.calls / total.calls)) ?? 0
-  if (median < Math.max(slow.millis, slow.times * before)) return undefined
-  return overdue(`calls take ${roughly(median)}`, { detail: `Most earlier ones took at most ${roughly(before)}` })
+  return { part: total.job, calls: latest.calls, median, before: median < slow.times * before ? undefined : before }
+}
+
+const earlier = (millis: number): string => `Most earlier ones took at most ${roughly(millis)}`
+
+export const isSlow = (track: Track, nowMillis: number): Answer | undefined => {
+  const pace = paceOf(track, nowMillis)
+  if (pace?.before === undefined || pace.calls < slow.calls || pace.median < slow.millis) return undefined
+  return overdue(`calls take ${roughly(pace.median)}`, { detail: earlier(pace.before) })
+}
+
+/** Explains a backlog: adds to `sentence` how long the handlers take. Of several tracks, it names the one that keeps them busiest. */
+export const withPace = (sentence: string, tracks: ReadonlyArray<Track>, nowMillis: number): string => {
+  const paces = tracks.flatMap((track) => paceOf(track, nowMillis) ?? [])
+  const [pace] = paces.toSorted((a, b) => b.calls * b.median - a.calls * a.median)
+  if (pace === undefined) return sentence
+  const runs = tracks.length > 1 && pace.part !== "" ? `Runs of ${JSON.stringify(pace.part)}` : "Runs"
+  return `${sentence}. ${runs} take ${roughly(pace.median)}${pace.before === undefined ? "" : `. ${earlier(pace.before)}`}`
 }
 
 /** Something is regular if its longest gaps agree on so many days, and on most. */
