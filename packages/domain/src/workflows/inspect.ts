@@ -1,4 +1,5 @@
 /** Shows workflows and their executions to tools for operators, which have no code and no Schema of a workflow. */
+import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { innermostOf } from "../transaction/reports/faults.ts"
@@ -97,6 +98,9 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
 /** How many of the latest executions are searched for defects, and for how many milliseconds before the last one. */
 const [maxLatest, defectMillis] = [200, 3_600_000]
 
+/** How many steps of an execution are searched for its defect. */
+const maxSteps = 50
+
 /** Counts the defects among the executions that have ended last, and describes the latest. `undefined` if there is none. */
 export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: Found) {
   const all = yield* executions.ended.entries({ prefix: [tag], reverse: true, limit: maxLatest })
@@ -105,7 +109,14 @@ export const recentDefects = Effect.fnUntraced(function* ({ executions, tag }: F
   const result = ids[0] === undefined ? Option.none() : yield* executions.results.get([tag, ids[0]])
   if (Option.isNone(result)) return undefined
   const last = innermostOf(resultOf(result.value.value).value)
-  return { count: ids.length, among: latest.length, id: ids[0]!, last }
+  const steps = yield* executions.journal.entries({ prefix: [tag, ids[0]!, "step"], limit: maxSteps })
+  const step = timelineOf(
+    steps.map(([[, , kind, name], entry]) => [kind, name, entry]),
+    [],
+    0
+  ).findLast(({ outcome, value }) => outcome === "defect" && innermostOf(value) === last)
+  const streak = Arr.takeWhile(latest, ([, ending]) => ending === "defect").length
+  return { count: ids.length, among: latest.length, streak, id: ids[0]!, last, step: step?.name }
 })
 
 /** Counts the executions that have waited too long for work to end, up to `maxStalled`, and describes the oldest wait. */

@@ -137,7 +137,7 @@ describe.each(Object.keys(kinds))("%s", (words) => {
         const found = (yield* problems).filter(({ kind }) => kind === "failing").map(problemLine)
         expect(found).toEqual([expect.stringMatching(/^RangeError: disk full · /)])
         expect(found[0]).toContain(words)
-        if (!words.startsWith("workflow")) expect(found[0]).toContain(thisProcess)
+        expect(found[0]).toContain(words.startsWith("workflow") ? 'in the step "transfer"' : thisProcess)
       })
     ))
 
@@ -340,6 +340,16 @@ it("a failure stays until a later night has worked", () =>
       expect(yield* problems).toMatchObject([{ level: "error" }])
       yield* left(close(works))
       expect(yield* lines).toEqual([])
+    })
+  ))
+
+it("a workflow is an error while its executions keep ending with a defect", () =>
+  simulate(
+    Effect.gen(function* () {
+      const levels = yield* Effect.forEach([breaks, breaks, breaks, works], (body) =>
+        Effect.map(Effect.andThen(left(payOut(body), "1 second"), problems), (all) => all.map(({ level }) => level))
+      )
+      expect(levels).toEqual([["warning"], ["warning"], ["error"], ["warning"]])
     })
   ))
 

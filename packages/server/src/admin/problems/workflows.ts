@@ -4,12 +4,15 @@ import * as Workflows from "@weft/domain/internal/Workflows"
 import { minutes, some } from "../words.ts"
 import { type JobFacts, longRun, ofQueue } from "./jobs.ts"
 import { dayMillis, usualRun } from "./Past.ts"
-import { about, type Answer, causeOf, isLong, isSilent, overdue, usually } from "./questions.ts"
+import { about, type Answer, causeOf, isLong, isSilent, overdue, tolerances, usually } from "./questions.ts"
 
 type Summary = Effect.Success<ReturnType<typeof Workflows.summaryOf>>
 
 /** The backoffs before this attempt have taken about a minute. An earlier stall may be a short outage. */
 const lateAttempt = 9
+
+/** Nothing retries an execution that has ended. So this many defects in a row are an error, as for a transaction. */
+const manyDefects = tolerances.transaction.faults
 
 /** People answer signals, at very different speeds. Until so many waits have ended, one may take a long weekend. */
 const signals = { least: 5, firstMillis: 3 * dayMillis }
@@ -53,11 +56,11 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
       detail: `Execution ${left.id} has left ${left.what}. Undo that by hand, and put withCompensation directly around each step`
     },
     defects && {
-      level: "warning",
+      level: defects.streak >= manyDefects ? "error" : "warning",
       list: "ended",
       cause: defects.last,
       message: `${some(defects.count, "execution")} of the last ${defects.among} ended with a defect`,
-      detail: `Execution ${defects.id}. The log of its worker has the stack`
+      detail: `Execution ${defects.id}${defects.step === undefined ? "" : `, in the step ${JSON.stringify(defects.step)}`}. The log of its worker has the stack`
     }
   ]
   return answers.map((answer): Answer | undefined => answer && { kind: "failing", ...answer })
