@@ -105,12 +105,18 @@ const kinds: Kinds = {
     run: (tx, action) => requeueTuple(tx, action, settleTake(action.kind, "died") === "return")
   },
   jobs: {
-    schema: Schema.Struct({ kind: Schema.Literal("jobs"), name: Schema.String }),
+    schema: Schema.Struct({
+      kind: Schema.Literal("jobs"),
+      name: Schema.String,
+      worker: Schema.optional(Schema.String.check(Schema.isMaxLength(Cells.maxNameLength)))
+    }),
     // A job that dies also changes its parents, which may be in other queues. Those needn't be listed, because a parent
     // changes only if a cell in its own queue names the job (`flows.ts`).
     prefixes: ({ name }) => [encodePart(name)],
-    run: (tx, { name }, key, max) =>
-      new JobStates(name).endAbandoned(tx, Cells.sidOf(key, Cells.prefixes.cleanup), max) === max ? "more" : undefined
+    run: (tx, { name, worker }, key, max) =>
+      new JobStates(name).endAbandoned(tx, Cells.sidOf(key, Cells.prefixes.cleanup), max, worker) === max
+        ? "more"
+        : undefined
   }
 }
 

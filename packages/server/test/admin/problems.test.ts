@@ -353,6 +353,20 @@ it("a workflow is an error while its executions keep ending with a defect", () =
     })
   ))
 
+it.each([
+  ["worker", backups.worker(() => Effect.never, { grace: 0 })],
+  ["process", backups.process(() => Effect.never)]
+])("a crash in `%s` names the process that has died, not the one that cleans up", (_, work: Any) =>
+  simulate(
+    Effect.gen(function* () {
+      yield* left(backups.add("all", { id: "a", maxAttempts: 1 }), 0)
+      yield* Effect.provideService(running(work, "1 second"), Sessions.Owner, "web-3")
+      yield* left(endSessions, 0)
+      expect(yield* lines).toEqual([expect.stringMatching(/no heartbeat .* Job "a" in web-3$/)])
+    })
+  )
+)
+
 class SoldOut extends Data.TaggedError("SoldOut") {}
 
 it("work that is done once a night may wait for that, when it is usual", () =>

@@ -108,7 +108,7 @@ export const trySidOf = (key: Key, prefix: Key): string | undefined => {
 }
 
 /** Characters of a process's name that its session keeps. Every observer reads them. */
-const maxNameLength = 100
+export const maxNameLength = 100
 
 /**
  * The value of an `exists` cell. A lease of 1 means that the session does not say how long its lease is. `name` is for
@@ -250,6 +250,8 @@ export interface Jobs {
   readonly kind: "jobs"
   /** Name of the job queue. */
   readonly name: string
+  /** Name of the process, for the failures of its jobs. The `exists` cell is gone when the action runs. */
+  readonly worker?: string | undefined
 }
 
 export type CleanupAction = RequeueItem | MoveBack | Remove | Unlock | Ticket | RequeueTuple | Jobs

@@ -700,7 +700,7 @@ export class JobStates extends JobCells {
    * crashes ran beside it, either job may be the culprit. Then both are retried. A job is also dead if the run was
    * its last attempt, by `maxAttempts` or by its schedule.
    */
-  endAbandoned(tx: TxView, session: string, max: number): number {
+  endAbandoned(tx: TxView, session: string, max: number, worker?: string): number {
     const keys = this.activeEntries(tx, encodePart(session))
       .slice(0, max)
       .map(({ key }) => key)
@@ -722,8 +722,8 @@ export class JobStates extends JobCells {
       const backoff = backoffAfterCrash(inARow, session + job.id)
       const message = "the process that ran it ended, or sent no heartbeat for its lease"
       const now = tx.nowMillis()
-      const end = (fields: Partial<JobRecord>) =>
-        this.#endAttempt(tx, job, { isCrash: true, finished: now, message, cause: message }, { ...fields, crashes })
+      const reason = { isCrash: true, finished: now, message, cause: message, ...(worker !== undefined && { worker }) }
+      const end = (fields: Partial<JobRecord>) => this.#endAttempt(tx, job, reason, { ...fields, crashes })
       if (isLastAttempt(job.record) || (inARow >= maxCrashes && suspects.length === 1))
         end({ state: "dead", finished: now })
       else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })

@@ -107,7 +107,7 @@ export interface Failure<out F = unknown> {
   readonly finishedMillis: number
   /** The session of the process that ran it. */
   readonly session: string
-  /** The `Sessions.Owner` of that process, if it has one and did not crash. */
+  /** The `Sessions.Owner` of that process, if it has one. */
   readonly worker: string | undefined
   /** The error and its causes, cut to 500 characters. */
   readonly message: string

@@ -54,6 +54,7 @@ import { runSuffix, type StoredJob } from "../stored/JobKeys.ts"
 import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
+import { addCleanup } from "./addCleanup.ts"
 import { startMillis } from "../stored/newJob.ts"
 import type { Running } from "./runWorker.ts"
 import { isStoreFailure, isTooLarge } from "../../backend/errors.ts"
@@ -247,7 +248,7 @@ export class Dispatcher<A, B> {
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
     const allowed = exists === undefined ? 0 : this.#admit(tx, round)
     if (allowed > 0) {
-      if (!isKnown) Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#queue.base.name })
+      if (!isKnown) addCleanup(tx, session, cells)
       // This must be the commit's first take, because `#runRound` finds the jobs in `taken[0]`. Waking a worker is a
       // take, too.
       cells.take(tx, allowed, session.id, started)

@@ -17,6 +17,7 @@ import { startMillis } from "../stored/newJob.ts"
 import type { Outputs } from "../stored/Outputs.ts"
 import { sweepLater } from "../stored/sweepLater.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
+import { addCleanup } from "./addCleanup.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -60,7 +61,7 @@ export class JobTaker<A> {
     }
     const activeList = cells.lists.active
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
-      Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.#queue.base.name })
+      addCleanup(tx, session, cells)
     }
     tx.prefetch(cells.valueKeys(jobs), [])
     // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values

@@ -19,6 +19,7 @@ import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Relay } from "../inbox/Relay.ts"
+import { addCleanup } from "./addCleanup.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { type OnDead, removeUnwanted } from "./OnDead.ts"
@@ -262,7 +263,7 @@ export class Maintenance {
       const wakes = isBusy && hasIdle
       const prepare = (tx: TxView): void => {
         if (takesOver && Sessions.exists(tx, session)) {
-          Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
+          addCleanup(tx, session, cells)
           tx.set(cells.scheduler, jsonValue(name))
           this.#remind(tx)
           cells.deaths.announce(tx)
