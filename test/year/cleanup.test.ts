@@ -1,7 +1,10 @@
 /** Short processes on new machines do their share of the cleanup, and that costs the others nothing. */
-import { Array, Effect, identity, Logger, Option, Schema } from "effect"
+import { Array, Effect, Fiber, identity, Logger, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Tx } from "@weft/domain"
+import { Coordination, DJobs, DMap, DQueue, DRef, DTopic, Lock, Migrations, Store, Tx } from "@weft/domain"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { fromCounter } from "@weft/domain/core/values/Value"
+import { Operation } from "@weft/domain/extension"
 import { uses } from "./uses.ts"
 import { dayMillis, World } from "./World.ts"
 
@@ -170,6 +173,33 @@ describe("what has expired", () => {
     }
   })
 
+  const jobs = DJobs.make("jobs", { value, keepCompleted: "1 day" })
+
+  scenario("includes a job for which `process` has waited for days", function* (world) {
+    const waiting = yield* Effect.forkChild(world.once(() => jobs.process(() => Effect.void)))
+    yield* Effect.delay(world.skip(3 * dayMillis), "1 second")
+    yield* world.once(() => Effect.delay(jobs.add(1), "5 seconds"))
+    yield* Fiber.join(waiting)
+    yield* Effect.andThen(world.skip(3 * dayMillis), stranger(world))
+    expect(cellsWith(world, 'false, "completed"')).toEqual([])
+  })
+
+  for (const [how, cancel] of Object.entries({
+    alone: Effect.asVoid(jobs.cancel("a")),
+    "in bulk": Effect.asVoid(jobs.cancelAll({ state: "waiting" })),
+    "with its flow": Effect.asVoid(jobs.cancelAll({ flow: "a" }))
+  })) {
+    scenario(`includes a job that is cancelled ${how}, days after the last worker`, function* (world) {
+      const later = Effect.andThen(world.skip(3 * dayMillis), stranger(world))
+      yield* world.once(() => Effect.all([jobs.add(1), jobs.process(() => Effect.void)]))
+      yield* later
+      yield* world.once(() => Effect.andThen(jobs.add(2, { id: "a" }), cancel))
+      expect(cellsWith(world, 'false, "cancelled"')).toHaveLength(1)
+      yield* later
+      expect(cellsWith(world, 'false, "cancelled"')).toEqual([])
+    })
+  }
+
   scenario("includes no term of a living leader, and the next term has a higher number", function* (world) {
     const election = Coordination.election("leader")
     const later = Effect.andThen(world.skip(60 * dayMillis), stranger(world))
@@ -186,7 +216,8 @@ describe("what has expired", () => {
 describe("a store that closes", () => {
   const queue = DQueue.make("mails", { value })
   for (const [what, work, calls] of [
-    ["a write", Effect.asVoid(queue.offer(1)), 0],
+    ["a write", DMap.make("names", { key, value }).set(1, 1), 0],
+    ["an offer, which it reports", Effect.asVoid(queue.offer(1)), 1],
     ["a poll", Effect.asVoid(queue.poll), 1],
     ["a write that expires", Effect.asVoid(codes.set(1, 1)), 2]
   ] as const) {
@@ -200,6 +231,17 @@ describe("a store that closes", () => {
       expect(seconds).toBeLessThanOrEqual(2)
     })
   }
+
+  scenario("stops watching a suspect when the store falls silent", function* (world) {
+    yield* world.once(({ die }) => lock.withLock(die))
+    yield* world.skip(dayMillis)
+    yield* Effect.forkChild(Effect.map(Effect.sleep(500), () => (world.latencyMillis = dayMillis)))
+    const [, seconds] = yield* timed(
+      world,
+      world.once(() => queue.poll)
+    )
+    expect(seconds).toBe(3)
+  })
 })
 
 describe("a lasting process", () => {
@@ -223,6 +265,16 @@ describe("a lasting process", () => {
     yield* Effect.sleep(1_020)
     expect(cellsWith(world, '("token", true')).toEqual([])
     yield* close
+  })
+
+  scenario("rests, although a user has written a cell that always looks due", function* (world) {
+    yield* world.once(() => codes.set(1, 1))
+    const forge = Operation.make(Store, "forge", (tx) => tx.set(encode(["codes", false, "0"]), fromCounter(0)))
+    yield* world.once(() => forge)
+    yield* world.skip(dayMillis)
+    const { calls } = world
+    yield* world.once(() => lock.withLock(Effect.sleep("5 seconds")))
+    expect(world.calls - calls).toBeLessThan(50)
   })
 
   scenario("sets one reminder for many writes", function* (world) {

@@ -138,6 +138,10 @@ export const sweep = (tx: TxView, subject: Key, limit: number): number | undefin
     return sweepUnused(tx, end, () => tx.range({ start: subject, end, limit: 1 }).length > 0)
   }
   const [name] = decode(subject)
+  const { changeCount } = tx
   const next = typeof name === "string" ? sweepCollection(tx, name, limit) : tx.nowMillis() + laterMillis
-  return next === never ? undefined : next
+  if (next === undefined || next === never) return undefined
+  // A damaged or forged cell may look due, and yet stay. The sweeps would then never rest.
+  const isStuck = next <= tx.nowMillis() && tx.changeCount === changeCount
+  return isStuck ? tx.nowMillis() + graceMillis : next
 }

@@ -137,7 +137,7 @@ describe.each(Object.keys(kinds))("%s", (words) => {
         const found = (yield* problems).filter(({ kind }) => kind === "failing").map(problemLine)
         expect(found).toEqual([expect.stringMatching(/^RangeError: disk full · /)])
         expect(found[0]).toContain(words)
-        if (!words.startsWith("workflow")) expect(found[0]).toContain(thisProcess)
+        expect(found[0]).toContain(words.startsWith("workflow") ? 'in the step "transfer"' : thisProcess)
       })
     ))
 
@@ -166,6 +166,15 @@ const endSessions = Effect.flatMap(
   Effect.forEach(({ session }) => endSession(Store, session))
 )
 
+const digests = (count: number) => Effect.replicateEffect(mails.add({ _tag: "Digest" }), count)
+
+/** Works off a backlog of 100, with a handler that becomes slow after the first 50. */
+const slowsDown = (add: Any, handle: (body: Body) => Any) => [
+  left(Effect.replicateEffect(add, 100), 0),
+  left(Effect.replicateEffect(handle(Effect.sleep(50)), 50), 0),
+  running(Effect.forever(handle(Effect.sleep("5 seconds"))), "92 seconds")
+]
+
 const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp]> = {
   "the first run of a schedule hangs": [
     [
@@ -191,7 +200,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
   ],
   "a subscriber is gone": [
     [left(Effect.andThen(news.subscribe("a"), news.publish(1)))],
-    /subscriber "a": is 9h behind/
+    /subscriber "a": is 9h behind · It takes no messages/
   ],
   "a cron job is lost": [
     [nights(7, close(works)), Effect.sleep("37 hours")],
@@ -242,7 +251,7 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
       ),
       left(stock.get("tea"))
     ],
-    /^Undecodable: The value of "stock: tea" .* transaction "stock.get": has failed 1 time/
+    /^Undecodable: The value of "stock: tea" .* cannot read it: value.* transaction "stock.get": has failed 1 time/
   ],
   "no worker can read a job": [
     [
@@ -284,6 +293,32 @@ const troubles: Record<string, readonly [plant: ReadonlyArray<Any>, line: RegExp
     [running(cron(Effect.never), "1 hour"), left(cron(works))],
     /^lock "cron": is held for .*, and others skip their work/
   ],
+  "an error names its field on a second line": [
+    [left(close(Effect.die(new Error('Missing key\n  at ["zip"]\nSee the manual'))))],
+    /^Error: Missing key at \["zip"\] · /
+  ],
+  "the jobs of one name have become slow": [
+    [left(mails.add({ _tag: "Welcome" }), 0), ...slowsDown(digests(1), (body) => mails.process(() => body))],
+    /^mails: jobs are 1m late · 32 jobs waiting, 1 active. Runs of "Digest" take [45]s.* at most \d\dms$/
+  ],
+  "a consumer has become slow": [
+    slowsDown(uploads.offer(1), (body) => uploads.process(() => body)),
+    /^uploads: items are 1m late · .* Runs take [45]s.* at most \d\dms$/
+  ],
+  "a subscriber has become slow": [
+    [
+      left(news.subscribe("a"), 0),
+      ...slowsDown(news.publish(1), (body) =>
+        Effect.flatMap(news.subscribe("a"), (reader) => reader.process(() => body))
+      )
+    ],
+    /is 1m behind · It does not keep up. Runs take [45]s.* at most \d\dms$/
+  ],
+  "a queue stays paused": [[left(Effect.andThen(mails.pause, digests(1)))], /^mails: paused, .* has waited for 9h/],
+  "many jobs have failed once": [
+    [left(Effect.andThen(digests(10), Effect.replicateEffect(Effect.exit(mails.process(() => breaks)), 10)), 0)],
+    /: 10 jobs have failed, and wait for a retry/
+  ],
   "a signal never comes": [
     [left(payOut(DurableDeferred.await(DurableDeferred.make("approval")), true), "73 hours")],
     /^workflow "Payout": an execution has waited 3d 1h for signal "approval"/
@@ -307,6 +342,30 @@ it("a failure stays until a later night has worked", () =>
       expect(yield* lines).toEqual([])
     })
   ))
+
+it("a workflow is an error while its executions keep ending with a defect", () =>
+  simulate(
+    Effect.gen(function* () {
+      const levels = yield* Effect.forEach([breaks, breaks, breaks, works], (body) =>
+        Effect.map(Effect.andThen(left(payOut(body), "1 second"), problems), (all) => all.map(({ level }) => level))
+      )
+      expect(levels).toEqual([["warning"], ["warning"], ["error"], ["warning"]])
+    })
+  ))
+
+it.each([
+  ["worker", backups.worker(() => Effect.never, { grace: 0 })],
+  ["process", backups.process(() => Effect.never)]
+])("a crash in `%s` names the process that has died, not the one that cleans up", (_, work: Any) =>
+  simulate(
+    Effect.gen(function* () {
+      yield* left(backups.add("all", { id: "a", maxAttempts: 1 }), 0)
+      yield* Effect.provideService(running(work, "1 second"), Sessions.Owner, "web-3")
+      yield* left(endSessions, 0)
+      expect(yield* lines).toEqual([expect.stringMatching(/no heartbeat .* Job "a" in web-3$/)])
+    })
+  )
+)
 
 class SoldOut extends Data.TaggedError("SoldOut") {}
 

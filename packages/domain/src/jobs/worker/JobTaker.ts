@@ -9,12 +9,15 @@ import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { decodeValue, type JobQueue } from "../operations/JobQueue.ts"
 import { unreadableCheckpoint } from "../stored/checkpoints.ts"
 import { missesDeadline } from "../stored/deadlines.ts"
+import { firstToDie } from "../stored/Deaths.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 import type { JobLimits } from "../stored/JobLimits.ts"
 import type { JobRecord } from "../stored/JobValue.ts"
 import { startMillis } from "../stored/newJob.ts"
 import type { Outputs } from "../stored/Outputs.ts"
+import { sweepLater } from "../stored/sweepLater.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
+import { addCleanup } from "./addCleanup.ts"
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
@@ -50,14 +53,15 @@ export class JobTaker<A> {
       if (next !== undefined) tx.wakeAt(next)
       tx.waitInQueue(cells)
     }
+    if (jobs.length > 0) sweepLater(tx, this.#queue.base.store, cells.name)
     const late = jobs.filter(({ record }) => missesDeadline(record, tx.nowMillis()))
     if (late.length > 0) {
-      cells.endLate(tx, late)
+      cells.endLate(tx, firstToDie(tx, late))
       return [{ isPrepared: true }]
     }
     const activeList = cells.lists.active
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
-      Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.#queue.base.name })
+      addCleanup(tx, session, cells)
     }
     tx.prefetch(cells.valueKeys(jobs), [])
     // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values

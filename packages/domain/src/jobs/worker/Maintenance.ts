@@ -19,6 +19,7 @@ import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
 import type { Relay } from "../inbox/Relay.ts"
+import { addCleanup } from "./addCleanup.ts"
 import { ClockRepair } from "./ClockRepair.ts"
 import { type KeepCounts, removeExcess } from "./keepCounts.ts"
 import { type OnDead, removeUnwanted } from "./OnDead.ts"
@@ -27,12 +28,11 @@ import { maxTimedJobs, type WorkerName } from "../stored/JobCells.ts"
 import * as Gates from "../stored/gates.ts"
 import { type Kept, removeOld, storeRetention, sweepIntervalMillis } from "../stored/retention.ts"
 import type { JobStates } from "../stored/JobStates.ts"
+import { sweepLater } from "../stored/sweepLater.ts"
 import type { WorkerPart } from "./runWorker.ts"
 import { isOutage, isTooLarge } from "../../backend/errors.ts"
 import { inSmallSteps } from "../../transaction/StepLimit.ts"
 import { despiteOutages } from "../../transaction/run/patiently.ts"
-import { remind } from "../../due/reminders.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
 
 /**
  * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
@@ -107,10 +107,10 @@ export class Maintenance {
   }
 
   /** Makes sure that old jobs are removed even if no process uses the queue any more. The newest worker says when. */
-  #remind(tx: TxView, isNewWorker: boolean): void {
+  #remind(tx: TxView): void {
     const { name, store } = this.#base
-    const isNewReminder = remind(tx, store, encodePart(name), tx.nowMillis() + sweepIntervalMillis)
-    if (isNewReminder || isNewWorker) storeRetention(tx, name, this.#kept)
+    sweepLater(tx, store, name)
+    storeRetention(tx, name, this.#kept)
   }
 
   /**
@@ -263,9 +263,9 @@ export class Maintenance {
       const wakes = isBusy && hasIdle
       const prepare = (tx: TxView): void => {
         if (takesOver && Sessions.exists(tx, session)) {
-          Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
+          addCleanup(tx, session, cells)
           tx.set(cells.scheduler, jsonValue(name))
-          this.#remind(tx, true)
+          this.#remind(tx)
           cells.deaths.announce(tx)
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
@@ -333,7 +333,11 @@ export class Maintenance {
     const duties = [this.#relay.run(expectJobs), ...(this.#onDead === undefined ? [] : [this.#onDead.run])]
     return {
       begin: round(),
-      loops: [waitAndRun, ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await)))],
+      loops: [
+        waitAndRun,
+        ...duties.map((duty) => isScheduler.whenOpen(Effect.raceFirst(duty, standsBy.await))),
+        ...(this.#onDead === undefined ? [] : [standsBy.whenOpen(this.#onDead.standBy)])
+      ],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
     }
   }
@@ -354,9 +358,10 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        const due = this.#doDue((tx) => this.#remind(tx, before === Number.NEGATIVE_INFINITY))
+        const isNewDay = Math.floor(now / sweepIntervalMillis) !== Math.floor(before / sweepIntervalMillis)
+        const due = this.#doDue(isNewDay ? (tx) => this.#remind(tx) : undefined)
         const steps = [this.#relay.step, due, this.#removeExcess(), this.#removeLapsed()]
-        if (this.#onDead !== undefined) steps.push(this.#onDead.step)
+        if (this.#onDead !== undefined) steps.push(this.#onDead.stepBeforeTake)
         return Effect.map(despiteOutages(this.#base.store, Effect.all(steps), isOutage), (isMore) => {
           if (isMore.includes(true)) this.#ranMillis.delete(engine)
         })
