@@ -112,6 +112,7 @@ export const leftOut: ReadonlyArray<string> = [
   "test/onCall.browser.test.ts",
   "test/operator.browser.test.ts",
   "test/raftRotation.processes.test.ts",
+  "test/readCost.laws.test.ts",
   "test/runBooks.processes.test.ts",
   "test/secrets.processes.test.ts",
   "test/tuples/bounded.processes.test.ts",

@@ -25,9 +25,13 @@ export interface AtomicWrite {
   readonly remove?: ReadonlyArray<string> | undefined
 }
 
-/** What to read of an object: the entries after a name, which need not exist, or entries by their names. */
+/**
+ * What to read of an object: the entries after a name, which need not exist, or entries by their names. With `prefix`,
+ * the entries end before the first name that begins otherwise.
+ */
 export type Query =
-  | { readonly after: string; readonly max: number; readonly onlyNames?: true }
+  | { readonly after: string; readonly max: number; readonly prefix?: string }
+  | { readonly after: string; readonly max: number; readonly onlyNames: true }
   | { readonly names: ReadonlyArray<string> }
 
 export interface QueryResult {
@@ -168,8 +172,8 @@ export class Cluster {
     const { lib } = this
     if ("after" in query) {
       const after = latin1(`${query.after}\0`)
-      if (query.onlyNames === true) lib.getNames(op, after, BigInt(query.max), out, out + 8n, null)
-      else lib.getAfter(op, after, "", BigInt(query.max), out, out + 8n, null)
+      if ("onlyNames" in query) lib.getNames(op, after, BigInt(query.max), out, out + 8n, null)
+      else lib.getAfter(op, after, latin1(`${query.prefix ?? ""}\0`), BigInt(query.max), out, out + 8n, null)
     } else {
       const { lengths, pointers } = this.toCArrays(query.names)
       lib.getKeys(op, pointers, query.names.length, lengths, out, null)

@@ -6,7 +6,7 @@
  */
 import type { Key } from "@weft/domain/core/keys/Key"
 import { type Cluster, locking, type Query, type QueryResult } from "./Cluster.ts"
-import { beforeCell, cellName, markName } from "./omapKeys.ts"
+import { beforeCell, cellName, indexNamesOf, markName } from "./omapKeys.ts"
 import { codes, outcomeOf } from "./radosError.ts"
 import { decodeMark, encodeCell, encodeMark, type Mark } from "./shardCodec.ts"
 import type { CellChange } from "./Unflushed.ts"
@@ -115,11 +115,12 @@ export class ShardWriter {
     const bytes = Math.max(0, this.mark.bytes + sizeOf(put) - sizeOf(replaced))
     const mark = { flushedTo, since, cells, bytes, writes: this.mark.writes + 1 }
     const next = encodeMark(mark)
+    const index = indexNamesOf(put.map(([name]) => name)).map((name) => [name, new Uint8Array()] as const)
     const code = await this.cluster.write(this.object, {
       create: true,
       expect: [[markName, this.guard]],
-      put: [...put, [markName, next]],
-      remove
+      put: [...put, ...index, [markName, next]],
+      remove: [...remove, ...indexNamesOf(remove)]
     })
     if (code < 0) return false
     this.guard = next

@@ -12,18 +12,35 @@ import { successor, type Key } from "@weft/domain/core/keys/Key"
 import { locking, type Cluster, type QueryResult, type Query } from "./Cluster.ts"
 import type { LogReader } from "./LogReader.ts"
 import type { Shard } from "./headCodec.ts"
-import { keyBetween } from "./keyBetween.ts"
-import { beforeCell, cellName, markName } from "./omapKeys.ts"
+import {
+  beforeCell,
+  cellName,
+  cellPrefix,
+  cellsPerIndexEntry,
+  indexName,
+  indexPrefix,
+  keyOf,
+  keyOfIndexName,
+  markName
+} from "./omapKeys.ts"
+import { PageSize } from "./PageSize.ts"
 import { codes, partlyRestored, toStoreError, outcomeOf } from "./radosError.ts"
 import type { LocalState } from "./LocalState.ts"
-import { decodeCell, decodeMark, type Mark } from "./shardCodec.ts"
+import { decodeCell, decodeMark } from "./shardCodec.ts"
 import { afterAllKeys } from "./Unflushed.ts"
 
 /** Entries that a Ceph storage server (OSD) returns at most. */
 const maxEntries = 1024
 
-/** Size of one reply that reads aim for, in bytes. */
-const replyBytes = 4 * 1024 * 1024
+/** Cells that a read loads beyond its limit, if it continues an earlier one. */
+const readAheadCells = 16
+
+/** The keys from `start` up to `end` in the shard `object`. */
+interface Part {
+  readonly object: string
+  readonly start: Key
+  readonly end: Key
+}
 
 /** All cells of a shard from `start` up to `end`. */
 interface LoadedRange {
@@ -44,8 +61,6 @@ export class Shards {
   private readonly localState: LocalState
   private readonly logReader: LogReader
   private readonly storeLabel: string
-  /** Estimated size of a cell, in bytes. */
-  private cellBytes = replyBytes / 64
 
   constructor(cluster: Cluster, localState: LocalState, logReader: LogReader, storeLabel: string) {
     this.cluster = cluster
@@ -77,8 +92,8 @@ export class Shards {
   }
 
   private async loadPart(object: string, keys: ReadonlyArray<Key>): Promise<void> {
-    await this.read(object, [{ names: keys.map(cellName) }], ([found]) => {
-      const rows = new Map(found!.entries.map(decodeCell).map((row) => [row.key, row]))
+    await this.read(object, { names: keys.map(cellName) }, (found) => {
+      const rows = new Map(found.entries.map(decodeCell).map((row) => [row.key, row]))
       for (const key of keys) {
         const row = rows.get(key)
         this.localState.addFromShards(key, successor(key), row === undefined ? [] : [row])
@@ -88,88 +103,105 @@ export class Shards {
 
   private async loadRange(range: Range): Promise<void> {
     const { localState } = this
+    let pageSize: PageSize | undefined
     while (localState.range(range) === undefined) {
       const isReverse = range.reverse === true
       const missing = localState.firstMissing(range)
       // Reads on beyond the end of what is missing, because single cells in memory leave many small gaps.
       const start = isReverse ? range.start : missing.start
       const end = isReverse ? missing.end : range.end
+      // A consumer that has used up the known items of a queue will soon want more.
+      const isContinued = start !== range.start || end !== range.end
+      pageSize ??= new PageSize((range.limit ?? Infinity) + (isContinued ? readAheadCells : 0))
       const { shards } = localState.head
       const i = isReverse ? shards.findLastIndex((shard) => shard.start < end) : shardOf(shards, start)
       const shard = shards[i]!
       const part = {
+        object: shard.object,
         start: start > shard.start ? start : shard.start,
         end: end < (shards[i + 1]?.start ?? afterAllKeys) ? end : shards[i + 1]!.start
       }
-      if (isReverse) await this.loadLast(shard.object, part)
-      else await this.loadFirst(shard.object, part, range.limit)
+      if (isReverse) await this.loadLast(part, pageSize)
+      else pageSize.add((await this.loadFirst(part, pageSize.next))?.rows ?? [])
     }
   }
 
-  /** Loads the first cells of a range within a shard. */
-  private async loadFirst(object: string, { end, start }: Omit<LoadedRange, "rows">, limit = Infinity): Promise<void> {
-    // A few more than asked for: who takes the first item of a queue will soon want the next.
-    const max = Math.min(this.pageCells, limit + 16)
-    await this.read(object, [{ after: beforeCell(start), max }], ([found]) => {
-      const { rows, ...loaded } = loadedRangeOf(found!, start, end)
-      this.localState.addFromShards(loaded.start, loaded.end, rows)
+  /** Loads the first `max` cells of a part. Returns `undefined` if the read must be retried. */
+  private loadFirst({ end, object, start }: Part, max: number): Promise<LoadedRange | undefined> {
+    return this.read(object, { after: beforeCell(start), max, prefix: cellPrefix(start, end) }, (found) => {
+      const loaded = loadedRangeOf(found, start, end)
+      this.localState.addFromShards(loaded.start, loaded.end, loaded.rows)
+      return loaded
     })
   }
 
-  /**
-   * Loads the last cells of a range within a shard. An omap can only be read forwards, so this does a binary
-   * search for a key with few cells after it. Stops if the shards change, because the range may be in another one then.
-   */
-  private async loadLast(object: string, range: Omit<LoadedRange, "rows">): Promise<void> {
+  /** Loads the last page of a part. Stops if the shards change, because its keys may be in another one then. */
+  private async loadLast(part: Part, pageSize: PageSize): Promise<void> {
     const { shardState } = this.localState
-    let { start } = range
-    for (let isFound = false; !isFound && this.localState.shardState === shardState;) {
-      await this.read(object, [{ after: beforeCell(start), max: this.pageCells }], ([found]) => {
-        const loaded = loadedRangeOf(found!, start, range.end)
-        this.localState.addFromShards(loaded.start, loaded.end, loaded.rows)
-        isFound = loaded.end === range.end
-        if (!isFound) start = keyBetween(loaded.end, range.end)
-      })
+    const last = await this.findLast(part, pageSize.next)
+    if (last === undefined) return
+    let { start } = last
+    // One more cell shows that the part has ended.
+    for (let max = last.cells + 1; start < part.end && this.localState.shardState === shardState; max = pageSize.next) {
+      const loaded = await this.loadFirst({ ...part, start }, max)
+      if (loaded === undefined) return
+      pageSize.add(loaded.rows)
+      start = loaded.end
     }
   }
 
-  private get pageCells(): number {
-    return Math.min(maxEntries, Math.max(16, Math.floor(replyBytes / this.cellBytes)))
+  /**
+   * Finds where the last cells of a part begin, at most `max` of them, and reads no values. The index gives a key near
+   * that place, and the names after it give the place itself. Only the cost of a read depends on the result.
+   */
+  private async findLast(
+    { end, object, start }: Part,
+    max: number
+  ): Promise<{ readonly start: Key; readonly cells: number } | undefined> {
+    const steps = Math.ceil(max / cellsPerIndexEntry) + 1
+    const near = await this.read(
+      object,
+      { after: indexName(end), max: steps, prefix: indexPrefix },
+      ({ entries, hasMore }) => (hasMore ? keyOfIndexName(entries.at(-1)![0]) : start)
+    )
+    if (near === undefined) return undefined
+    const from = near > start ? near : start
+    const keys: Array<Key> = []
+    for (let after = beforeCell(from); ; after = cellName(keys.at(-1)!)) {
+      const page = await this.read(
+        object,
+        { after, max: (steps + 2) * cellsPerIndexEntry, onlyNames: true },
+        (found) => found
+      )
+      if (page === undefined) return undefined
+      const inPart = page.entries.map(([name]) => keyOf(name)).filter((key) => key < end)
+      keys.push(...inPart)
+      if (!page.hasMore || inPart.length < page.entries.length) break
+    }
+    return keys.length > max ? { start: keys.at(-max)!, cells: max } : { start: from, cells: keys.length }
   }
 
-  /** Runs queries on a shard and gives the result to `use`, unless it does not fit what this process knows. */
-  private async read(
-    object: string,
-    queries: ReadonlyArray<Query>,
-    use: (found: ReadonlyArray<QueryResult>, mark: Mark) => void
-  ): Promise<void> {
+  /** Runs a query on a shard and gives the result to `use`, unless it does not fit what this process knows. */
+  private async read<A>(object: string, query: Query, use: (found: QueryResult) => A): Promise<A | undefined> {
     const { localState } = this
     const { shardState } = localState
-    const result = await this.cluster.read(object, [{ names: [markName] }, ...queries], locking.wait)
+    const result = await this.cluster.read(object, [{ names: [markName] }, query], locking.wait)
     if (typeof result === "number" && result !== codes.notFound) {
-      if (outcomeOf(result) === "unknown") return this.logReader.catchUp()
-      throw toStoreError(this.storeLabel, result)
+      if (outcomeOf(result) !== "unknown") throw toStoreError(this.storeLabel, result)
+      await this.logReader.catchUp()
+      return undefined
     }
     // It was dropped, unless nothing was written to it yet.
     if (result === codes.notFound) await this.logReader.catchUp()
-    const [first, ...found] =
-      typeof result === "number" ? [nothing, ...queries.map(() => nothing)] : (result as Array<QueryResult>)
+    const [first, found] = typeof result === "number" ? [nothing, nothing] : result
     const mark = decodeMark(first!.entries[0]?.[1])
     if (mark.since > localState.seq) {
       await this.logReader.catchUp()
       // Only rows of the log are flushed, so the log went back to an older copy.
       if (mark.since > localState.seq) throw partlyRestored(this.storeLabel)
-      return
+      return undefined
     }
-    if (localState.shardState !== shardState) return
-    this.estimate(found)
-    use(found, mark)
-  }
-
-  private estimate(found: ReadonlyArray<QueryResult>): void {
-    const entries = found.flatMap((each) => each.entries)
-    if (entries.length < 8) return
-    this.cellBytes = entries.reduce((sum, [name, value]) => sum + name.length + value.length, 0) / entries.length
+    return localState.shardState === shardState ? use(found!) : undefined
   }
 }
 

@@ -57,7 +57,7 @@ const declarations = {
   read: "void *rados_create_read_op(void)",
   freeRead: "void rados_release_read_op(void *op)",
   getAfter:
-    "void rados_read_op_omap_get_vals2(void *op, void *after, const char *prefix, uint64_t max, void *found, void *more, void *result)",
+    "void rados_read_op_omap_get_vals2(void *op, void *after, void *prefix, uint64_t max, void *found, void *more, void *result)",
   getNames:
     "void rados_read_op_omap_get_keys2(void *op, void *after, uint64_t max, void *found, void *more, void *result)",
   getKeys:

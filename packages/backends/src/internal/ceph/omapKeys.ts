@@ -7,6 +7,8 @@
  * the cell and all smaller ones. The order of names is the order of keys.
  */
 import type { Key } from "@weft/domain/core/keys/Key"
+import { murmur3 } from "@weft/domain/core/keys/murmur3"
+import { afterAllKeys } from "./Unflushed.ts"
 
 /** The entry with the state of the store after the last commit. It comes after all log rows. */
 export const headName = "m"
@@ -39,3 +41,35 @@ export const beforeCell = (key: Key): string => `c${escaped(key)}`
 export const keyOf = (name: string): Key =>
   // oxlint-disable-next-line no-control-regex
   name.slice(1, -1).replace(/\u0001([\u0001\u0002])/g, (_, byte) => (byte === "\u0001" ? "\0" : "\u0001"))
+
+/** What the names of all cells in [start, end) begin with. */
+export const cellPrefix = (start: Key, end: Key): string => {
+  let length = 0
+  while (length < start.length && start[length] === end[length]) length++
+  // All keys from "ab" up to "ac" begin with "ab".
+  if (end.length === length + 1 && end.charCodeAt(length) === start.charCodeAt(length) + 1) length++
+  return beforeCell(start.slice(0, length))
+}
+
+/**
+ * An omap can only be read forwards. So a shard has a sparse index in descending order of keys, between its mark and
+ * its cells. A hash chooses one in this many cells for it.
+ */
+export const cellsPerIndexEntry = 16
+
+export const indexPrefix = "b"
+
+const inverted = (bytes: Buffer): Buffer => Buffer.from(bytes.map((byte) => 255 - byte))
+
+/**
+ * The index entry of a key. Reading after it gives those of smaller keys. Its last letter sorts after all digits, so a
+ * key comes after the longer keys that begin with it.
+ */
+export const indexName = (key: Key): string =>
+  key === afterAllKeys ? indexPrefix : `${indexPrefix}${inverted(Buffer.from(key, "latin1")).toString("hex")}z`
+
+export const keyOfIndexName = (name: string): Key => inverted(Buffer.from(name.slice(1, -1), "hex")).toString("latin1")
+
+/** The index entries that come and go with the entries of cells. */
+export const indexNamesOf = (cellNames: ReadonlyArray<string>): ReadonlyArray<string> =>
+  cellNames.filter((name) => murmur3(name) % cellsPerIndexEntry === 0).map((name) => indexName(keyOf(name)))

@@ -1,0 +1,36 @@
+/**
+ * Chooses how many cells each call of one range read asks Ceph for. No I/O.
+ *
+ * Ceph takes a number of entries, but no last key and no size. A large page could end far behind the range, or have
+ * gigabytes. So the first page is small, and the next ones grow with what the read has received.
+ */
+import type { Entry } from "@weft/domain/core/commits/Commit"
+
+const firstPageCells = 16
+const maxPageCells = 1000
+
+/** Size of one reply that reads aim for, in bytes. */
+const replyBytes = 4 * 1024 * 1024
+
+export class PageSize {
+  private readonly limit: number
+  private cells = 0
+  private bytes = 0
+
+  constructor(limit: number) {
+    this.limit = limit
+  }
+
+  get next(): number {
+    const { bytes, cells, limit } = this
+    const grown = cells === 0 ? 0 : Math.min(3 * cells, maxPageCells, Math.floor((replyBytes * cells) / bytes))
+    // A read goes on beyond its limit if the log has deleted some of the cells.
+    return Math.min(Math.max(firstPageCells, grown), cells < limit ? limit - cells : Infinity)
+  }
+
+  /** Counts the cells of a page. */
+  add(rows: ReadonlyArray<Entry>): void {
+    this.cells += rows.length
+    for (const { cell, key } of rows) this.bytes += key.length + cell.value.size
+  }
+}
